@@ -12,9 +12,10 @@ use crate::wire::MAX_RELAY_TTL;
 #[serde(default, deny_unknown_fields)]
 pub struct RelayConfig {
     /// The greatest number of hops of a message before its last hop to the target, 1 to
-    /// [`MAX_RELAY_TTL`]. So a message can reach a target that is `ttl + 1` hops away. Default 5
-    /// (Partisan's `relay_ttl`). In a partial view with five neighbors, that reaches a few thousand
-    /// nodes.
+    /// [`MAX_RELAY_TTL`]. So a message can reach a target that is `ttl + 1` hops away. Default 16,
+    /// which spans the largest partial views, and those that are still forming. Partisan's
+    /// `relay_ttl` is 5, since nothing else ends its copies. Here a message crosses each connection
+    /// at most once in each direction.
     pub ttl: u8,
     /// The greatest number of senders that the node remembers, 1 to 65,536. For each one it stores
     /// the path to it and which of its messages have arrived. It forgets the sender that has been
@@ -33,7 +34,7 @@ pub struct RelayConfig {
 
 impl Default for RelayConfig {
     fn default() -> Self {
-        Self { ttl: 5, max_known: 1_024, window: 1_024, notices_per_second: 100 }
+        Self { ttl: 16, max_known: 1_024, window: 1_024, notices_per_second: 100 }
     }
 }
 

@@ -16,6 +16,7 @@ mod planted_nodes;
 mod planted_processes;
 mod planted_protocol;
 mod processes;
+mod relay;
 mod remote_children;
 mod scamp;
 mod servers;

@@ -224,13 +224,13 @@ fn clique(count: usize) -> Vec<(usize, usize)> {
 
 #[test]
 fn a_message_travels_one_hop_more_than_its_ttl() {
-    for count in 3..=9 {
+    for count in 3..=20 {
         let mut world = World::new(count, &line(count));
         world.send(0, count - 1, "hello").unwrap();
         let hops = count - 1;
-        let arrives = hops <= 6;
+        let arrives = hops <= 17;
         assert_eq!(world.delivered.len(), usize::from(arrives), "{hops} hops");
-        assert_eq!(world.transmissions(), if arrives { hops } else { 5 }, "{hops} hops");
+        assert_eq!(world.transmissions(), if arrives { hops } else { 16 }, "{hops} hops");
         if arrives {
             let (at, from, _) = &world.delivered[0];
             assert_eq!((*at, *from), (count - 1, id(0)), "the sender is the origin");
@@ -444,13 +444,13 @@ fn a_loop_of_learned_paths_is_removed() {
 
 #[test]
 fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
-    let mut world = World::new(9, &line(9));
-    for node in 0..7 {
+    let mut world = World::new(20, &line(20));
+    for node in 0..18 {
         world.hops.insert(node, node + 1);
     }
-    world.send(0, 8, "too far").unwrap();
+    world.send(0, 19, "too far").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Expired)]);
-    assert_eq!(world.notices, 5, "one for each hop back");
+    assert_eq!(world.notices, 16, "one for each hop back");
 }
 
 #[test]
