@@ -1,23 +1,30 @@
 //! An allocator that counts, so that runs can report how much memory they used.
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::cell::Cell;
 
 use partisan_sim::run::MemoryProbe;
 
 struct Counting;
 
-static IN_USE: AtomicUsize = AtomicUsize::new(0);
-static PEAK: AtomicUsize = AtomicUsize::new(0);
+// Each thread counts for itself, since a run stays on one thread. With shared counters the cores of
+// a sweep would wait for each other at every allocation.
+thread_local! {
+    static IN_USE: Cell<usize> = const { Cell::new(0) };
+    static PEAK: Cell<usize> = const { Cell::new(0) };
+}
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
 fn grew(bytes: usize) {
-    let now = IN_USE.fetch_add(bytes, Relaxed) + bytes;
-    if now > PEAK.load(Relaxed) {
-        PEAK.fetch_max(now, Relaxed);
-    }
+    IN_USE.set(IN_USE.get().saturating_add(bytes));
+    PEAK.set(PEAK.get().max(IN_USE.get()));
+}
+
+/// Another thread may have allocated the bytes, so the count stops at zero.
+fn shrank(bytes: usize) {
+    IN_USE.set(IN_USE.get().saturating_sub(bytes));
 }
 
 // SAFETY: every call is passed to the system's allocator unchanged.
@@ -29,13 +36,13 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        IN_USE.fetch_sub(layout.size(), Relaxed);
+        shrank(layout.size());
         // SAFETY: the caller keeps the same contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        IN_USE.fetch_sub(layout.size(), Relaxed);
+        shrank(layout.size());
         grew(size);
         // SAFETY: the caller keeps the same contract.
         unsafe { System.realloc(pointer, layout, size) }
@@ -71,9 +78,6 @@ pub(crate) fn ask_for_huge_pages() {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn ask_for_huge_pages() {}
 
-/// The functions by which a run measures its memory.
-pub(crate) const PROBE: MemoryProbe = MemoryProbe {
-    in_use: || IN_USE.load(Relaxed),
-    peak: || PEAK.load(Relaxed),
-    reset: || PEAK.store(IN_USE.load(Relaxed), Relaxed),
-};
+/// The functions by which a run measures the memory of its thread.
+pub(crate) const PROBE: MemoryProbe =
+    MemoryProbe { in_use: || IN_USE.get(), peak: || PEAK.get(), reset: || PEAK.set(IN_USE.get()) };
