@@ -34,7 +34,7 @@ use crate::draw::{Label, draw};
 use crate::network::latency::Latency;
 use crate::network::rules::Rules;
 use crate::world::Happening;
-use crate::world::pile::{Pile, reserve_some};
+use crate::world::growth::push;
 use crate::world::queue::Queue;
 
 /// The port of a node that never moved to another address.
@@ -102,7 +102,7 @@ impl LinkView {
 pub struct Network {
     seed: u64,
     options: NetworkOptions,
-    links: Pile<Link>,
+    links: Vec<Link>,
     free: Vec<u32>,
     stations: Vec<Station>,
     parcels: Parcels,
@@ -119,7 +119,7 @@ impl Network {
         Self {
             seed,
             options,
-            links: Pile::default(),
+            links: Vec::new(),
             free: Vec::new(),
             stations: Vec::new(),
             parcels: Parcels::default(),
@@ -142,15 +142,14 @@ impl Network {
 
     /// Adds a node that is not started yet. Returns its number.
     pub fn add_station(&mut self) -> usize {
-        reserve_some(&mut self.stations);
-        self.stations.push(Station {
+        let station = Station {
             alive: false,
             births: 0,
             port: FIRST_PORT,
             accepted: 0,
             links: Numbers::default(),
-        });
-        self.stations.len() - 1
+        };
+        push(&mut self.stations, station)
     }
 
     /// The node starts to listen, at another port than before if `new_port` is set.
@@ -235,7 +234,7 @@ impl Network {
                 self.links[place as usize] = link;
                 place
             }
-            None => self.links.push(link) as u32,
+            None => push(&mut self.links, link) as u32,
         };
         LinkRef { place, generation }
     }
@@ -395,6 +394,12 @@ impl Network {
             | Signal::Drained(link, side) => (link, *side),
         };
         self.links[link.place as usize].end(side).node
+    }
+
+    /// The place of a node's first connection. Asking for it brings the node's list of connections
+    /// into the cache.
+    pub(crate) fn first_place(&self, node: usize) -> Option<u32> {
+        self.stations[node].links.iter().next().map(|(place, _)| place)
     }
 
     /// Handles a signal that is due. Returns the event that results from it and its node, if any.

@@ -2,10 +2,10 @@
 
 mod application;
 mod asking;
+pub(crate) mod growth;
 mod interposition;
 mod mishaps;
 pub mod node_host;
-pub(crate) mod pile;
 pub mod process_host;
 mod processes;
 pub mod queue;
@@ -47,7 +47,6 @@ use crate::network::{Network, NetworkOptions, Signal};
 use crate::run::fault::Fault;
 use crate::run::workload::Work;
 use crate::world::node_host::{ManagerMaker, NodeHost};
-use crate::world::pile::reserve_some;
 use crate::world::process_host::{Function, Program};
 use crate::world::queue::Queue;
 use crate::world::trace::Trace;
@@ -60,6 +59,8 @@ const MAX_AT_ONCE: u32 = 1_000_000;
 /// For how many events [`World::look_ahead`] reads memory: about as many reads as a processor
 /// performs at the same time.
 const AHEAD: usize = 16;
+/// Up to this many nodes stay in the cache, so reading ahead would only take time.
+const MAX_CACHED: usize = 500;
 
 /// Whether frames pass through the codec on their way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +164,8 @@ pub struct World {
     network: Network,
     hosts: Vec<NodeHost>,
     numbers: HashMap<NodeId, u32, FixedState>,
-    out: Outbox,
+    /// Used again for every step, which takes it out.
+    out: Option<Box<Outbox>>,
     faults: Vec<Fault>,
     work: Vec<Plan>,
     /// Planned faults with a smaller number than this are canceled.
@@ -221,7 +223,7 @@ impl World {
             queue: Queue::default(),
             hosts: Vec::new(),
             numbers: HashMap::default(),
-            out: Outbox::default(),
+            out: None,
             faults: Vec::new(),
             work: Vec::new(),
             forgotten: 0,
@@ -288,8 +290,7 @@ impl World {
         self.numbers.insert(name.id(), number as u32);
         let mut host = NodeHost::new(name, config, manager);
         host.rest.tags = tags;
-        reserve_some(&mut self.hosts);
-        self.hosts.push(host);
+        growth::push(&mut self.hosts, host);
         self.start(number, false);
         number
     }
@@ -442,7 +443,9 @@ impl World {
             self.now = self.now.max(until);
             return false;
         };
-        self.warm = self.warm.checked_sub(1).unwrap_or_else(|| self.look_ahead());
+        if self.hosts.len() > MAX_CACHED {
+            self.warm = self.warm.checked_sub(1).unwrap_or_else(|| self.look_ahead());
+        }
         self.at_once = if at > self.now { 0 } else { self.at_once + 1 };
         self.now = self.now.max(at);
         if self.at_once > MAX_AT_ONCE {
@@ -475,13 +478,12 @@ impl World {
                 Happening::Fault(_) | Happening::Work(_) | Happening::Interposed(_) => {}
             }
         }
-        let hosts = nodes.iter().filter_map(|node| self.hosts.get(*node as usize));
+        let nodes = nodes[..count as usize].iter().map(|node| *node as usize);
+        let nodes = nodes.filter_map(|node| Some((node, self.hosts.get(node)?.node()?)));
         let mut read = 0_u64;
-        for node in hosts.clone().filter_map(NodeHost::node) {
-            read ^= node.instance().incarnation.0;
-        }
-        for node in hosts.filter_map(NodeHost::node) {
+        for (number, node) in nodes {
             read ^= node.timers().next().map_or(0, |(at, _)| at.as_nanos());
+            read ^= u64::from(self.network.first_place(number).unwrap_or(0));
         }
         std::hint::black_box(read);
         count

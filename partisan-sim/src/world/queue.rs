@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 use partisan_proto::Instant;
 
-use crate::world::pile::Pile;
+use crate::world::growth::push;
 
 const BUCKET_BITS: u32 = 18;
 const BUCKETS: usize = 1 << 14;
@@ -18,7 +18,7 @@ const NIL: u32 = u32::MAX;
 /// A queue of events, ordered by time and then by order of pushing.
 #[derive(Debug)]
 pub struct Queue<T> {
-    slots: Pile<Slot<T>>,
+    slots: Vec<Slot<T>>,
     free: u32,
     /// For each bucket after the open one, the first slot of its list.
     heads: Vec<u32>,
@@ -58,7 +58,7 @@ struct Slot<T> {
 impl<T> Default for Queue<T> {
     fn default() -> Self {
         Self {
-            slots: Pile::default(),
+            slots: Vec::new(),
             free: NIL,
             heads: vec![NIL; BUCKETS],
             occupied: vec![0; BUCKETS / 64],
@@ -143,7 +143,7 @@ impl<T> Queue<T> {
     fn store(&mut self, at: u64, order: u64, item: T) -> Key {
         let filled = Slot { at, order, next: NIL, item: Some(item) };
         let slot = match self.free {
-            NIL => self.slots.push(filled) as u32,
+            NIL => push(&mut self.slots, filled) as u32,
             slot => {
                 self.free = self.slots[slot as usize].next;
                 self.slots[slot as usize] = filled;

@@ -163,10 +163,10 @@ impl World {
             trace.event(self.now, number, &event);
         }
         let told = (!self.checkers.is_empty() && is_told(&event)).then(|| event.clone());
-        let mut out = std::mem::take(&mut self.out);
+        let mut out = self.out.take().unwrap_or_default();
         node.handle(now, event, &mut out);
         self.after(number, (happened, told.as_ref()), &mut out);
-        self.out = out;
+        self.out = Some(out);
     }
 
     /// Hashes, traces, checks and performs what a node requested in a step.
