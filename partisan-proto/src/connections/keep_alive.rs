@@ -107,6 +107,11 @@ impl KeepAlive {
         matches!(self.watch, Watch::Close)
     }
 
+    /// Whether silence caused a ping, and nothing has arrived since.
+    pub(super) const fn is_unanswered(&self) -> bool {
+        self.attempts > 0
+    }
+
     pub(super) const fn is_suspected(&self) -> bool {
         self.flags & SUSPECTED != 0
     }
@@ -199,7 +204,7 @@ impl KeepAlive {
         if self.attempts >= attempts && !alive {
             return Due::Dead;
         }
-        let unanswered = self.attempts > 0 && self.watch != Watch::Lane && !alive;
+        let unanswered = self.is_unanswered() && self.watch != Watch::Lane && !alive;
         let (id, again) = self.ping(ping, now);
         // If the peer watched this node closely, it would have pinged before this node had to.
         if self.watch == Watch::Alerted {

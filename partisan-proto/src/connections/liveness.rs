@@ -130,10 +130,11 @@ impl Connections {
 
     /// The keep-alive timer of a connection has fired.
     pub(super) fn check_keep_alive(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
-        let Some(slot) = self.open(id).map(|open| open.slot) else {
+        let Some(open) = self.open(id) else {
             return;
         };
-        let heard_on_lanes = match slot.is_membership() {
+        let slot = open.slot;
+        let heard_on_lanes = match slot.is_membership() && open.keep_alive.is_unanswered() {
             true => self.heard_on_lanes(slot.node),
             false => Instant::ZERO,
         };

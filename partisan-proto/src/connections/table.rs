@@ -101,8 +101,9 @@ impl Table {
     }
 }
 
+/// Searches from the end: new connections are there, and a handshake looks its connection up often.
 fn place(ids: &[ConnectionId], id: ConnectionId) -> Option<usize> {
-    ids.iter().position(|other| *other == id)
+    ids.iter().rposition(|other| *other == id)
 }
 
 #[cfg(test)]

@@ -37,6 +37,11 @@ impl<T, const N: usize> Bounded<T, N> {
         Ok(())
     }
 
+    /// Keeps the first `len` items.
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.0.truncate(len);
+    }
+
     /// Whether the list is full.
     #[must_use]
     pub fn is_full(&self) -> bool {

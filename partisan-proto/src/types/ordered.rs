@@ -111,14 +111,20 @@ impl<K, V> OrderedMap<K, V> {
 
     /// Joins a short chunk with one of its neighbors, if the two fit into one.
     fn join_neighbor(&mut self, chunk: usize) {
-        let fits = |lower: &usize| match self.chunks.get(*lower..=lower + 1) {
-            Some([lower, upper]) => fit(lower, upper),
-            _ => false,
-        };
-        if let Some(lower) = [chunk.saturating_sub(1), chunk].into_iter().find(fits) {
-            let mut upper = self.chunks.remove(lower + 1);
-            self.chunks[lower].append(&mut upper);
+        let is_joined = chunk > 0 && self.join(chunk - 1);
+        if !is_joined {
+            self.join(chunk);
         }
+    }
+
+    /// Joins a chunk with the next one, if the two fit into one. Returns whether they did.
+    fn join(&mut self, chunk: usize) -> bool {
+        match &mut self.chunks[chunk..] {
+            [lower, upper, ..] if fit(lower, upper) => lower.append(upper),
+            _ => return false,
+        }
+        self.chunks.remove(chunk + 1);
+        true
     }
 
     /// Inserts an entry where [`Self::find`] did not find it.
@@ -132,8 +138,8 @@ impl<K, V> OrderedMap<K, V> {
             // Keys often ascend. Then the chunks stay full.
             let is_last = at == Place { chunk: self.chunks.len() - 1, entry: MAX_CHUNK };
             let kept = if is_last { MAX_CHUNK } else { MAX_CHUNK / 2 };
-            let mut upper = Vec::with_capacity(MAX_CHUNK);
-            upper.extend(self.chunks[at.chunk].drain(kept..));
+            let mut upper = self.chunks[at.chunk].split_off(kept);
+            upper.reserve_exact(kept);
             self.chunks.insert(at.chunk + 1, upper);
             if at.entry >= kept {
                 at = Place { chunk: at.chunk + 1, entry: at.entry - kept };

@@ -189,23 +189,22 @@ impl HyParView {
         let node = introduction_of_self(cx);
         let may_join = self.search.failed_searches > 1 || self.is_in_a_hurry(cx.now);
         let joins = may_join && self.lacks_two(cx);
-        if let Some(hop) = self.next_hop_of_walk(&[]) {
+        if let Some(hop) = self.next_hop_of_walk(|_| true) {
             let hops = self.config.active_walk.saturating_mul(2);
             let walk = Walk { node, hops, joins };
             cx.send(hop, ControlMessage::HyParView(HyParViewMessage::Walk(Box::new(walk))));
         }
     }
 
-    /// A random neighbor that is not in `except`.
-    pub(super) fn next_hop_of_walk(&mut self, except: &[NodeId]) -> Option<NodeId> {
-        let eligible = |node: &NodeId| !except.contains(node);
-        let hops = || self.peers.active().map(|peer| peer.node).filter(eligible);
+    /// A random neighbor for which `eligible` returns true.
+    pub(super) fn next_hop_of_walk(&mut self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let hops = || self.peers.active().map(|peer| peer.node).filter(|hop| eligible(*hop));
         let place = self.random.below(hops().count());
         hops().nth(place)
     }
 
     /// The walk of another node arrives: passes it on, or ends it here.
-    pub(super) fn on_walk(&mut self, cx: &mut Context<'_>, from: NodeId, mut walk: Walk) {
+    pub(super) fn on_walk(&mut self, cx: &mut Context<'_>, from: NodeId, mut walk: Box<Walk>) {
         let known = Known::from(walk.node.clone());
         let node = known.node;
         if node == cx.me.instance.node || self.report_if_removed(cx, from, &known) {
@@ -221,7 +220,7 @@ impl HyParView {
         // close a triangle. So the walk does not end in its first hops.
         let far = walk.hops + 2 <= 2 * self.config.active_walk;
         let wants = !linked && !walk.joins && far && self.has_room(&known.spec);
-        let next = self.next_hop_of_walk(&[from, node]);
+        let next = self.next_hop_of_walk(|hop| hop != from && hop != node);
         let next = next.filter(|_| walk.hops > 0 && !wants);
         if next.is_none() {
             self.count_walk(walk.hops);
@@ -232,7 +231,7 @@ impl HyParView {
                     self.reserve(known);
                 }
                 walk.hops -= 1;
-                let message = HyParViewMessage::Walk(Box::new(walk));
+                let message = HyParViewMessage::Walk(walk);
                 cx.send(next, ControlMessage::HyParView(message));
             }
             None if linked => {}

@@ -343,9 +343,9 @@ impl HyParView {
             HyParViewMessage::Accept(accept) => self.on_accept(cx, from, *accept),
             HyParViewMessage::Decline(decline) => self.on_decline(cx, from, *decline),
             HyParViewMessage::Disconnect(end) => self.on_disconnect(cx, from, *end),
-            HyParViewMessage::Walk(walk) => self.on_walk(cx, from, *walk),
-            HyParViewMessage::Shuffle(shuffle) => self.on_shuffle(cx, from, *shuffle),
-            HyParViewMessage::ShuffleReply(reply) => self.on_shuffle_reply(cx, *reply),
+            HyParViewMessage::Walk(walk) => self.on_walk(cx, from, walk),
+            HyParViewMessage::Shuffle(shuffle) => self.on_shuffle(cx, from, shuffle),
+            HyParViewMessage::ShuffleReply(reply) => self.on_shuffle_reply(cx, reply),
             HyParViewMessage::Removal { node, upto } => self.on_removal(cx, from, node, upto),
             message => self.on_exchange(cx, from, message),
         }

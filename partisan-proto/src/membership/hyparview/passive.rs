@@ -61,8 +61,13 @@ pub(super) struct Sent {
 }
 
 impl Sent {
-    fn contains(&self, node: NodeId) -> bool {
-        self.bits & Self::bit(node) != 0 && self.nodes.contains(&node)
+    /// The place of the first node in `view` that was sent.
+    fn first_in(&self, view: &[Known]) -> Option<usize> {
+        if self.nodes.is_empty() {
+            return None;
+        }
+        let is_sent = |node| self.bits & Self::bit(node) != 0 && self.nodes.contains(&node);
+        view.iter().position(|known| is_sent(known.node))
     }
 
     /// Identifiers are hashes, so any of their bits will do.
@@ -152,7 +157,7 @@ impl Passive {
             return None;
         }
         let suspect = self.suspects.pop().and_then(|node| self.place(node));
-        let exchanged = || self.known.iter().position(|old| sent.contains(old.node));
+        let exchanged = || sent.first_in(&self.known);
         let place = suspect.or_else(exchanged).unwrap_or_else(|| random.below(self.known.len()));
         let known = core::mem::replace(&mut self.known[place], known);
         Some(Evicted { known, suspect: suspect.is_some() })

@@ -42,7 +42,7 @@ impl HyParView {
 
     /// Sends a sample of the views on a walk, to exchange it for another one.
     pub(super) fn send_sample(&mut self, cx: &mut Context<'_>) {
-        let Some(hop) = self.next_hop_of_walk(&[]) else {
+        let Some(hop) = self.next_hop_of_walk(|_| true) else {
             return;
         };
         let own = introduction_of_self(cx);
@@ -96,7 +96,12 @@ impl HyParView {
     }
 
     /// A shuffle of another node arrives: passes it on, or answers it.
-    pub(super) fn on_shuffle(&mut self, cx: &mut Context<'_>, from: NodeId, mut shuffle: Shuffle) {
+    pub(super) fn on_shuffle(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        mut shuffle: Box<Shuffle>,
+    ) {
         let me = cx.me.instance.node;
         if shuffle
             .path
@@ -112,24 +117,22 @@ impl HyParView {
         if hops > 0 && !shuffle.path.is_full() {
             // To a neighbor that is not on the path; if there is none, to any but the sender and
             // the origin.
-            let mut been: Vec<NodeId> = shuffle.path.to_vec();
-            been.push(from);
-            next = self.next_hop_of_walk(&been);
+            next = self.next_hop_of_walk(|hop| hop != from && !came_by(&hop));
             if next.is_none() && self.peers.active().count() > 1 {
                 let origin = shuffle.path.first().copied().unwrap_or(me);
-                next = self.next_hop_of_walk(&[from, origin]);
+                next = self.next_hop_of_walk(|hop| hop != from && hop != origin);
             }
         }
         if let Some(next) = next.filter(|_| !came_by(&me)) {
             shuffle.hops = hops;
             // The path has room: that was checked above.
             let _ = shuffle.path.push(me);
-            let message = HyParViewMessage::Shuffle(Box::new(shuffle));
+            let message = HyParViewMessage::Shuffle(shuffle);
             cx.send(next, ControlMessage::HyParView(message));
             return;
         }
         if shuffle.path.first() != Some(&me) {
-            self.exchange(cx, from, shuffle);
+            self.exchange(cx, from, *shuffle);
         }
     }
 
@@ -139,31 +142,30 @@ impl HyParView {
         let origin = path.first().copied().unwrap_or(from);
         let count = nodes.len().max(1 + self.config.shuffle_active + self.config.shuffle_passive);
         let mut reply = self.sample_reserve(count);
-        let mut active: Vec<Introduction> = self.peers.active().map(Peer::introduction).collect();
+        let mut active: Vec<&Peer> = self.peers.active().collect();
         let short = count.saturating_sub(reply.len());
         self.random.shuffle_front(&mut active, short);
-        reply.extend(active.into_iter().take(short));
+        reply.extend(active.into_iter().take(short).map(Peer::introduction));
         reply.retain(|node| node.spec.id() != origin);
         let sent: Vec<NodeId> = reply.iter().map(|node| node.spec.id()).collect();
         let reply = ShuffleReply { number, path, nodes: introductions(reply) };
-        self.send_back(cx, reply);
+        self.send_back(cx, Box::new(reply));
         self.integrate(cx, nodes.into(), sent);
     }
 
     /// Sends a reply to the neighbor that is nearest to the origin on the reply's path.
-    fn send_back(&self, cx: &mut Context<'_>, mut reply: ShuffleReply) {
-        let way: Vec<NodeId> = reply.path.into();
-        let Some(place) = way.iter().position(|node| self.peers.is_active(*node)) else {
+    fn send_back(&self, cx: &mut Context<'_>, mut reply: Box<ShuffleReply>) {
+        let Some(place) = reply.path.iter().position(|node| self.peers.is_active(*node)) else {
             return;
         };
-        let next = way[place];
-        reply.path = Bounded::from_first(way.into_iter().take(place));
-        let message = HyParViewMessage::ShuffleReply(Box::new(reply));
+        let next = reply.path[place];
+        reply.path.truncate(place);
+        let message = HyParViewMessage::ShuffleReply(reply);
         cx.send(next, ControlMessage::HyParView(message));
     }
 
     /// The reply to a shuffle arrives: passes it on along its path, or takes in the nodes.
-    pub(super) fn on_shuffle_reply(&mut self, cx: &mut Context<'_>, reply: ShuffleReply) {
+    pub(super) fn on_shuffle_reply(&mut self, cx: &mut Context<'_>, reply: Box<ShuffleReply>) {
         if !reply.path.is_empty() {
             return self.send_back(cx, reply);
         }
