@@ -13,7 +13,7 @@ use crate::wire::MAX_RELAY_TTL;
 pub struct RelayConfig {
     /// The greatest number of hops of a message before its last hop to the target, 1 to
     /// [`MAX_RELAY_TTL`]. So a message can reach a target that is `ttl + 1` hops away. Default 16,
-    /// which spans the largest partial views, and those that are still forming. Partisan's
+    /// which spans partial views of thousands of nodes, and small ones that still form. Partisan's
     /// `relay_ttl` is 5, since nothing else ends its copies. Here a message crosses each connection
     /// at most once in each direction.
     pub ttl: u8,
