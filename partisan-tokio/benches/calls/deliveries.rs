@@ -29,9 +29,25 @@ enum How {
     Causal,
     /// Acknowledged, with up to a thousand messages of each sender on their way.
     Handles,
+    /// The same in causal order.
+    CausalHandles,
 }
 
-const ALL: [How; 5] = [How::Plain, How::Compressed, How::Acknowledged, How::Causal, How::Handles];
+impl How {
+    fn label(self) -> Option<LabelId> {
+        matches!(self, Self::Causal | Self::CausalHandles).then(|| LabelId::of(&label()))
+    }
+}
+
+/// The columns of the table. The first one is the baseline.
+const ALL: [(&str, How); 6] = [
+    ("plain", How::Plain),
+    ("compressed", How::Compressed),
+    ("acknowledged", How::Acknowledged),
+    ("causal", How::Causal),
+    ("handles", How::Handles),
+    ("causal handles", How::CausalHandles),
+];
 
 /// How many messages of this size each sender has on their way.
 fn on_their_way(senders: usize, size: usize) -> usize {
@@ -62,40 +78,20 @@ pub(crate) async fn count(mut inbox: Mailbox, arrived: Arc<AtomicU64>) {
 
 pub(crate) fn deliveries(plan: &Plan, bench: &Bench) {
     println!("\nMessages a second; ratios are to plain ones");
-    println!(
-        "{:>6} {:>7} | {:>9} | {:>10} {:>6} | {:>12} {:>6} | {:>9} {:>6} | {:>9} {:>6}",
-        "bytes",
-        "senders",
-        "plain",
-        "compressed",
-        "ratio",
-        "acknowledged",
-        "ratio",
-        "causal",
-        "ratio",
-        "handles",
-        "ratio",
-    );
+    let heads = ALL.map(|(name, _)| format!("{name:>14}"));
+    println!("{:>6} {:>7} | {}", "bytes", "senders", heads.join(" | "));
     for size in plan.sizes() {
         for senders in plan.callers_or([1, 16, 256]) {
-            let run = |how| rate(plan, bench, how, senders, size);
+            let run = |(_, how)| rate(plan, bench, how, senders, size);
             // The kinds take turns, so that other load on the machine affects them equally.
-            let rounds: Vec<[f64; 5]> = (0..plan.rounds).map(|_| ALL.map(run)).collect();
-            let of = |what: &dyn Fn(&[f64; 5]) -> f64| median(rounds.iter().map(what).collect());
-            let ratio = |how: usize| of(&|round| round[how] / round[0]);
-            let rates = [0, 1, 2, 3, 4].map(|how| of(&|round| round[how]));
-            println!(
-                "{size:>6} {senders:>7} | {:>9.0} | {:>10.0} {:>6.2} | {:>12.0} {:>6.2} | {:>9.0} {:>6.2} | {:>9.0} {:>6.2}",
-                rates[0],
-                rates[1],
-                ratio(1),
-                rates[2],
-                ratio(2),
-                rates[3],
-                ratio(3),
-                rates[4],
-                ratio(4),
-            );
+            let rounds: Vec<_> = (0..plan.rounds).map(|_| ALL.map(run)).collect();
+            print!("{size:>6} {senders:>7}");
+            for column in 0..ALL.len() {
+                let rate = median(rounds.iter().map(|round| round[column]).collect());
+                let ratio = median(rounds.iter().map(|round| round[column] / round[0]).collect());
+                print!(" | {rate:>9.0} {ratio:>4.2}");
+            }
+            println!();
         }
     }
 }
@@ -111,17 +107,18 @@ fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f6
             // About as compressible as text.
             let payload: Bytes = (0..size).map(|at| b"plain words "[at % 12]).collect();
             running.spawn(async move {
+                let message = SendReliable { label: how.label(), ..SendReliable::new(to, payload) };
                 let mut sent = 0;
                 let mut begun = VecDeque::new();
                 while Instant::now() < until {
-                    if let How::Handles = how {
-                        let message = SendReliable::new(to, payload.clone());
+                    if let How::Handles | How::CausalHandles = how {
+                        let message = message.clone();
                         begun.push_back(client.begin_reliable(message).await.expect("runs"));
                         if begun.len() == on_their_way(senders, size) {
                             begun.pop_front().expect("it is full").await.expect("arrives");
                         }
                     } else {
-                        send(&client, how, to, payload.clone()).await;
+                        send(&client, how, &message).await;
                     }
                     sent += 1;
                 }
@@ -139,18 +136,12 @@ fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f6
     sent as f64 / began.elapsed().as_secs_f64()
 }
 
-async fn send(client: &Node, how: How, to: partisan_tokio::NodeId, payload: Bytes) {
+async fn send(client: &Node, how: How, message: &SendReliable) {
     let plain = SendOptions::default();
-    let label = match how {
-        How::Plain => return client.send_bytes(to, payload, &plain).await.expect("connected"),
-        How::Compressed => {
-            let channel = client.channel(COMPRESSED).expect("configured");
-            let options = plain.channel(channel);
-            return client.send_bytes(to, payload, &options).await.expect("connected");
-        }
-        How::Acknowledged | How::Handles => None,
-        How::Causal => Some(LabelId::of(&label())),
+    let options = match how {
+        How::Plain => plain,
+        How::Compressed => plain.channel(client.channel(COMPRESSED).expect("configured")),
+        _ => return client.send_reliable(message.clone()).await.expect("acknowledged"),
     };
-    let message = SendReliable { label, ..SendReliable::new(to, payload) };
-    client.send_reliable(message).await.expect("acknowledged");
+    client.send_bytes(message.to, message.payload.clone(), &options).await.expect("connected");
 }
