@@ -148,8 +148,13 @@ impl Timers {
     pub fn set(&mut self, timer: Timer, at: Instant) {
         if self.fired == Some(timer) {
             self.fired = None;
-        } else {
-            self.cancel(timer);
+        } else if let Some(place) = self.place(timer) {
+            // Some timers are set for every message, nearly always to the deadline that they have.
+            let is_last_then = self.queue.get(place + 1).is_none_or(|(next, _)| *next > at);
+            if self.queue[place].0 == at && is_last_then {
+                return;
+            }
+            self.queue.remove(place);
         }
         // Insert the timer behind those with the same deadline. Most timers go to the end.
         let last = self.queue.back().is_none_or(|(due, _)| *due <= at);

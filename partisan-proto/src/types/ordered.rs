@@ -204,6 +204,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
         let found = match entries {
             [(first, _), ..] if first.borrow() == key => Ok(0),
             [.., (last, _)] if last.borrow() < key => Err(entries.len()),
+            [others @ .., (last, _)] if last.borrow() == key => Ok(others.len()),
             _ => entries.binary_search_by(|(other, _)| other.borrow().cmp(key)),
         };
         match found {

@@ -4,6 +4,7 @@ mod addresses;
 mod applications;
 mod broadcast;
 mod clients;
+mod deliveries;
 mod determinism;
 mod explore;
 mod faults;

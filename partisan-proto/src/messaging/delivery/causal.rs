@@ -1,15 +1,12 @@
 //! The causal order of one label: which messages precede others, and which wait for others.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
 use crate::interface::Context;
 use crate::types::ordered::OrderedMap;
-use crate::types::{
-    Bounded, CommandError, Duration, Incarnation, Instance, Instant, LabelId, NodeId,
-};
+use crate::types::{Bounded, CommandError, Duration, Instance, Instant, LabelId};
 use crate::wire::{CausalHeader, Dependency, Elsewhere, MAX_DEPENDENCIES};
 
 /// A message that may have to wait for others.
@@ -87,11 +84,7 @@ impl Causal {
     /// the barrier, because it names them itself.
     pub(super) fn sent(&mut self, now: Instant, me: Instance, to: Instance) {
         self.sent += 1;
-        let earlier = self.barrier.range((to, LOWEST_INSTANCE)..).map(|(key, _)| *key);
-        let earlier: Vec<_> = earlier.take_while(|(receiver, _)| *receiver == to).collect();
-        for key in earlier {
-            self.barrier.remove(&key);
-        }
+        self.barrier.retain(|(receiver, _), _| *receiver != to);
         self.barrier.insert((to, me), Dated { number: self.sent, at: now });
     }
 
@@ -246,9 +239,6 @@ impl Causal {
         self.waiting.len()
     }
 }
-
-const LOWEST_INSTANCE: Instance =
-    Instance { node: NodeId::from_u64(0), incarnation: Incarnation::NONE };
 
 /// The time since `at`, in milliseconds.
 fn age(now: Instant, at: Instant) -> u32 {

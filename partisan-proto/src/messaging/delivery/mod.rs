@@ -238,6 +238,10 @@ impl Deliveries {
                 self.settle(cx, *to, *sequence, Err(CommandError::RelayTooLarge(*to)));
                 self.flush(cx, transport, *to);
             }
+            Change::Partitioned => {
+                let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
+                peers.into_iter().for_each(|node| self.drained(cx, transport, node));
+            }
             Change::Stopping => self.end(cx, &CommandError::Stopping),
             Change::Reborn { .. } => self.end(cx, &CommandError::Left),
             _ => {}

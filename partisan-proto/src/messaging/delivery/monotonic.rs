@@ -38,23 +38,26 @@ impl Deliveries {
         let before = outgoing.newest.len();
         let put = outgoing.newest.put(lane, destination, payload, room);
         self.places += outgoing.newest.len() - before;
-        let superseded = put.ok_or(CommandError::TooManyPlaces { limit })?;
+        let (place, superseded) = put.ok_or(CommandError::TooManyPlaces { limit })?;
         self.counters.superseded += u64::from(superseded);
-        self.flush(cx, transport, to);
+        self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
+        self.set_timer(cx, to);
         Ok(Answer::Done)
     }
 
-    /// Transmits the newest messages for a node as far as there is room, except on lanes in `full`.
+    /// Transmits the waiting messages of these places as far as there is room, except on lanes in
+    /// `full`.
     pub(super) fn flush_newest(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
+        places: &[u64],
         full: &mut OrderedSet<Lane>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let window = cx.config.delivery.monotonic_window;
-        for place in outgoing.newest.unsent() {
+        for &place in places {
             let Some((lane, frame)) = outgoing.newest.frame(place, window) else { continue };
             if full.contains(&lane) || cx.routes.holds(to, &frame) {
                 continue;

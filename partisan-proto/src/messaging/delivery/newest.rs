@@ -68,15 +68,15 @@ impl Newest {
         self.last = self.last.max(used);
     }
 
-    /// Takes a message. Returns whether it replaced one that was never sent, or `None` if there is
-    /// no room for another place.
+    /// Takes a message. Returns its place and whether it replaced one that was never sent, or
+    /// `None` if there is no room for another place.
     pub(super) fn put(
         &mut self,
         lane: Lane,
         destination: Destination,
         payload: Bytes,
         room: bool,
-    ) -> Option<bool> {
+    ) -> Option<(u64, bool)> {
         let number = place_of(lane, &destination);
         let known = self.places.get_mut(&number);
         if known.is_none() && !room {
@@ -94,7 +94,7 @@ impl Newest {
                 self.places.insert(number, place);
             }
         }
-        Some(superseded)
+        Some((number, superseded))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -116,10 +116,10 @@ impl Newest {
         !self.unsent.is_empty()
     }
 
-    /// The newest message for a place with its lane, if it may be sent now.
+    /// The newest message for a place with its lane, if it waits and may be sent now.
     pub(super) fn frame(&self, place: u64, window: usize) -> Option<(Lane, Frame)> {
         let Place { lane, destination, newest, flying, .. } = self.places.get(&place)?;
-        if flying.len() >= window {
+        if flying.len() >= window || !self.unsent.contains(&place) {
             return None;
         }
         let destination = destination.clone();
@@ -190,9 +190,9 @@ impl Newest {
         self.on_the_way.first().map(|(at, _)| *at + patience)
     }
 
-    /// Marks messages that were not acknowledged in time as unsent. Returns whether there were any.
-    pub(super) fn retransmit(&mut self, now: Instant, patience: Duration) -> bool {
-        let before = self.on_the_way.len();
+    /// Marks messages that were not acknowledged in time as unsent. Returns their places.
+    pub(super) fn retransmit(&mut self, now: Instant, patience: Duration) -> Vec<u64> {
+        let mut late = Vec::new();
         while let Some((at, number)) = self.on_the_way.first().copied()
             && at + patience <= now
         {
@@ -201,9 +201,10 @@ impl Newest {
                 place.flying.clear();
                 self.unsent.insert(number);
                 place.sent = None;
+                late.push(number);
             }
         }
-        self.on_the_way.len() < before
+        late
     }
 }
 

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
-use core::ops::RangeBounds;
+use core::ops::{RangeBounds, RangeInclusive};
 
 use bytes::Bytes;
 
@@ -106,7 +106,8 @@ impl Outgoing {
         true
     }
 
-    pub(super) fn add(&mut self, message: Outstanding) {
+    /// Adds a message that waits for transmission. Returns its number.
+    pub(super) fn add(&mut self, message: Outstanding) -> u64 {
         self.last += 1;
         self.unsent.insert(self.last);
         self.expiries.insert(message.expires, self.last);
@@ -115,6 +116,7 @@ impl Outgoing {
             self.ordered.entry(message.lane).or_default().insert(self.last);
         }
         self.messages.insert(self.last, Box::new(message));
+        self.last
     }
 
     pub(super) fn remove(&mut self, sequence: u64) -> Option<Box<Outstanding>> {
@@ -137,9 +139,12 @@ impl Outgoing {
         Some(message)
     }
 
-    /// The first message after `sequence` that waits for transmission.
-    pub(super) fn unsent_after(&self, sequence: u64) -> Option<u64> {
-        self.unsent.range(sequence + 1..).next().copied()
+    /// The first message with one of these numbers that waits for transmission.
+    pub(super) fn first_unsent(&self, numbers: &RangeInclusive<u64>) -> Option<u64> {
+        if numbers.is_empty() {
+            return None;
+        }
+        self.unsent.range(numbers.start()..).next().copied().filter(|first| first <= numbers.end())
     }
 
     /// Whether another message may go through other nodes, if up to `window` may at a time.
@@ -307,12 +312,19 @@ impl Outgoing {
         self.expiries.due(now, Duration::ZERO)
     }
 
-    /// Marks messages that were not acknowledged in time as unsent.
-    pub(super) fn retransmit(&mut self, now: Instant, config: &DeliveryConfig) {
+    /// Marks messages that were not acknowledged in time as unsent. Returns their numbers in
+    /// ascending order, and the places of those on monotonic channels.
+    pub(super) fn retransmit(
+        &mut self,
+        now: Instant,
+        config: &DeliveryConfig,
+    ) -> (Vec<u64>, Vec<u64>) {
         let patience = self.patience(config);
-        let late = self.on_the_way.due(now, patience);
-        let again = self.newest.retransmit(now, patience) || !late.is_empty();
-        for sequence in late {
+        let mut late = self.on_the_way.due(now, patience);
+        late.sort_unstable();
+        let places = self.newest.retransmit(now, patience);
+        let again = !places.is_empty() || !late.is_empty();
+        for &sequence in &late {
             let message = self.messages.get_mut(&sequence);
             if let Some((by, at)) = message.and_then(|message| message.sent.take()) {
                 self.on_the_way.remove(at, sequence);
@@ -321,6 +333,7 @@ impl Outgoing {
             self.unsent.insert(sequence);
         }
         self.waits = self.waits.saturating_add(u32::from(again));
+        (late, places)
     }
 }
 

@@ -1,8 +1,14 @@
 //! Messages to other nodes: kept until they are acknowledged, retransmitted, and failed after their
 //! time.
+//!
+//! A message waits while its lane is full or closed, or its receiver has asked for that. The event
+//! that ends such a state tries all waiting messages. Other events try only the messages that they
+//! concern: tens of thousands may wait, and a look at all of them for each new one would stall the
+//! node.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use super::Deliveries;
 use super::outgoing::{Outgoing, Outstanding};
@@ -28,7 +34,10 @@ impl Deliveries {
             Err(error) => Err(error),
         };
         match taken {
-            Ok(Some(to)) => self.flush(cx, transport, to),
+            Ok(Some((to, sequence))) => {
+                self.flush_messages(cx, transport, to, sequence..=sequence, &mut OrderedSet::new());
+                self.set_timer(cx, to);
+            }
             Ok(None) => {}
             Err(error) => cx.reply(ticket, Err(error)),
         }
@@ -59,14 +68,14 @@ impl Deliveries {
         }
     }
 
-    /// Keeps a message for transmission. Returns its receiver, or `None` if the message was for
-    /// this node and is already delivered.
+    /// Keeps a message for transmission. Returns its receiver and its number, or `None` if the
+    /// message was for this node and is already delivered.
     fn enqueue(
         &mut self,
         cx: &mut Context<'_>,
         ticket: Ticket,
         send: SendReliable,
-    ) -> Result<Option<NodeId>, CommandError> {
+    ) -> Result<Option<(NodeId, u64)>, CommandError> {
         let SendReliable {
             to,
             channel,
@@ -128,11 +137,11 @@ impl Deliveries {
             sent: None,
             tried: false,
         };
-        self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used)).add(outstanding);
-        Ok(Some(to))
+        let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
+        Ok(Some((to, outgoing.add(outstanding))))
     }
 
-    /// Transmits waiting messages as far as there is room, and sets the timer.
+    /// Transmits all waiting messages as far as there is room, and sets the timer.
     pub(super) fn flush(
         &mut self,
         cx: &mut Context<'_>,
@@ -140,25 +149,26 @@ impl Deliveries {
         to: NodeId,
     ) {
         let mut full = OrderedSet::new();
-        self.flush_messages(cx, transport, to, &mut full);
-        self.flush_newest(cx, transport, to, &mut full);
+        self.flush_messages(cx, transport, to, 0..=u64::MAX, &mut full);
+        let places = self.outgoing.get(&to).map(|outgoing| outgoing.newest.unsent());
+        self.flush_newest(cx, transport, to, &places.unwrap_or_default(), &mut full);
         self.set_timer(cx, to);
     }
 
-    /// Transmits waiting acknowledged messages. Adds the lanes without room to `full`.
+    /// Transmits the waiting messages with these numbers. Adds the lanes without room to `full`.
     fn flush_messages(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
+        mut numbers: RangeInclusive<u64>,
         full: &mut OrderedSet<Lane>,
     ) {
         let window = cx.config.delivery.relay_window;
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut impossible = Vec::new();
-        let mut next = outgoing.unsent_after(0);
-        while let Some(sequence) = next {
-            next = outgoing.unsent_after(sequence);
+        while let Some(sequence) = outgoing.first_unsent(&numbers) {
+            numbers = sequence + 1..=*numbers.end();
             let Some((lane, frame)) = outgoing.frame(sequence, full) else { continue };
             // The receiver's mailbox has asked to wait. Messages for others continue.
             if cx.routes.holds(to, &frame) {
@@ -252,12 +262,19 @@ impl Deliveries {
         }
         // There may be room now for messages that waited for a window: that of their place, or that
         // of relayed messages.
-        let window = cx.config.delivery.relay_window;
-        if self.outgoing.get(&from.node).is_some_and(|outgoing| outgoing.has_room(window)) {
+        if self.can_relay_more(cx, from.node) {
             return self.flush(cx, transport, from.node);
         }
-        self.flush_newest(cx, transport, from.node, &mut OrderedSet::new());
+        let places: Vec<u64> = acknowledgement.newest.iter().map(|(place, _)| *place).collect();
+        self.flush_newest(cx, transport, from.node, &places, &mut OrderedSet::new());
         self.set_timer(cx, from.node);
+    }
+
+    /// Whether messages wait that must go through other nodes, and the window has room for one.
+    fn can_relay_more(&self, cx: &Context<'_>, to: NodeId) -> bool {
+        let window = cx.config.delivery.relay_window;
+        self.outgoing.get(&to).is_some_and(|outgoing| outgoing.has_room(window))
+            && cx.routes.peer(to).is_none()
     }
 
     /// Fails expired messages and retransmits those that were not acknowledged.
@@ -273,10 +290,18 @@ impl Deliveries {
             self.counters.expired += 1;
             self.settle(cx, to, sequence, Err(CommandError::NotAcknowledged(to)));
         }
-        if let Some(outgoing) = self.outgoing.get_mut(&to) {
-            outgoing.retransmit(cx.now, &cx.config.delivery);
+        let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
+        let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
+        if self.can_relay_more(cx, to) {
+            self.flush(cx, transport, to);
+        } else {
+            let mut full = OrderedSet::new();
+            for sequence in messages {
+                self.flush_messages(cx, transport, to, sequence..=sequence, &mut full);
+            }
+            self.flush_newest(cx, transport, to, &places, &mut full);
+            self.set_timer(cx, to);
         }
-        self.flush(cx, transport, to);
         self.forget_idle(cx, to);
     }
 

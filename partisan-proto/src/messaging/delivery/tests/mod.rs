@@ -1,5 +1,6 @@
 //! Acknowledged messages between complete nodes with a trivial membership manager and network.
 
+mod backlog;
 mod causal;
 mod identifiers;
 mod newest;

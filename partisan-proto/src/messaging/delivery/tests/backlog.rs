@@ -1,0 +1,99 @@
+//! The work for one message does not grow with the number of messages that wait.
+
+use alloc::sync::Arc;
+
+use super::*;
+use crate::interface::{Lane, Send};
+use crate::messaging::relay::testing::{TestNode, id, instance};
+use crate::types::{ConnectionId, Member, NodeSpec};
+use crate::wire::Frame;
+
+const MESSAGES: u64 = 200;
+
+/// Lanes that are always full. Counts how often they are tried.
+#[derive(Default)]
+struct FullLanes {
+    attempts: u64,
+}
+
+impl Transport for FullLanes {
+    fn transmit(
+        &mut self,
+        _: &mut Context<'_>,
+        to: NodeId,
+        _: Lane,
+        _: Frame,
+    ) -> Result<ConnectionId, CommandError> {
+        self.attempts += 1;
+        Err(CommandError::QueueFull(to))
+    }
+
+    fn transmit_back(
+        &mut self,
+        _: &mut Context<'_>,
+        by: ConnectionId,
+        _: Frame,
+    ) -> Result<(), CommandError> {
+        Err(CommandError::NoSuchConnection(by))
+    }
+
+    fn is_open(&self, _: ConnectionId) -> bool {
+        true
+    }
+
+    fn next_hop(&self, _: NodeId) -> Option<NodeId> {
+        None
+    }
+
+    fn spec(&self, _: NodeId) -> Option<Arc<NodeSpec>> {
+        None
+    }
+
+    fn members(&self) -> Vec<Member> {
+        Vec::new()
+    }
+}
+
+/// A sender with [`MESSAGES`] waiting acknowledged messages, and as many monotonic ones. Each has
+/// its own key and its own time. The attempts so far are counted.
+fn backlog() -> (TestNode, Deliveries, FullLanes) {
+    let (config, mut lanes) = (Config::default(), FullLanes::default());
+    let (mut node, mut deliveries) = (TestNode::new(0, &config), Deliveries::new(&config));
+    node.connect(1);
+    for number in 0..MESSAGES {
+        node.now += Duration::from_millis(1);
+        let (to, channel, key) = (id(1), ChannelId::DEFAULT, Some(number));
+        let message = SendReliable { key, relay: true, ..SendReliable::new(to, "waits") };
+        deliveries.send(&mut node.context(), &mut lanes, Ticket(number), message);
+        let (destination, payload) = (Destination::Inbox, Bytes::new());
+        let newest = Send { to, channel, key, destination, relay: false, payload };
+        deliveries.send_newest(&mut node.context(), &mut lanes, newest).unwrap();
+    }
+    (node, deliveries, lanes)
+}
+
+#[test]
+fn a_message_is_tried_when_it_is_sent_and_when_a_lane_has_room() {
+    let (mut node, mut deliveries, mut lanes) = backlog();
+    assert_eq!(core::mem::take(&mut lanes.attempts), 2 * MESSAGES);
+    deliveries.drained(&mut node.context(), &mut lanes, id(1));
+    assert_eq!(lanes.attempts, MESSAGES, "once for each key");
+}
+
+#[test]
+fn an_acknowledgement_tries_no_other_message() {
+    let ((mut node, mut deliveries, _), mut lanes) = (backlog(), FullLanes::default());
+    let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
+    deliveries.acknowledged(&mut node.context(), &mut lanes, instance(1), &nothing);
+    assert_eq!(lanes.attempts, 0);
+}
+
+#[test]
+fn an_expired_message_tries_no_other_message() {
+    let ((mut node, mut deliveries, _), mut lanes) = (backlog(), FullLanes::default());
+    while let Some((at, timer)) = node.context().timers.next() {
+        node.now = at;
+        deliveries.fire(&mut node.context(), &mut lanes, timer);
+    }
+    assert_eq!((deliveries.counters().expired, lanes.attempts), (MESSAGES, 0));
+}
