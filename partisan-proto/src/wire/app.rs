@@ -36,6 +36,28 @@ impl DestinationName {
 }
 
 impl Destination {
+    /// Takes an encoded destination from the front of `body`.
+    pub(super) fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
+        let short = |_| DecodeError::Truncated;
+        match body.try_get_u8().map_err(short)? {
+            INBOX => Ok(Self::Inbox),
+            NAMED => {
+                let length = usize::from(body.try_get_u8().map_err(short)?);
+                if body.len() < length {
+                    return Err(DecodeError::Truncated);
+                }
+                let name = DestinationName::checked(body.split_to(length));
+                name.map(Self::Name).ok_or(DecodeError::BadHeader)
+            }
+            PROCESS => {
+                let birth = Incarnation::try_from(read_varint(body)?);
+                let birth = birth.map_err(|_| DecodeError::BadHeader)?;
+                Ok(Self::Process(ProcessAt { birth, serial: Serial(read_varint(body)?) }))
+            }
+            _ => Err(DecodeError::BadHeader),
+        }
+    }
+
     /// A destination with this name; `None` when the name is empty or longer than 255 bytes.
     #[must_use]
     pub fn name(name: &str) -> Option<Self> {
@@ -92,27 +114,9 @@ impl AppHeader {
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::BadHeader`].
     pub fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
-        match *body.first().ok_or(DecodeError::Truncated)? {
-            INBOX => Ok((Self::default(), body.slice(1..))),
-            NAMED => {
-                let length = usize::from(*body.get(1).ok_or(DecodeError::Truncated)?);
-                if body.len() < 2 + length {
-                    return Err(DecodeError::Truncated);
-                }
-                let name = DestinationName::checked(body.slice(2..2 + length));
-                let destination = Destination::Name(name.ok_or(DecodeError::BadHeader)?);
-                Ok((Self { destination }, body.slice(2 + length..)))
-            }
-            PROCESS => {
-                let mut rest = body.slice(1..);
-                let birth = Incarnation::try_from(read_varint(&mut rest)?);
-                let birth = birth.map_err(|_| DecodeError::BadHeader)?;
-                let serial = Serial(read_varint(&mut rest)?);
-                let destination = Destination::Process(ProcessAt { birth, serial });
-                Ok((Self { destination }, rest))
-            }
-            _ => Err(DecodeError::BadHeader),
-        }
+        let mut payload = body.clone();
+        let destination = Destination::take(&mut payload)?;
+        Ok((Self { destination }, payload))
     }
 }
 

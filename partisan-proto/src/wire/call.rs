@@ -83,19 +83,19 @@ pub(super) fn decode_header<T: for<'de> Deserialize<'de>>(
     body: &Bytes,
 ) -> Result<(T, Bytes), DecodeError> {
     match decode_header_and(body)? {
-        (header, [], rest) => Ok((header, rest)),
+        (header, [], end) => Ok((header, body.slice(end..))),
         (_, _, _) => Err(DecodeError::BadHeader),
     }
 }
 
 /// As [`decode_header`], but more bytes may follow the header within its length. They are the
-/// second value.
+/// second value. The third is where the rest of the body begins.
 pub(super) fn decode_header_and<T: for<'de> Deserialize<'de>>(
-    body: &Bytes,
-) -> Result<(T, &[u8], Bytes), DecodeError> {
+    body: &[u8],
+) -> Result<(T, &[u8], usize), DecodeError> {
     let [high, low] = *body.first_chunk::<2>().ok_or(DecodeError::Truncated)?;
     let end = 2 + usize::from(u16::from_be_bytes([high, low]));
     let header = body.get(2..end).ok_or(DecodeError::Truncated)?;
     let (header, more) = postcard::take_from_bytes(header).map_err(|_| DecodeError::BadHeader)?;
-    Ok((header, more, body.slice(end..)))
+    Ok((header, more, end))
 }

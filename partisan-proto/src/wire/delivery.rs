@@ -168,16 +168,18 @@ impl ReliableHeader {
         header_len(self) + self.terms.encoded_len()
     }
 
-    /// Reads what [`ReliableHeader::encode`] wrote, and returns the rest: destination and payload.
-    pub(super) fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let (header, mut more, rest): (Self, _, _) = decode_header_and(body)?;
-        if more.is_empty() {
-            return Ok((header, rest));
+    /// Reads what [`ReliableHeader::encode`] wrote and the destination. The rest is the payload.
+    pub(super) fn decode(mut body: Bytes) -> Result<(Self, Bytes), DecodeError> {
+        let (mut header, mut more, end): (Self, _, _) = decode_header_and(&body)?;
+        if !more.is_empty() {
+            header.terms = Terms::decode(&mut more, header.sequence)?;
         }
-        let terms = Terms::decode(&mut more, header.sequence)?;
-        let whole = more.is_empty().then_some(());
-        whole.ok_or(DecodeError::BadHeader)?;
-        Ok((Self { terms, ..header }, rest))
+        if !more.is_empty() {
+            return Err(DecodeError::BadHeader);
+        }
+        body.advance(end);
+        header.destination = Destination::take(&mut body)?;
+        Ok((header, body))
     }
 }
 

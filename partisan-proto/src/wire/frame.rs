@@ -269,7 +269,8 @@ impl Iterator for Frames {
             let destination = Destination::Inbox;
             Ok(Decoded::Frame(Frame::App { destination, payload }))
         } else {
-            let body = self.bytes.split_to(bytes).slice(FRAME_PREFIX..);
+            let mut body = self.bytes.split_to(bytes);
+            body.advance(FRAME_PREFIX);
             decode_outer(kind, body, self.limit)
         };
         if decoded.is_err() {
@@ -336,9 +337,7 @@ fn decode_body(kind: u8, body: Bytes) -> Result<Decoded, DecodeError> {
             Frame::Newest { header: Box::new(header), payload }
         }
         RELIABLE => {
-            let (header, rest) = ReliableHeader::decode(&body)?;
-            let (AppHeader { destination }, payload) = AppHeader::decode(&rest)?;
-            let header = ReliableHeader { destination, ..header };
+            let (header, payload) = ReliableHeader::decode(body)?;
             Frame::Reliable { header: Box::new(header), payload }
         }
         REPLY => {

@@ -1,6 +1,8 @@
 //! The causal order of one label: which messages precede others, and which wait for others.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
@@ -17,6 +19,40 @@ pub(super) struct Waiting {
     pub(super) header: CausalHeader,
     pub(super) arrival: Arrival,
     pub(super) since: Instant,
+}
+
+/// The place of a sent message in its order. The sender keeps it until the acknowledgement.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Stamp {
+    /// The incarnation of the receiver.
+    pub(super) to: Instance,
+    pub(super) label: LabelId,
+    pub(super) number: u64,
+    /// A message that the receiver must deliver first. In a stream to one node there is no other,
+    /// so this one needs no allocation.
+    after: Option<Dependency>,
+    more: Option<Box<Dependencies>>,
+}
+
+/// Earlier messages to the same receiver, and to others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Dependencies {
+    after: Vec<Dependency>,
+    elsewhere: Vec<Elsewhere>,
+}
+
+impl Stamp {
+    /// The stamp as it is transmitted.
+    pub(super) fn header(&self) -> CausalHeader {
+        let (after, elsewhere) = match self.more.as_deref() {
+            None => (Bounded::from_first(self.after), Bounded::new()),
+            Some(more) => (
+                Bounded::from_first(self.after.iter().chain(&more.after).copied()),
+                Bounded::from_first(more.elsewhere.iter().copied()),
+            ),
+        };
+        CausalHeader { label: self.label, number: self.number, after, elsewhere }
+    }
 }
 
 /// The number of a message and when it was sent or delivered.
@@ -45,32 +81,33 @@ pub(super) struct Causal {
 }
 
 impl Causal {
-    /// The causal header of the next message to `to`.
+    /// The stamp of the next message to `to`. The settings keep `most` within what a header holds.
     pub(super) fn stamp(
         &mut self,
         now: Instant,
         (label, to): (LabelId, Instance),
         patience: Duration,
         most: usize,
-    ) -> Result<CausalHeader, CommandError> {
+    ) -> Result<Stamp, CommandError> {
         if self.barrier.len() >= most {
             self.forget_old(now, patience);
         }
-        let (mut after, mut elsewhere) = (Bounded::new(), Bounded::new());
+        if self.barrier.len() > most {
+            return Err(CommandError::TooManyDependencies { limit: most });
+        }
+        let mut stamp = Stamp { to, label, number: self.sent + 1, after: None, more: None };
         for ((receiver, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
-            let full = match *receiver == to {
-                true => after.push(message).is_err(),
-                false => {
-                    let age = age(now, dated.at);
-                    elsewhere.push(Elsewhere { to: *receiver, message, age }).is_err()
-                }
-            };
-            if full || after.len() + elsewhere.len() > most {
-                return Err(CommandError::TooManyDependencies { limit: most });
+            if *receiver != to {
+                let elsewhere = Elsewhere { to: *receiver, message, age: age(now, dated.at) };
+                stamp.more.get_or_insert_default().elsewhere.push(elsewhere);
+            } else if stamp.after.is_some() {
+                stamp.more.get_or_insert_default().after.push(message);
+            } else {
+                stamp.after = Some(message);
             }
         }
-        Ok(CausalHeader { label, number: self.sent + 1, after, elsewhere })
+        Ok(stamp)
     }
 
     /// Skips this many numbers.
@@ -84,7 +121,7 @@ impl Causal {
     /// the barrier, because it names them itself.
     pub(super) fn sent(&mut self, now: Instant, me: Instance, to: Instance) {
         self.sent += 1;
-        self.barrier.retain(|(receiver, _), _| *receiver != to);
+        self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == me);
         self.barrier.insert((to, me), Dated { number: self.sent, at: now });
     }
 
@@ -146,10 +183,20 @@ impl Causal {
         }
     }
 
+    /// Notes a message as delivered if neither it nor any other one has to wait. Returns whether it
+    /// did.
+    pub(super) fn pass(&mut self, cx: &Context<'_>, from: Instance, header: &CausalHeader) -> bool {
+        let passes = self.waiting.is_empty() && self.is_ready(cx, header, cx.now);
+        if passes {
+            self.deliver(cx, from, header);
+        }
+        passes
+    }
+
     /// Accepts a message that arrived, or returns `false` if too many messages wait. A message that
     /// need not wait is always accepted, because others may wait for it.
     pub(super) fn take(&mut self, cx: &Context<'_>, waiting: Waiting, most: usize) -> bool {
-        let taken = self.waiting.len() < most || self.is_ready(cx, &waiting);
+        let taken = self.waiting.len() < most || self.is_ready(cx, &waiting.header, waiting.since);
         if taken {
             self.waiting.push_back(waiting);
         }
@@ -160,7 +207,8 @@ impl Causal {
     /// it is delivered although another one is missing.
     pub(super) fn next(&mut self, cx: &Context<'_>, patience: Duration) -> Option<(Waiting, bool)> {
         self.looked = cx.now;
-        let (place, patient) = match self.waiting.iter().position(|one| self.is_ready(cx, one)) {
+        let is_ready = |one: &Waiting| self.is_ready(cx, &one.header, one.since);
+        let (place, patient) = match self.waiting.iter().position(is_ready) {
             Some(place) => (place, true),
             None => {
                 let first = self.waiting.front()?;
@@ -171,12 +219,12 @@ impl Causal {
             }
         };
         let waiting = self.waiting.remove(place)?;
-        self.deliver(cx.now, cx.me.instance, &waiting);
+        self.deliver(cx, waiting.from, &waiting.header);
         Some((waiting, patient))
     }
 
-    fn is_ready(&self, cx: &Context<'_>, waiting: &Waiting) -> bool {
-        waiting.header.after.iter().all(|before| self.is_over(cx, *before, waiting.since))
+    fn is_ready(&self, cx: &Context<'_>, header: &CausalHeader, since: Instant) -> bool {
+        header.after.iter().all(|before| self.is_over(cx, *before, since))
     }
 
     /// Whether a message for this node was delivered, or neither it nor any message that it stands
@@ -199,11 +247,11 @@ impl Causal {
 
     /// Notes a delivered message. The messages that precede it also precede the next messages of
     /// this node.
-    fn deliver(&mut self, now: Instant, me: Instance, waiting: &Waiting) {
-        let number = waiting.header.number;
-        let last = self.delivered.entry(waiting.from).or_insert(Dated { number, at: now });
+    fn deliver(&mut self, cx: &Context<'_>, from: Instance, header: &CausalHeader) {
+        let (now, me, number) = (cx.now, cx.me.instance, header.number);
+        let last = self.delivered.entry(from).or_insert(Dated { number, at: now });
         (last.number, last.at) = (last.number.max(number), now);
-        for Elsewhere { to, message, age } in waiting.header.elsewhere.iter().copied() {
+        for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
             if to == me {
                 continue;
             }
@@ -226,9 +274,13 @@ impl Causal {
         let waits = self.waiting.front().map(|first| first.since + patience);
         let expired = self.waiting.iter().map(|one| one.since + expiry);
         let expires = expired.into_iter().find(|at| *at > self.looked);
-        let holds = !self.barrier.is_empty() || !self.delivered.is_empty();
-        let tidy = holds.then_some(self.tidied + patience);
+        let tidy = (!self.is_empty()).then_some(self.tidied + patience);
         waits.into_iter().chain(expires).chain(tidy).min()
+    }
+
+    /// Whether there are no entries that could become old. The first one needs the timer.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.barrier.is_empty() && self.delivered.is_empty()
     }
 
     pub(super) fn is_waiting(&self) -> bool {

@@ -306,13 +306,13 @@ impl Incoming {
         }
         self.waiting.remove(&sequence);
         self.arrived(sequence);
-        if sequence > self.upto {
-            self.above.insert(sequence);
+        if sequence.checked_sub(1) == Some(self.upto) {
+            self.upto = sequence;
             self.advance();
-            if sequence > self.upto {
-                let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
-                self.released.extend(next.map(|(_, waits)| *waits));
-            }
+        } else if sequence > self.upto {
+            self.above.insert(sequence);
+            let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
+            self.released.extend(next.map(|(_, waits)| *waits));
         }
         true
     }

@@ -81,6 +81,7 @@
 //! Unlike them, this module drops duplicates, keeps causality across third parties and for many
 //! labels, and bounds its tables.
 
+mod ascending;
 mod causal;
 mod incoming;
 mod monotonic;

@@ -3,10 +3,12 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
-use core::ops::{RangeBounds, RangeInclusive};
+use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use super::ascending::AscendingMap;
+use super::causal::Stamp;
 use super::newest::Newest;
 use super::reused_numbers::MAX_NUMBER;
 use super::times::Times;
@@ -15,8 +17,7 @@ use crate::interface::{Lane, Parcel};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Duration, Instance, Instant, NodeId, Ticket};
 use crate::wire::{
-    Acknowledgement, CausalHeader, Destination, Frame, InOrder, RelayedFrame, ReliableHeader,
-    StableHasher, Terms,
+    Acknowledgement, Destination, Frame, InOrder, RelayedFrame, ReliableHeader, StableHasher, Terms,
 };
 
 /// A message that is kept until it is acknowledged.
@@ -28,8 +29,8 @@ pub(super) struct Outstanding {
     pub(super) payload: Bytes,
     /// Whether it may go through other nodes.
     pub(super) relay: bool,
-    /// For causal messages: the incarnation of the receiver, and the causal header.
-    pub(super) causal: Option<(Instance, Box<CausalHeader>)>,
+    /// Its place in a causal order, if it has a label.
+    pub(super) causal: Option<Stamp>,
     /// Whether the receiver must deliver it after the earlier messages of its lane.
     pub(super) ordered: bool,
     /// The identifier that the application gave it.
@@ -47,8 +48,7 @@ pub(super) struct Outstanding {
 pub(super) struct Outgoing {
     /// The number of the last one.
     last: u64,
-    /// In boxes, because the map moves its entries.
-    messages: OrderedMap<u64, Box<Outstanding>>,
+    messages: AscendingMap<u64, Outstanding>,
     /// The messages that wait for transmission.
     unsent: OrderedSet<u64>,
     /// The ordered messages, by channel and key.
@@ -100,8 +100,8 @@ impl Outgoing {
         let newest = core::mem::take(&mut self.newest);
         let old = core::mem::replace(self, Self { last: known, newest, ..Self::default() });
         self.renumbered = true;
-        for (_, message) in old.messages {
-            self.add(Outstanding { sent: None, tried: false, ..*message });
+        for message in old.messages.into_values() {
+            self.add(Outstanding { sent: None, tried: false, ..message });
         }
         true
     }
@@ -115,15 +115,17 @@ impl Outgoing {
         if message.ordered {
             self.ordered.entry(message.lane).or_default().insert(self.last);
         }
-        self.messages.insert(self.last, Box::new(message));
+        self.messages.push(self.last, message);
         self.last
     }
 
-    pub(super) fn remove(&mut self, sequence: u64) -> Option<Box<Outstanding>> {
-        let message = self.messages.remove(&sequence)?;
+    pub(super) fn remove(&mut self, sequence: u64) -> Option<Outstanding> {
+        let message = self.messages.remove(sequence)?;
         self.expiries.remove(message.expires, sequence);
         self.relayable -= usize::from(message.relay);
-        if let Some(order) = self.ordered.get_mut(&message.lane) {
+        if message.ordered
+            && let Some(order) = self.ordered.get_mut(&message.lane)
+        {
             order.remove(&sequence);
             if order.is_empty() {
                 self.ordered.remove(&message.lane);
@@ -157,38 +159,38 @@ impl Outgoing {
     }
 
     pub(super) fn all(&self) -> Vec<u64> {
-        self.messages.keys().copied().collect()
+        self.messages.iter().map(|(sequence, _)| sequence).collect()
     }
 
     /// The messages that are not on their way on a connection.
     pub(super) fn not_under_way(&self) -> Vec<u64> {
         let waits = |message: &Outstanding| !matches!(message.sent, Some((Some(_), _)));
         let waiting = self.messages.iter().filter(|(_, message)| waits(message));
-        waiting.map(|(sequence, _)| *sequence).collect()
+        waiting.map(|(sequence, _)| sequence).collect()
     }
 
     /// The messages that are for another incarnation of the receiver.
     pub(super) fn for_other_incarnations(&self, instance: Instance) -> Vec<u64> {
         let bound = |message: &Outstanding| {
-            message.causal.as_ref().is_some_and(|(peer, _)| *peer != instance)
+            message.causal.as_ref().is_some_and(|stamp| stamp.to != instance)
         };
         let others = self.messages.iter().filter(|(_, message)| bound(message));
-        others.map(|(sequence, _)| *sequence).collect()
+        others.map(|(sequence, _)| sequence).collect()
     }
 
     /// Whether a message may go through other nodes now, if up to `window` may at a time.
     pub(super) fn may_relay(&self, sequence: u64, window: usize) -> bool {
-        self.relayed < window && self.messages.get(&sequence).is_some_and(|message| message.relay)
+        self.relayed < window && self.messages.get(sequence).is_some_and(|message| message.relay)
     }
 
     /// Whether a message is on its way through other nodes.
     pub(super) fn is_relayed(&self, sequence: u64) -> bool {
-        self.messages.get(&sequence).is_some_and(|message| matches!(message.sent, Some((None, _))))
+        self.messages.get(sequence).is_some_and(|message| matches!(message.sent, Some((None, _))))
     }
 
     /// A message in the form for other nodes to forward.
     pub(super) fn parcel(&self, to: NodeId, sequence: u64) -> Option<Parcel> {
-        let message = self.messages.get(&sequence)?;
+        let message = self.messages.get(sequence)?;
         let Lane { channel, key } = message.lane;
         let (floor, terms) = (self.floor(sequence), self.terms(sequence, message));
         let cargo = RelayedFrame::Reliable { sequence, floor, terms };
@@ -198,7 +200,7 @@ impl Outgoing {
 
     /// The lowest number that is not acknowledged yet.
     fn floor(&self, sequence: u64) -> u64 {
-        self.messages.keys().next().copied().unwrap_or(sequence)
+        self.messages.first_key().unwrap_or(sequence)
     }
 
     /// The order and identifier of a message for its receiver. The order skips messages that
@@ -214,9 +216,9 @@ impl Outgoing {
 
     /// A message in the form for transmission, and its lane. `None` if the lane is in `full`.
     pub(super) fn frame(&self, sequence: u64, full: &OrderedSet<Lane>) -> Option<(Lane, Frame)> {
-        let message = self.messages.get(&sequence).filter(|one| !full.contains(&one.lane))?;
+        let message = self.messages.get(sequence).filter(|one| !full.contains(&one.lane))?;
         let floor = self.floor(sequence);
-        let causal = message.causal.as_ref().map(|(_, header)| (**header).clone());
+        let causal = message.causal.as_ref().map(Stamp::header);
         let destination = message.destination.clone();
         let terms = self.terms(sequence, message);
         let header = Box::new(ReliableHeader { sequence, floor, causal, terms, destination });
@@ -227,7 +229,7 @@ impl Outgoing {
     /// whether it was transmitted before.
     pub(super) fn sent(&mut self, sequence: u64, by: Option<ConnectionId>, now: Instant) -> bool {
         self.unsent.remove(&sequence);
-        let Some(message) = self.messages.get_mut(&sequence) else { return false };
+        let Some(message) = self.messages.get_mut(sequence) else { return false };
         message.sent = Some((by, now));
         self.on_the_way.insert(now, sequence);
         self.relayed += usize::from(by.is_none());
@@ -251,8 +253,8 @@ impl Outgoing {
     fn send_again(&mut self, which: impl Fn(Option<ConnectionId>) -> bool) {
         for (sequence, message) in self.messages.iter_mut() {
             if let Some((by, at)) = message.sent.take_if(|(by, _)| which(*by)) {
-                self.on_the_way.remove(at, *sequence);
-                self.unsent.insert(*sequence);
+                self.on_the_way.remove(at, sequence);
+                self.unsent.insert(sequence);
                 self.relayed -= usize::from(by.is_none());
             }
         }
@@ -274,16 +276,16 @@ impl Outgoing {
 
     /// The messages in a range of numbers that were transmitted at least once. Only a faulty peer
     /// acknowledges others.
-    fn tried(&self, range: impl RangeBounds<u64>) -> impl Iterator<Item = u64> {
-        let tried = self.messages.range(range).filter(|(_, message)| message.tried);
-        tried.map(|(sequence, _)| *sequence)
+    fn tried(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+        let tried = self.messages.between(first, last).filter(|(_, message)| message.tried);
+        tried.map(|(sequence, _)| sequence)
     }
 
     /// The messages that an acknowledgement confirms.
     pub(super) fn acknowledged(&mut self, of: &Acknowledgement) -> Vec<u64> {
-        let mut found: Vec<u64> = self.tried(..=of.upto).collect();
-        for (first, last) in of.also.iter().filter(|(first, last)| first <= last) {
-            found.extend(self.tried(*first..=*last));
+        let mut found: Vec<u64> = self.tried(0, of.upto).collect();
+        for (first, last) in of.also.iter() {
+            found.extend(self.tried(*first, *last));
         }
         found.dedup();
         if !found.is_empty() {
@@ -308,6 +310,11 @@ impl Outgoing {
         expires.into_iter().chain(again).chain(newest).min()
     }
 
+    /// Whether [`Self::due`] may depend on this message.
+    pub(super) fn may_be_due_first(&self, sequence: u64) -> bool {
+        self.expiries.may_be_first(sequence) || self.on_the_way.may_be_first(sequence)
+    }
+
     pub(super) fn expired(&self, now: Instant) -> Vec<u64> {
         self.expiries.due(now, Duration::ZERO)
     }
@@ -325,7 +332,7 @@ impl Outgoing {
         let places = self.newest.retransmit(now, patience);
         let again = !places.is_empty() || !late.is_empty();
         for &sequence in &late {
-            let message = self.messages.get_mut(&sequence);
+            let message = self.messages.get_mut(sequence);
             if let Some((by, at)) = message.and_then(|message| message.sent.take()) {
                 self.on_the_way.remove(at, sequence);
                 self.relayed -= usize::from(by.is_none());

@@ -54,7 +54,10 @@ impl Deliveries {
         // The sender has given up the messages below the floor. Messages that waited for them are
         // delivered first.
         incoming.give_up_below(header.floor.min(sequence));
-        self.deliver_released(cx, from);
+        let holds = incoming.held() > 0;
+        if holds {
+            self.deliver_released(cx, from);
+        }
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let content_hash = hash_content(&header.destination, &payload);
         let novelty = match incoming.judge(sequence, header.floor, ahead as u64) {
@@ -81,7 +84,9 @@ impl Deliveries {
             Novelty::Waits => self.counters.duplicates += 1,
             Novelty::TooFar => self.counters.refused += 1,
         }
-        self.deliver_released(cx, from);
+        if holds {
+            self.deliver_released(cx, from);
+        }
     }
 
     fn take_causal(
@@ -97,6 +102,9 @@ impl Deliveries {
         let Some(barrier) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
+        if !barrier.is_empty() && barrier.pass(cx, from, &header) {
+            return self.deliver(cx, from, sequence, arrival);
+        }
         let waiting = Waiting { from, sequence, header, arrival, since };
         if barrier.take(cx, waiting, most) {
             if let Some(incoming) = self.incoming.get_mut(&from.node) {
@@ -234,7 +242,7 @@ impl Deliveries {
             self.counters.duplicates += 1;
         }
         // Messages of an earlier incarnation are not acknowledged.
-        if let Some(incoming) = self.incoming.get_mut(&from.node)
+        if let Some(incoming) = incoming
             && incoming.delivered(from, sequence)
         {
             incoming.keeps(sequence, terms.order);

@@ -10,9 +10,10 @@
 //!   twice.
 //! - With new randomness from the driver, the sender skips a random count of numbers.
 
+use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
-use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::ordered::OrderedSet;
 use crate::wire::{Destination, StableHasher};
 
 /// For how many messages of one sender hashes are kept.
@@ -40,20 +41,31 @@ pub(crate) fn hash_payload(start: u64, payload: &[u8]) -> u64 {
     rest.iter().fold(hash, |hash, byte| add(hash, u64::from(*byte)))
 }
 
-/// The hashes of the last messages, by number.
+/// The numbers of the last messages, in ascending order, with their hashes.
 #[derive(Debug, Default, Hash)]
-pub(super) struct ContentHashes(OrderedMap<u64, u64>);
+pub(super) struct ContentHashes(VecDeque<(u64, u64)>);
 
 impl ContentHashes {
     pub(super) fn add(&mut self, sequence: u64, content_hash: u64) {
-        self.0.insert(sequence, content_hash);
+        match self.place(sequence) {
+            Ok(place) => self.0[place].1 = content_hash,
+            Err(place) => self.0.insert(place, (sequence, content_hash)),
+        }
         if self.0.len() > MAX_HASHES {
-            self.0.pop_first();
+            self.0.pop_front();
         }
     }
 
     pub(super) fn get(&self, sequence: u64) -> Option<u64> {
-        self.0.get(&sequence).copied()
+        self.place(sequence).ok().map(|place| self.0[place].1)
+    }
+
+    /// Where a number is, or else belongs. Most belong at the end.
+    fn place(&self, sequence: u64) -> Result<usize, usize> {
+        match self.0.back() {
+            Some((last, _)) if *last < sequence => Err(self.0.len()),
+            _ => self.0.binary_search_by_key(&sequence, |(number, _)| *number),
+        }
     }
 }
 

@@ -36,7 +36,9 @@ impl Deliveries {
         match taken {
             Ok(Some((to, sequence))) => {
                 self.flush_messages(cx, transport, to, sequence..=sequence, &mut OrderedSet::new());
-                self.set_timer(cx, to);
+                if self.outgoing.get(&to).is_some_and(|all| all.may_be_due_first(sequence)) {
+                    self.set_timer(cx, to);
+                }
             }
             Ok(None) => {}
             Err(error) => cx.reply(ticket, Err(error)),
@@ -112,10 +114,13 @@ impl Deliveries {
                 let peer = cx.routes.check(to)?.instance;
                 let (patience, most) = (config.causal_patience, config.max_dependencies);
                 let barrier = self.labels.entry(label).or_default();
-                let header = barrier.stamp(cx.now, (label, peer), patience, most)?;
+                let stamp = barrier.stamp(cx.now, (label, peer), patience, most)?;
+                let was_empty = barrier.is_empty();
                 barrier.sent(cx.now, cx.me.instance, peer);
-                self.set_causal_timer(cx);
-                Some((peer, Box::new(header)))
+                if was_empty {
+                    self.set_causal_timer(cx);
+                }
+                Some(stamp)
             }
         };
         let keep = expires.unwrap_or(config.expire_after).min(config.expire_after);
@@ -229,13 +234,13 @@ impl Deliveries {
         let Some(message) = outgoing.remove(sequence) else { return };
         self.outstanding -= 1;
         self.bytes -= message.payload.len();
-        if let Some((peer, header)) = message.causal
-            && let Some(causal) = self.labels.get_mut(&header.label)
+        if let Some(stamp) = &message.causal
+            && let Some(causal) = self.labels.get_mut(&stamp.label)
         {
             let me = cx.me.instance;
             match result {
-                Ok(_) => causal.delivered_to(peer, me, header.number),
-                Err(_) => causal.failed(cx.now, peer, me, &header),
+                Ok(_) => causal.delivered_to(stamp.to, me, stamp.number),
+                Err(_) => causal.failed(cx.now, stamp.to, me, &stamp.header()),
             }
         }
         cx.reply(message.ticket, result);

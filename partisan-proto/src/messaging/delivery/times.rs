@@ -1,9 +1,9 @@
 //! The times at which something is due for numbered messages.
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::ascending::AscendingMap;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant};
 
@@ -13,66 +13,42 @@ use crate::types::{Duration, Instant};
 /// queue and removed at its front. In any other order, one costs a search.
 #[derive(Debug, Default)]
 pub(super) struct Times {
-    /// In ascending order. The first entry is never a removed one.
-    queue: VecDeque<Entry>,
-    /// How many removed entries are in the queue. They are at most half of it.
-    removed: usize,
+    queue: AscendingMap<(Instant, u64), ()>,
     /// Entries that were added after later ones.
     others: OrderedSet<(Instant, u64)>,
-}
-
-#[derive(Debug)]
-struct Entry {
-    key: (Instant, u64),
-    removed: bool,
 }
 
 impl Times {
     pub(super) fn insert(&mut self, at: Instant, number: u64) {
         let key = (at, number);
-        if self.queue.back().is_none_or(|last| last.key < key) {
-            self.queue.push_back(Entry { key, removed: false });
-        } else {
-            self.others.insert(key);
+        match self.queue.can_push(key) {
+            true => self.queue.push(key, ()),
+            false => _ = self.others.insert(key),
         }
     }
 
     pub(super) fn remove(&mut self, at: Instant, number: u64) {
-        let key = (at, number);
-        if self.queue.front().is_some_and(|first| first.key == key) {
-            self.queue.pop_front();
-        } else if !self.others.remove(&key)
-            && let Ok(place) = self.queue.binary_search_by_key(&key, |entry| entry.key)
-        {
-            self.removed += usize::from(!self.queue[place].removed);
-            self.queue[place].removed = true;
-        }
-        self.drop_removed();
-    }
-
-    /// Drops the removed entries that stand at the front, and all if they are more than half.
-    fn drop_removed(&mut self) {
-        while self.queue.front().is_some_and(|first| first.removed) {
-            self.queue.pop_front();
-            self.removed -= 1;
-        }
-        if self.removed > self.queue.len() / 2 {
-            self.queue.retain(|entry| !entry.removed);
-            self.removed = 0;
+        if self.queue.remove((at, number)).is_none() {
+            self.others.remove(&(at, number));
         }
     }
 
     pub(super) fn first(&self) -> Option<Instant> {
-        let queued = self.queue.front().map(|entry| entry.key.0);
+        let queued = self.queue.first_key().map(|(at, _)| at);
         let other = self.others.first().map(|(at, _)| *at);
         queued.into_iter().chain(other).min()
+    }
+
+    /// Whether a message may have the first time. `false` is certain.
+    pub(super) fn may_be_first(&self, number: u64) -> bool {
+        let is_it = |(_, first): (Instant, u64)| first == number;
+        self.queue.first_key().is_some_and(is_it) || self.others.first().copied().is_some_and(is_it)
     }
 
     /// The messages whose time was `delay` ago or earlier, in the order of their times.
     pub(super) fn due(&self, now: Instant, delay: Duration) -> Vec<u64> {
         let is_due = |(at, _): &(Instant, u64)| *at + delay <= now;
-        let queued = self.queue.iter().take_while(|entry| is_due(&entry.key));
-        let queued = queued.filter(|entry| !entry.removed).map(|entry| entry.key);
+        let queued = self.queue.front(is_due).map(|(key, ())| key);
         let others = self.others.iter().copied().take_while(is_due);
         let mut due: Vec<_> = queued.chain(others).collect();
         due.sort_unstable();
@@ -116,20 +92,7 @@ mod tests {
                 prop_assert_eq!(times.first(), all.first().map(|(at, _)| *at));
                 let due = all.iter().take_while(|(due, _)| *due <= at(7));
                 prop_assert_eq!(times.due(at(10), Duration::from_secs(3)), due.map(|(_, it)| *it).collect::<Vec<_>>());
-                prop_assert!(times.removed <= times.queue.len() / 2);
             }
         }
-    }
-
-    /// One message that stays must not keep the entries of all that go.
-    #[test]
-    fn removed_entries_take_little_memory() {
-        let mut times = Times::default();
-        times.insert(at(0), 0);
-        for number in 1..10_000 {
-            times.insert(at(number), number);
-            times.remove(at(number), number);
-        }
-        assert!(times.queue.len() < 4 && times.first() == Some(at(0)));
     }
 }
