@@ -56,10 +56,14 @@ fn on_their_way(senders: usize, size: usize) -> usize {
 }
 
 /// The configuration that both nodes need for this.
-pub(crate) fn config() -> Config {
-    let options = ChannelOptions { compression: Compression::Lz4, ..ChannelOptions::default() };
-    let name = ChannelName::new(COMPRESSED).expect("a legal name");
-    let channels = Channels::new([(name, options)]).expect("a legal channel");
+pub(crate) fn config(lanes: u8) -> Config {
+    let channel = |name, compression| {
+        let name = ChannelName::new(name).expect("a legal name");
+        (name, ChannelOptions { compression, ..ChannelOptions::lanes(lanes) })
+    };
+    let channels =
+        [channel("default", Compression::default()), channel(COMPRESSED, Compression::Lz4)];
+    let channels = Channels::new(channels).expect("legal channels");
     let mut config = Config { channels, ..Config::default() };
     config.delivery.labels = vec![label()];
     config

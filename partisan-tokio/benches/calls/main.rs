@@ -2,7 +2,7 @@
 //! ones. Also measures monitors and servers. Run it with `cargo bench -p partisan-tokio --bench
 //! calls`, or with `-- --quick` for a short run. Other options: `--only NAME` (`calls`, `monitors`,
 //! `deliveries`, `servers`, `statem`), `--callers N`, `--size BYTES`,
-//! `--rounds N`, `--millis N`.
+//! `--lanes N`, `--rounds N`, `--millis N`.
 //!
 //! Two nodes run in one process, each on its own runtime with one thread, connected by loopback
 //! TCP. The bare stream (`bare.rs`) connects the same two runtimes. *Process* is `Node::call_bytes`
@@ -38,6 +38,7 @@ struct Plan {
     /// The duration of one measurement in one round.
     time: Duration,
     rounds: usize,
+    lanes: u8,
     only: Option<String>,
     callers: Option<usize>,
     size: Option<usize>,
@@ -55,6 +56,7 @@ impl Plan {
         Self {
             time: Duration::from_millis(time as u64),
             rounds: number("--rounds").unwrap_or(if quick { 1 } else { 3 }).max(1),
+            lanes: value("--lanes").and_then(|lanes| lanes.parse().ok()).unwrap_or(1),
             only: value("--only").cloned(),
             callers: number("--callers"),
             size: number("--size"),
@@ -107,7 +109,7 @@ fn main() {
     if plan.wants("statem") {
         servers::statem(&plan);
     }
-    let bench = Bench::start();
+    let bench = Bench::start(plan.lanes);
     if plan.wants("servers") {
         servers::servers(&plan, &bench);
     }
@@ -127,9 +129,9 @@ fn runtime() -> Runtime {
     builder.worker_threads(1).enable_all().build().expect("threads can be started")
 }
 
-async fn node(name: &str) -> Node {
+async fn node(name: &str, lanes: u8) -> Node {
     let name = NodeName::new(name).expect("a legal name");
-    Node::start(Settings::new(name).config(deliveries::config())).await.expect("a free port")
+    Node::start(Settings::new(name).config(deliveries::config(lanes))).await.expect("a free port")
 }
 
 /// Answers each request with its own payload.
@@ -148,11 +150,11 @@ async fn ends(mut process: Process) {
 }
 
 impl Bench {
-    fn start() -> Self {
+    fn start(lanes: u8) -> Self {
         let (here, there) = (runtime(), runtime());
         let arrived = Arc::default();
         let (server, echo, address) = there.block_on(async {
-            let server = node("server@127.0.0.1").await;
+            let server = node("server@127.0.0.1", lanes).await;
             let inbox = server.inbox().expect("nobody else took it");
             tokio::spawn(deliveries::count(inbox, Arc::clone(&arrived)));
             let echo = server.spawn(echo).await.expect("room for one");
@@ -164,7 +166,7 @@ impl Bench {
             (server, echo, address)
         });
         let (client, bare) = here.block_on(async {
-            let client = node("client@127.0.0.1").await;
+            let client = node("client@127.0.0.1", lanes).await;
             let contact = Contact::from(&*server.spec());
             client.sync_join(contact, PATIENCE).await.expect("the server is there");
             (client, Bare::connect(address).await)

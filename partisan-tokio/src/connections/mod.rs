@@ -6,6 +6,7 @@ pub(crate) mod network;
 mod queue;
 pub(crate) mod reach;
 mod reader;
+mod reliable;
 mod serve;
 mod writer;
 
@@ -204,9 +205,9 @@ impl Connection {
         self.phase.subscribe()
     }
 
-    /// The core has handled another frame, and all resulting actions are performed.
-    pub(crate) fn frame_handled(&self) {
-        self.handled.fetch_add(1, Ordering::Release);
+    /// The core has handled more frames, and all resulting actions are performed.
+    pub(crate) fn frames_handled(&self, count: u64) {
+        self.handled.fetch_add(count, Ordering::Release);
         self.progress.notify_waiters();
     }
 

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, Sleep, sleep};
 
+use super::reliable::ReliableRun;
 use super::{Connection, Gate, Lane, Surroundings};
 use crate::messaging::interception::Arrival;
 use crate::messaging::mailbox::MailboxQueue;
@@ -74,6 +75,8 @@ pub(crate) struct Reader {
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
+    /// Acknowledged messages that are not passed to the core yet.
+    reliable: ReliableRun,
     /// How many frames were passed to the core.
     handed_over: u64,
     /// How many frames the core must have handled before messages may go past it: they must not overtake
@@ -122,6 +125,7 @@ impl Reader {
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
+            reliable: ReliableRun::default(),
             handed_over: 0,
             barrier: 0,
             followed: 0,
@@ -292,7 +296,11 @@ impl Reader {
     ) -> Result<usize, CloseReason> {
         let mut frames = 0;
         let missing = loop {
-            match self.next_frame(around.max_frame) {
+            let next = self.next_frame(around.max_frame);
+            if matches!(&next, Ok(Decoded::Frame(frame)) if self.reliable.ends_before(frame)) {
+                self.pass_on(connection, around).await?;
+            }
+            match next {
                 Ok(Decoded::Frame(Frame::Hello(hello))) if around.tls.is_some() && !self.shaken => {
                     let waits = connection.id.is_dialled() && hello.begins_tls();
                     connection.received.add(0, 1);
@@ -308,6 +316,12 @@ impl Reader {
                 {
                     frames += 1;
                     self.keep(Arrived { destination, payload });
+                }
+                Ok(Decoded::Frame(frame @ Frame::Reliable { .. }))
+                    if !around.interception.is_active() =>
+                {
+                    frames += 1;
+                    self.reliable.push(frame);
                 }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;
@@ -333,8 +347,24 @@ impl Reader {
             }
         };
         connection.received.add(0, frames);
-        self.deliver(connection, around).await?;
+        self.pass_on(connection, around).await?;
         missing
+    }
+
+    /// Delivers the plain messages that were kept, and passes the acknowledged ones that followed
+    /// them to the core.
+    async fn pass_on(
+        &mut self,
+        connection: &Arc<Connection>,
+        around: &Surroundings,
+    ) -> Result<(), CloseReason> {
+        self.deliver(connection, around).await?;
+        let count = self.reliable.hand_over(connection, around).await?;
+        if count > 0 {
+            self.handed_over += count;
+            self.barrier = self.handed_over;
+        }
+        Ok(())
     }
 
     /// Keeps an application message until all frames of the read are decoded.
@@ -380,7 +410,7 @@ impl Reader {
             mut frame if frame.has_payload() => {
                 // Calls and signals of processes must not overtake messages that were sent
                 // before them, nor the other way round.
-                self.deliver(connection, around).await?;
+                self.pass_on(connection, around).await?;
                 if is_of_call(&frame) && (self.barrier == 0 || self.has_passed(connection).await) {
                     self.unseen = true;
                     match around.take_call(connection, frame) {
@@ -488,10 +518,7 @@ impl Reader {
                 (None, _) => {}
             }
         }
-        let most = around.config.loop_bytes;
-        let bytes = u32::try_from(frame.payload_frame_len().min(most)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&around.loop_room).acquire_many_owned(bytes).await;
-        let room = room.map_err(|_| CloseReason::Stopped)?;
+        let room = around.room_in_loop(frame.payload_frame_len()).await?;
         self.hand_over(connection, frame, Some(room), around).await
     }
 

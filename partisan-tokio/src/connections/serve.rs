@@ -11,7 +11,7 @@ use partisan_proto::types::TlsError;
 use partisan_proto::{CloseReason, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::network::stream::{Duplex, Stream};
@@ -47,6 +47,18 @@ pub(crate) struct Surroundings {
     pub(crate) functions: Arc<Functions>,
     /// Turns connections to TLS; `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
+}
+
+impl Surroundings {
+    /// Waits until the event loop has room for this many bytes of payloads.
+    pub(super) async fn room_in_loop(
+        &self,
+        bytes: usize,
+    ) -> Result<OwnedSemaphorePermit, CloseReason> {
+        let bytes = u32::try_from(bytes.min(self.config.loop_bytes)).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.loop_room).acquire_many_owned(bytes).await;
+        room.map_err(|_| CloseReason::Stopped)
+    }
 }
 
 /// A panic of the application leaves nothing here half changed: see [`sync`](crate::types::sync).
@@ -350,7 +362,7 @@ mod tests {
         assert_eq!(frame, step);
         assert!(inbox.try_recv().is_none());
         establish(&connection);
-        connection.frame_handled();
+        connection.frames_handled(1);
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
         assert!(all.told.try_recv().is_err(), "nothing else went to the core");

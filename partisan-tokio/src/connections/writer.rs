@@ -4,13 +4,13 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem;
 use std::pin::Pin;
-use std::task::Poll;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::batch::{Batch, MAX_SLICES};
 use super::{Connection, Surroundings};
 use crate::node::event_loop::LoopEvent;
+use crate::types::scheduling::pass;
 
 /// After this many batches of a single frame, others get the chance to add theirs.
 const MOSTLY_ALONE: u8 = 16;
@@ -82,23 +82,6 @@ impl Writer {
             }
         }
     }
-}
-
-/// Lets the other tasks run that are ready. They may have more to write.
-///
-/// The scheduler runs a task that was woken before all others. So without this, each of many senders would
-/// cause a write of its own.
-async fn pass() {
-    let mut passed = false;
-    poll_fn(|context| {
-        if mem::replace(&mut passed, true) {
-            return Poll::Ready(());
-        }
-        // Not `yield_now`, which also asks the system for events.
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// Writes the rest of a batch and empties it. Calls `written` with the bytes written and the room to

@@ -82,9 +82,9 @@ impl Node {
     /// [`SendError::Stopped`]. The handle tells all other errors, also that too many messages are on their
     /// way (`delivery.max_outstanding`, 65,536 by default).
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
+        let slot = self.requests.reserve().await.map_err(|_| SendError::Stopped)?;
         let (reply, end) = oneshot::channel();
-        let request = Request::Command(Command::SendReliable(Box::new(send)), reply);
-        self.ask(request).await.map_err(|_| SendError::Stopped)?;
+        slot.send(Request::SendReliable(send, reply));
         Ok(DeliveryHandle(end))
     }
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use partisan_proto::interface::TlsBinding;
 use partisan_proto::wire::Frame;
 use partisan_proto::{
-    Action, Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId,
-    Event, ExchangeInfo, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
-    Response, Ticket, Views,
+    Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
+    ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
+    Response, SendReliable, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
@@ -22,7 +22,6 @@ use tracing::Instrument;
 use crate::connections::network::stream::Stream;
 use crate::connections::{Connection, Surroundings, serve};
 use crate::node::Node;
-use crate::node::publishing::moves_members;
 use crate::node::shared::Shared;
 use crate::node::start::random_seed;
 use crate::processes::calls::is_direct;
@@ -30,6 +29,7 @@ use crate::processes::process::{Held, Order, Processes, QueuedOperation};
 use crate::security::secret::NewSecrets;
 use crate::telemetry::Status;
 use crate::types::id_hasher::BuildIdHasher;
+use crate::types::scheduling::pass;
 
 /// How many events are handled in one turn at most.
 const EVENTS_A_TURN: usize = 256;
@@ -37,7 +37,7 @@ const EVENTS_A_TURN: usize = 256;
 /// there.
 const OPERATIONS_A_TURN: usize = 256;
 /// How many requests are handled in one turn at most.
-const REQUESTS_A_TURN: usize = 64;
+const REQUESTS_A_TURN: usize = 128;
 
 /// How long after its start a node keeps senders waiting for an inbox that the application has not
 /// opened. After that, messages that find it full are dropped.
@@ -86,6 +86,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum Request {
     Command(Command, Reply),
+    /// [`Command::SendReliable`] without its box, which would be allocated while the request waits.
+    SendReliable(SendReliable, Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
@@ -122,6 +124,9 @@ pub(crate) struct EventLoop {
     pub(crate) handshaking: BTreeSet<ConnectionId>,
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
+    /// The open commands that send a message. They do not change the members.
+    pub(crate) message_tickets: HashMap<Ticket, Reply, BuildIdHasher>,
+    /// The other open commands of handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
     /// The tasks of connections. Stopping waits for them.
@@ -134,6 +139,8 @@ pub(crate) struct EventLoop {
     /// Used to create new handles while at least one handle exists.
     requests: mpsc::WeakSender<Request>,
     pub(crate) store: Option<Store>,
+    /// The incarnation and the version of the routes that were last published.
+    pub(crate) instance: Instance,
     pub(crate) routes_version: u64,
     /// The routes have changed, so connections may have become lanes.
     pub(crate) gates_moved: bool,
@@ -156,6 +163,7 @@ impl EventLoop {
     ) -> Self {
         let flow = shared.mailboxes.flow().listen();
         Self {
+            instance: core.instance(),
             core,
             out,
             flow,
@@ -165,6 +173,7 @@ impl EventLoop {
             handshaking: BTreeSet::new(),
             dials: HashMap::new(),
             accepted: 0,
+            message_tickets: HashMap::default(),
             tickets: HashMap::default(),
             now: Instant::ZERO,
             next_ticket: 0,
@@ -218,6 +227,11 @@ impl EventLoop {
                 },
                 _ = operations.recv_many(&mut told, OPERATIONS_A_TURN) => {}
                 _ = events.recv_many(&mut happened, EVENTS_A_TURN) => {}
+            }
+            if matches!(asked[..], [Request::SendReliable(..)]) && !self.message_tickets.is_empty()
+            {
+                // There may be many senders.
+                pass().await;
             }
             top_up(&mut events, &mut happened, EVENTS_A_TURN);
             top_up(&mut requests, &mut asked, REQUESTS_A_TURN);
@@ -306,8 +320,8 @@ impl EventLoop {
         }
         self.processes.pass_barriers();
         self.held.clear();
-        for connection in handled {
-            connection.frame_handled();
+        for same in handled.chunk_by(Arc::ptr_eq) {
+            same[0].frames_handled(same.len() as u64);
         }
         false
     }
@@ -319,6 +333,9 @@ impl EventLoop {
             Request::Abort => return true,
             Request::Command(Command::Stop, reply) => self.stop(reply),
             Request::Command(command, reply) => self.command(command, reply),
+            Request::SendReliable(send, reply) => {
+                self.command(Command::SendReliable(Box::new(send)), reply)
+            }
             Request::Calls(reply) => drop(reply.send(self.calls())),
             Request::Status(peers, reply) => {
                 drop(reply.send(Status::of(&self.core, self.calls(), peers)));
@@ -335,11 +352,16 @@ impl EventLoop {
         false
     }
 
-    /// Performs all actions, and those that follow from performing them.
+    /// Performs all actions, and publishes the counters.
     pub(crate) fn settle(&mut self) {
+        self.perform_all();
+        *self.shared.protocol_counters.lock() = self.core.counters();
+    }
+
+    /// Performs all actions, and those that follow from performing them.
+    fn perform_all(&mut self) {
         loop {
-            let moves = |action: &Action| moves_members(&self.processes, action);
-            self.members_moved |= self.out.actions.iter().any(moves);
+            self.members_moved |= self.out.actions.iter().any(|action| self.moves_members(action));
             // Routes first: a receiver of an action must find the connections that it refers to.
             self.publish();
             self.perform();
@@ -347,7 +369,6 @@ impl EventLoop {
             // delivered.
             self.establish();
             if self.feedback.is_empty() {
-                *self.shared.protocol_counters.lock() = self.core.counters();
                 return;
             }
             for event in std::mem::take(&mut self.feedback) {
@@ -367,8 +388,17 @@ impl EventLoop {
 
     pub(crate) fn command(&mut self, command: Command, reply: Reply) {
         let ticket = self.ticket();
-        self.tickets.insert(ticket, reply);
+        let sends =
+            matches!(command, Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_));
         self.feed(Event::Command { ticket, command });
+        if sends {
+            self.message_tickets.insert(ticket, reply);
+            // The core learns of a full lane before the next message, whose frame gets the memory of
+            // this one.
+            self.perform_all();
+        } else {
+            self.tickets.insert(ticket, reply);
+        }
     }
 
     fn take_event(&mut self, event: LoopEvent, handled: &mut Vec<Arc<Connection>>) {
@@ -519,6 +549,7 @@ impl Drop for EventLoop {
         self.shared.is_over.store(true, Ordering::Release);
         self.shared.stopped.send_replace(true);
         self.shared.version.send_modify(|version| *version += 1);
+        self.message_tickets.clear();
         self.tickets.clear();
     }
 }

@@ -8,37 +8,37 @@ use partisan_proto::{Action, ChannelId, ConnectionId, Notification};
 use super::event_loop::EventLoop;
 use super::shared::{Published, View};
 use crate::connections::{Lane, Terms};
-use crate::processes::process::Processes;
-
-/// Whether an action can mean that the members have changed.
-pub(super) fn moves_members(processes: &Processes, action: &Action) -> bool {
-    match action {
-        Action::Reply { ticket, .. } => !processes.asked_for(*ticket),
-        Action::Persist(_) => true,
-        Action::Notify(notification) => matches!(
-            notification,
-            Notification::MemberJoined { .. }
-                | Notification::MemberLeft { .. }
-                | Notification::MemberForgotten { .. }
-                | Notification::Removed { .. }
-                | Notification::JoinEnded { .. }
-                | Notification::NeighborUp { .. }
-                | Notification::NeighborDown { .. }
-        ),
-        _ => false,
-    }
-}
 
 impl EventLoop {
+    /// Whether an action can mean that the members have changed.
+    pub(super) fn moves_members(&self, action: &Action) -> bool {
+        match action {
+            Action::Reply { ticket, .. } => self.tickets.contains_key(ticket),
+            Action::Persist(_) => true,
+            Action::Notify(notification) => matches!(
+                notification,
+                Notification::MemberJoined { .. }
+                    | Notification::MemberLeft { .. }
+                    | Notification::MemberForgotten { .. }
+                    | Notification::Removed { .. }
+                    | Notification::JoinEnded { .. }
+                    | Notification::NeighborUp { .. }
+                    | Notification::NeighborDown { .. }
+            ),
+            _ => false,
+        }
+    }
+
     /// Publishes the changes of the core to handles and senders.
     pub(super) fn publish(&mut self) {
         let routes = self.core.routes();
         let routes_moved = routes.version() != self.routes_version;
-        let before = self.shared.published.load();
-        let stale = before.view.instance != self.core.instance();
+        let stale = self.instance != self.core.instance();
         if !routes_moved && !self.members_moved && !stale {
             return;
         }
+        let before = self.shared.published.load();
+        self.instance = self.core.instance();
         self.routes_version = routes.version();
         self.gates_moved |= routes_moved;
         if routes_moved {

@@ -3,4 +3,5 @@
 pub(crate) mod error;
 pub(crate) mod id_hasher;
 pub(crate) mod payloads;
+pub(crate) mod scheduling;
 pub(crate) mod sync;

@@ -101,11 +101,6 @@ impl Processes {
         end_tasks(mem::take(&mut self.tasks), grace).await;
     }
 
-    /// Whether the command with this ticket came from a process.
-    pub(crate) fn asked_for(&self, ticket: Ticket) -> bool {
-        self.asked.contains_key(&ticket)
-    }
-
     /// Reports to waiting tasks that all operations before the end of this turn are done.
     pub(crate) fn pass_barriers(&mut self) {
         for barrier in self.barriers.drain(..) {
