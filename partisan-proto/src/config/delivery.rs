@@ -39,9 +39,9 @@ pub struct DeliveryConfig {
     pub max_outstanding: usize,
     /// The greatest total size of their payloads, 1 KiB to 1 TiB. Default 64 MiB.
     pub max_outstanding_bytes: usize,
-    /// How far the messages of one sender may be out of order, 1 to 65,536. The receiver does not
-    /// accept a message whose number is further ahead, and the sender sends it again. Default
-    /// 4,096.
+    /// How far the messages of one sender may always be out of order, 1 to 65,536. The receiver
+    /// accepts a message that is further ahead only while it has fewer gaps than this to remember.
+    /// Otherwise the sender sends the message again. Default 65,536.
     pub max_ahead: usize,
     /// The greatest number of relayed messages without an acknowledgement to one target, 1 to
     /// 65,536. Further ones wait. Default 64.
@@ -90,7 +90,7 @@ impl Default for DeliveryConfig {
             acknowledge_after: Duration::ZERO,
             max_outstanding: 1 << 16,
             max_outstanding_bytes: 64 << 20,
-            max_ahead: 4_096,
+            max_ahead: 1 << 16,
             relay_window: 64,
             monotonic_window: 16,
             max_places: 4_096,

@@ -200,7 +200,8 @@ pub struct SendReliable {
     /// The channel.
     pub channel: ChannelId,
     /// Selects the lane, as in [`Send`]. A message that is sent again may still arrive after later
-    /// ones. To prevent that, use a label or [`ordered`](Self::ordered).
+    /// ones. To prevent that, use a label or [`ordered`](Self::ordered). Such messages stay on one
+    /// lane if they have no key.
     pub key: Option<u64>,
     /// The receiver on the target node.
     pub destination: Destination,

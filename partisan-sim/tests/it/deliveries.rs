@@ -1,20 +1,43 @@
-//! Acknowledged messages that have to wait.
+//! Acknowledged messages that have to wait, and long bursts of them.
 
-use partisan_proto::{Answer, Command, Duration, SendReliable};
+use std::sync::Arc;
+
+use partisan_proto::{
+    Answer, ChannelName, ChannelOptions, Channels, Command, Config, Duration, LabelId, LabelName,
+    SendReliable, Ticket,
+};
 use partisan_sim::{World, WorldOptions};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+fn label() -> LabelName {
+    LabelName::new("room").unwrap()
+}
+
+/// Two connected nodes with four lanes, and a message from the first to the second.
+fn pair(seed: u64) -> (World, SendReliable) {
+    let wide = (ChannelName::new("default").unwrap(), ChannelOptions::lanes(4));
+    let mut config = Config { channels: Channels::new([wide]).unwrap(), ..Config::default() };
+    config.delivery.labels = vec![label()];
+    let mut world =
+        World::new(WorldOptions { seed, config: Arc::new(config), ..WorldOptions::default() });
+    world.add_nodes(2);
+    world.join(1, 0);
+    world.run_for(5 * SECOND);
+    let message = SendReliable::new(world.hosts()[1].name().id(), "hello");
+    (world, message)
+}
+
+fn send(world: &mut World, message: &SendReliable) -> Ticket {
+    world.command(0, Command::SendReliable(Box::new(message.clone())))
+}
+
 #[test]
 fn a_message_goes_as_soon_as_an_injected_partition_ends() {
     for seed in 0..10 {
-        let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-        world.add_nodes(2);
-        world.join(1, 0);
-        world.run_for(5 * SECOND);
+        let (mut world, message) = pair(seed);
         world.command(0, Command::InjectPartition { ttl: 0 });
-        let message = SendReliable::new(world.hosts()[1].name().id(), "waits");
-        let ticket = world.command(0, Command::SendReliable(Box::new(message)));
+        let ticket = send(&mut world, &message);
         world.run_for(5 * SECOND);
         assert_eq!(world.reply(0, ticket), None, "seed {seed}");
 
@@ -22,5 +45,18 @@ fn a_message_goes_as_soon_as_an_injected_partition_ends() {
         world.command(0, Command::ResolvePartition(partition));
         world.run_for(SECOND);
         assert_eq!(world.reply(0, ticket), Some(&Ok(Answer::Acknowledged)), "seed {seed}");
+    }
+}
+
+#[test]
+fn no_message_of_a_long_burst_on_several_lanes_is_sent_twice() {
+    let orders = [(false, None), (true, None), (false, Some(LabelId::of(&label())))];
+    for (seed, (ordered, label)) in (0..6).zip(orders.into_iter().cycle()) {
+        let (mut world, message) = pair(seed);
+        let message = SendReliable { ordered, label, ..message };
+        (0..10_000).for_each(|_| _ = send(&mut world, &message));
+        world.run_for(2 * SECOND);
+        let sent = world.hosts()[0].node().unwrap().counters().delivery;
+        assert_eq!((sent.acknowledged, sent.retransmitted), (10_000, 0), "seed {seed}");
     }
 }

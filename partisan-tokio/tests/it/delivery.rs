@@ -103,6 +103,32 @@ async fn a_full_mailbox_delays_reliable_messages_and_loses_none() {
 }
 
 #[tokio::test]
+async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another() {
+    let small = DriverConfig { mailbox_messages: 100, ..DriverConfig::default() };
+    let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1").driver(small)).await;
+    let (mut inbox, mut unread) = (b.inbox().unwrap(), b.register("unread").unwrap());
+    let destination = partisan_proto::wire::Destination::name("unread").unwrap();
+    for round in 0..60 {
+        let mut begun = Vec::new();
+        let sent = round * 50..(round + 1) * 50;
+        for number in sent.clone() {
+            let waits = SendReliable { destination: destination.clone(), ..message(&b, number) };
+            drop(soon(a.begin_reliable(waits)).await.unwrap());
+            begun.push(soon(a.begin_reliable(message(&b, number))).await.unwrap());
+        }
+        for delivery in begun {
+            soon(delivery).await.unwrap();
+        }
+        let mut got = numbers(&mut inbox, 50).await;
+        got.sort_unstable();
+        assert!(got.into_iter().eq(sent));
+    }
+    let mut got = numbers(&mut unread, 3_000).await;
+    got.sort_unstable();
+    assert!(got.into_iter().eq(0..3_000));
+}
+
+#[tokio::test]
 async fn a_label_orders_messages_that_go_through_a_third_node() {
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
     let c = Node::start(labelled("c@127.0.0.1")).await.unwrap();

@@ -11,7 +11,7 @@ const KEPT_CAPACITY: usize = 64;
 /// A map whose new keys are greater than all that it has.
 #[derive(Debug)]
 pub(super) struct AscendingMap<K, V> {
-    /// A removed entry stays for a while, without its value. The first entry always has one.
+    /// A removed entry stays for a while, without its value. The two at the ends have theirs.
     entries: VecDeque<(K, Option<V>)>,
     /// How many entries have no value. They are at most half of all.
     removed: usize,
@@ -86,11 +86,15 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         }
     }
 
-    /// Drops the removed entries at the front, and all if they are more than half. Returns memory
+    /// Drops the removed entries at the ends, and all if they are more than half. Returns memory
     /// when nearly all of it is unused.
     fn drop_removed(&mut self) {
         while let Some((_, None)) = self.entries.front() {
             self.entries.pop_front();
+            self.removed -= 1;
+        }
+        while let Some((_, None)) = self.entries.back() {
+            self.entries.pop_back();
             self.removed -= 1;
         }
         if self.removed > self.entries.len() / 2 {

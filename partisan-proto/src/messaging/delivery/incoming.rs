@@ -2,11 +2,15 @@
 
 use alloc::collections::VecDeque;
 
-use super::reused_numbers::{Arrived, ContentHashes};
+use super::numbers::Numbers;
+use super::reused_numbers::ContentHashes;
 use crate::interface::Delivery;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, ChannelId, Duration, Epoch, Instance, Instant};
-use crate::wire::{Acknowledgement, InOrder, NewestHeader, Terms};
+use crate::wire::{Acknowledgement, InOrder, MAX_RANGES, NewestHeader, Terms};
+
+/// The most gaps among the messages of one session, and among those since an acknowledgement.
+const MAX_GAPS: usize = 1 << 16;
 
 /// What to do with a message that arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +21,7 @@ pub(super) enum Novelty {
     Known,
     /// It has arrived and waits for others.
     Waits,
-    /// Too many messages before it are missing.
+    /// Earlier messages are missing, and there is no room to record that.
     TooFar,
 }
 
@@ -52,20 +56,22 @@ pub(super) struct Incoming {
     ids: Ids,
     /// The channel of the last message that came through other nodes.
     relayed: Option<ChannelId>,
-    /// All messages up to this number were delivered, or given up by their sender.
-    upto: u64,
-    /// The messages above `upto` that were delivered.
-    above: OrderedSet<u64>,
+    /// The messages that were delivered, or given up by their sender.
+    known: Numbers,
+    /// Those of them behind a gap that arrived since the last acknowledgement.
+    fresh: Numbers,
     /// The messages that have arrived and wait for others.
     waiting: OrderedSet<u64>,
     /// The messages that wait for an earlier one of the same order, by number.
     held: OrderedMap<u64, Held>,
     /// The same messages, as pairs of the number that they wait for and their own.
     after: OrderedSet<(u64, u64)>,
-    /// Those of them whose predecessor above `upto` was delivered.
+    /// Those of them whose predecessor behind a gap was delivered.
     released: OrderedSet<u64>,
-    /// For each order, the last message above `upto` that was delivered.
+    /// For each order, the last message behind a gap that was delivered.
     orders: OrderedMap<u64, u64>,
+    /// How many messages were delivered since old entries of `orders` were last removed.
+    untidied: usize,
     /// The newest messages of monotonic channels, by place.
     newest: OrderedMap<u64, Latest>,
     /// The places that received messages since the last acknowledgement.
@@ -77,7 +83,7 @@ pub(super) struct Incoming {
     /// The last session with the node.
     epoch: Option<Epoch>,
     /// The messages of the current session. `None` if all known messages may be acknowledged.
-    session: Option<Arrived>,
+    session: Option<Numbers>,
 }
 
 /// The newest message for a place of a monotonic channel.
@@ -96,13 +102,14 @@ impl Incoming {
             from,
             ids: Ids::default(),
             relayed: None,
-            upto: 0,
-            above: OrderedSet::new(),
+            known: Numbers::default(),
+            fresh: Numbers::default(),
             waiting: OrderedSet::new(),
             held: OrderedMap::new(),
             after: OrderedSet::new(),
             released: OrderedSet::new(),
             orders: OrderedMap::new(),
+            untidied: 0,
             newest: OrderedMap::new(),
             seen: OrderedSet::new(),
             owed: false,
@@ -135,7 +142,8 @@ impl Incoming {
         if self.epoch.replace(session).is_none_or(|before| before == session) {
             return;
         }
-        self.session = Some(Arrived::default());
+        self.session = Some(Numbers::default());
+        self.fresh = Numbers::default();
         self.newest.values_mut().for_each(|latest| latest.settled = false);
     }
 
@@ -156,14 +164,24 @@ impl Incoming {
     /// Handles a delivered message that has arrived again. If its hash is no longer kept, all known
     /// messages are acknowledged. A restored sender then notices numbers that it never used.
     pub(super) fn on_duplicate(&mut self, sequence: u64) {
-        match self.content_hashes.get(sequence) {
-            Some(_) => self.arrived(sequence),
-            None => self.session = None,
+        if self.content_hashes.get(sequence).is_none() {
+            self.session = None;
         }
+        self.arrived(sequence);
     }
 
     fn arrived(&mut self, sequence: u64) {
-        self.session.take_if(|session| !session.add(sequence));
+        if let Some(session) = &mut self.session {
+            session.add(sequence);
+        }
+        self.session.take_if(|session| session.gaps() > MAX_GAPS);
+        if sequence > self.to_acknowledge().upto() && self.fresh.gaps() < MAX_GAPS {
+            self.fresh.add(sequence);
+        }
+    }
+
+    fn to_acknowledge(&self) -> &Numbers {
+        self.session.as_ref().unwrap_or(&self.known)
     }
 
     /// Notes that a message came through other nodes. Acknowledgements to the node then go through
@@ -186,13 +204,15 @@ impl Incoming {
         self.heard
     }
 
-    pub(super) fn judge(&mut self, sequence: u64, floor: u64, ahead: u64) -> Novelty {
-        self.give_up_below(floor.min(sequence));
-        if sequence <= self.upto || self.above.contains(&sequence) {
+    /// What to do with a message. One that is more than `most` ahead is accepted only while there
+    /// are fewer gaps than that, and fewer orders behind them.
+    pub(super) fn judge(&self, sequence: u64, most: usize) -> Novelty {
+        let is_full = self.known.gaps().max(self.orders.len()) >= most;
+        if self.has(sequence) {
             Novelty::Known
         } else if self.waiting.contains(&sequence) {
             Novelty::Waits
-        } else if sequence - self.upto > ahead {
+        } else if is_full && sequence - self.known.upto() > most as u64 {
             Novelty::TooFar
         } else {
             Novelty::New
@@ -201,27 +221,19 @@ impl Incoming {
 
     /// Stops waiting for missing messages below `floor`, which the sender has given up.
     pub(super) fn give_up_below(&mut self, floor: u64) {
+        let last = floor.saturating_sub(1);
         if let Some(session) = &mut self.session {
-            session.give_up_below(floor);
+            session.add_up_to(last);
         }
-        if floor.saturating_sub(1) > self.upto {
-            self.upto = floor - 1;
-            self.above.remove_below(&floor);
+        if last > self.known.upto() {
+            self.known.add_up_to(last);
             self.waiting.remove_below(&floor);
-            self.advance();
-        }
-    }
-
-    fn advance(&mut self) {
-        while self.above.first() == Some(&(self.upto + 1)) {
-            self.above.pop_first();
-            self.upto += 1;
         }
     }
 
     /// Whether a message was delivered, or given up by its sender.
     pub(super) fn has(&self, sequence: u64) -> bool {
-        sequence <= self.upto || self.above.contains(&sequence)
+        self.known.contains(sequence)
     }
 
     /// Keeps a message that waits for another one.
@@ -245,7 +257,7 @@ impl Incoming {
 
     /// The next message that need not wait for its predecessor any longer.
     pub(super) fn next_released(&mut self) -> Option<(u64, Arrival)> {
-        let below = self.after.first().filter(|(after, _)| *after <= self.upto);
+        let below = self.after.first().filter(|(after, _)| *after <= self.known.upto());
         let next = below.map(|(_, sequence)| *sequence).or_else(|| self.released.first().copied());
         next.and_then(|sequence| Some((sequence, self.take_held(sequence)?.1)))
     }
@@ -274,11 +286,15 @@ impl Incoming {
 
     /// Records that a message of an order was delivered.
     pub(super) fn keeps(&mut self, sequence: u64, order: Option<InOrder>) {
-        let upto = self.upto;
-        if sequence <= upto {
+        let upto = self.known.upto();
+        self.untidied += 1;
+        // So seldom that it costs a few steps for each message, however many orders there are.
+        if self.known.gaps() == 0 || 4 * self.untidied >= self.orders.len() {
             // Numbers up to `upto` are known as delivered, whatever their order.
             self.orders.retain(|_, last| *last > upto);
-        } else if let Some(InOrder { order, .. }) = order {
+            self.untidied = 0;
+        }
+        if let Some(InOrder { order, .. }) = order.filter(|_| sequence > upto) {
             self.orders.insert(order, sequence);
         }
     }
@@ -305,12 +321,9 @@ impl Incoming {
             return false;
         }
         self.waiting.remove(&sequence);
+        self.known.add(sequence);
         self.arrived(sequence);
-        if sequence.checked_sub(1) == Some(self.upto) {
-            self.upto = sequence;
-            self.advance();
-        } else if sequence > self.upto {
-            self.above.insert(sequence);
+        if sequence > self.known.upto() {
             let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
             self.released.extend(next.map(|(_, waits)| *waits));
         }
@@ -358,27 +371,20 @@ impl Incoming {
         !core::mem::replace(&mut self.owed, true)
     }
 
-    /// The acknowledgement to send, if one is due.
+    /// The next acknowledgement to send, if one is due. When one has no room for all ranges, they
+    /// name only the messages that have arrived since the last one.
     pub(super) fn acknowledgement(&mut self) -> Option<Acknowledgement> {
         if !core::mem::take(&mut self.owed) {
             return None;
         }
-        let mut also = Bounded::new();
-        let (upto, above) = match &self.session {
-            Some(session) => (session.upto, &session.above),
-            None => (self.upto, &self.above),
+        let also = if self.to_acknowledge().gaps() <= MAX_RANGES {
+            self.fresh = Numbers::default();
+            Bounded::from_first(self.to_acknowledge().ranges())
+        } else {
+            Bounded::from_first(core::iter::from_fn(|| self.fresh.take_range()))
         };
-        let mut numbers = above.iter().copied().peekable();
-        while let Some(first) = numbers.next() {
-            let mut last = first;
-            while let Some(next) = numbers.next_if_eq(&(last + 1)) {
-                last = next;
-            }
-            // A message without room here is acknowledged when it arrives again.
-            if also.push((first, last)).is_err() {
-                break;
-            }
-        }
+        self.owed = self.fresh.gaps() > 0;
+        let upto = self.to_acknowledge().upto();
         let of = |place: u64| Some((place, self.newest.get(&place)?.number));
         let newest = Bounded::from_first(self.seen.iter().copied().filter_map(of));
         // Places without room here go into the next acknowledgement.
@@ -438,7 +444,8 @@ mod tests {
                     true => Novelty::Known,
                     false => Novelty::New,
                 };
-                prop_assert_eq!(incoming.judge(sequence, floor, 100), expected);
+                incoming.give_up_below(floor);
+                prop_assert_eq!(incoming.judge(sequence, 100), expected);
                 incoming.delivered(from(1), sequence);
                 known.insert(sequence);
                 incoming.owe();
@@ -456,12 +463,30 @@ mod tests {
     }
 
     #[test]
-    fn a_message_too_far_ahead_is_refused() {
+    fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {
         let mut incoming = Incoming::new(from(1));
-        assert_eq!(incoming.judge(5, 1, 4), Novelty::TooFar);
-        assert_eq!(incoming.judge(4, 1, 4), Novelty::New);
+        for sequence in (2..100).chain([200]) {
+            assert_eq!(incoming.judge(sequence, 2), Novelty::New);
+            incoming.delivered(from(1), sequence);
+        }
+        assert_eq!((incoming.judge(300, 2), incoming.judge(1, 2)), (Novelty::TooFar, Novelty::New));
         incoming.delivered(from(1), 1);
-        assert_eq!(incoming.judge(5, 1, 4), Novelty::New);
+        assert_eq!(incoming.judge(300, 2), Novelty::New);
+    }
+
+    #[test]
+    fn every_arrival_is_acknowledged_however_many_gaps_there_are() {
+        let acknowledged = |incoming: &mut Incoming| {
+            incoming.owe();
+            let all = core::iter::from_fn(|| incoming.acknowledgement()).flat_map(|one| one.also);
+            all.flat_map(|(first, last)| first..=last).collect::<Vec<_>>()
+        };
+        let mut incoming = Incoming::new(from(1));
+        let even: Vec<u64> = (1..1_000).map(|half| 2 * half).collect();
+        even.iter().for_each(|sequence| _ = incoming.delivered(from(1), *sequence));
+        assert_eq!(acknowledged(&mut incoming), even);
+        incoming.on_duplicate(1_500);
+        assert_eq!(acknowledged(&mut incoming), [1_500]);
     }
 
     #[test]
@@ -469,8 +494,8 @@ mod tests {
         let mut incoming = Incoming::new(from(1));
         incoming.delivered(from(1), 1);
         incoming.begin(from(2), Instant::default());
-        assert_eq!(incoming.judge(1, 1, 4), Novelty::New);
+        assert_eq!(incoming.judge(1, 4), Novelty::New);
         assert!(!incoming.delivered(from(1), 1));
-        assert_eq!(incoming.judge(1, 1, 4), Novelty::New);
+        assert_eq!(incoming.judge(1, 4), Novelty::New);
     }
 }

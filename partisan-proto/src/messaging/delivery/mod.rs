@@ -86,6 +86,7 @@ mod causal;
 mod incoming;
 mod monotonic;
 mod newest;
+mod numbers;
 mod outgoing;
 mod past;
 mod receiving;
@@ -132,7 +133,7 @@ pub struct DeliveryCounters {
     pub delivered: u64,
     /// Messages that had been delivered here before.
     pub duplicates: u64,
-    /// Messages that were too far ahead, or that had to wait when there was no room. Their senders
+    /// Messages that arrived before earlier ones when there was no room for that. Their senders
     /// retransmit them. Also relayed messages of an earlier incarnation of their sender.
     pub refused: u64,
     /// Ordered messages that arrived after a later one of their order. Their sender had given them

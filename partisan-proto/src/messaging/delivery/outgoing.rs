@@ -13,7 +13,7 @@ use super::newest::Newest;
 use super::reused_numbers::MAX_NUMBER;
 use super::times::Times;
 use crate::config::DeliveryConfig;
-use crate::interface::{Lane, Parcel};
+use crate::interface::{Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Duration, Instance, Instant, NodeId, Ticket};
 use crate::wire::{
@@ -41,6 +41,19 @@ pub(super) struct Outstanding {
     pub(super) sent: Option<(Option<ConnectionId>, Instant)>,
     /// Whether it was transmitted at least once.
     pub(super) tried: bool,
+}
+
+impl Outstanding {
+    /// The lane for its next transmission. Messages of one order stay on one lane while that is open,
+    /// even without a key: on several they would overtake each other, and the receiver has room for
+    /// few that wait.
+    fn next_lane(&self, routes: &Routes, to: NodeId) -> Lane {
+        let Lane { channel, key } = self.lane;
+        let label = self.causal.as_ref().map(|stamp| stamp.label.as_u64());
+        let of_order = label.or_else(|| self.ordered.then_some(0));
+        let is_open = |key: &u64| routes.keyed_lane(to, channel, *key).is_some();
+        Lane { channel, key: key.or_else(|| of_order.filter(is_open)) }
+    }
 }
 
 /// The messages to one node, by number.
@@ -79,8 +92,8 @@ impl Outgoing {
     }
 
     /// Skips the numbers up to `used`. While messages wait for acknowledgement, their numbers
-    /// continue without a gap, because receivers refuse numbers that are far ahead of a missing
-    /// one.
+    /// continue without a gap, because nodes of the first release refuse numbers that are far ahead
+    /// of a missing one.
     pub(super) fn skip_to(&mut self, used: u64) {
         if self.messages.is_empty() {
             self.last = self.last.max(used);
@@ -215,14 +228,21 @@ impl Outgoing {
     }
 
     /// A message in the form for transmission, and its lane. `None` if the lane is in `full`.
-    pub(super) fn frame(&self, sequence: u64, full: &OrderedSet<Lane>) -> Option<(Lane, Frame)> {
-        let message = self.messages.get(sequence).filter(|one| !full.contains(&one.lane))?;
+    pub(super) fn frame(
+        &self,
+        routes: &Routes,
+        to: NodeId,
+        sequence: u64,
+        full: &OrderedSet<Lane>,
+    ) -> Option<(Lane, Frame)> {
+        let message = self.messages.get(sequence)?;
+        let lane = Some(message.next_lane(routes, to)).filter(|lane| !full.contains(lane))?;
         let floor = self.floor(sequence);
         let causal = message.causal.as_ref().map(Stamp::header);
         let destination = message.destination.clone();
         let terms = self.terms(sequence, message);
         let header = Box::new(ReliableHeader { sequence, floor, causal, terms, destination });
-        Some((message.lane, Frame::Reliable { header, payload: message.payload.clone() }))
+        Some((lane, Frame::Reliable { header, payload: message.payload.clone() }))
     }
 
     /// Notes that a message is on its way, on a connection or through other nodes (`None`). Returns

@@ -60,7 +60,7 @@ impl Deliveries {
         }
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let content_hash = hash_content(&header.destination, &payload);
-        let novelty = match incoming.judge(sequence, header.floor, ahead as u64) {
+        let novelty = match incoming.judge(sequence, ahead) {
             Novelty::Known if incoming.is_repeated(sequence, content_hash) => Novelty::New,
             novelty => novelty,
         };
@@ -306,22 +306,23 @@ impl Deliveries {
         if let Some((_, epoch)) = session {
             incoming.set_session(epoch);
         }
-        let Some(acknowledgement) = incoming.acknowledgement() else { return };
         let from = incoming.from();
-        match (peer, incoming.relayed()) {
-            (Some(peer), _) if peer == from => {
-                cx.send(node, ControlMessage::Acknowledge(Box::new(acknowledgement)));
+        while let Some(acknowledgement) = incoming.acknowledgement() {
+            match (peer, incoming.relayed()) {
+                (Some(peer), _) if peer == from => {
+                    cx.send(node, ControlMessage::Acknowledge(Box::new(acknowledgement)));
+                }
+                (None, Some(channel)) => {
+                    let cargo = RelayedFrame::Acknowledgement { life: from.incarnation };
+                    let (key, destination) = (None, Destination::Inbox);
+                    let payload = acknowledgement.encode();
+                    let parcel = Parcel { to: node, channel, key, cargo, destination, payload };
+                    cx.change(Change::Relay(Box::new(parcel)));
+                }
+                // A later incarnation has numbers of its own. Without a session, the sender
+                // retransmits after the next one begins, and the messages are acknowledged then.
+                _ => {}
             }
-            (None, Some(channel)) => {
-                let cargo = RelayedFrame::Acknowledgement { life: from.incarnation };
-                let (key, destination) = (None, Destination::Inbox);
-                let payload = acknowledgement.encode();
-                let parcel = Parcel { to: node, channel, key, cargo, destination, payload };
-                cx.change(Change::Relay(Box::new(parcel)));
-            }
-            // A later incarnation has numbers of its own. Without a session, the sender retransmits
-            // after the next one begins, and the messages are acknowledged then.
-            _ => {}
         }
     }
 

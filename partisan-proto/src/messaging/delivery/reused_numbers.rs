@@ -13,13 +13,10 @@
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
-use crate::types::ordered::OrderedSet;
 use crate::wire::{Destination, StableHasher};
 
 /// For how many messages of one sender hashes are kept.
 const MAX_HASHES: usize = 1_024;
-/// How many messages of one session are recorded beyond a missing one.
-const MAX_ABOVE: usize = 4_096;
 /// Higher numbers are forged: no node can send so many messages.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
@@ -65,41 +62,6 @@ impl ContentHashes {
         match self.0.back() {
             Some((last, _)) if *last < sequence => Err(self.0.len()),
             _ => self.0.binary_search_by_key(&sequence, |(number, _)| *number),
-        }
-    }
-}
-
-/// The messages that arrived in one session, by number.
-#[derive(Debug, Default, Hash)]
-pub(super) struct Arrived {
-    /// All messages up to this number have arrived, or their sender does not wait for
-    /// acknowledgements.
-    pub(super) upto: u64,
-    pub(super) above: OrderedSet<u64>,
-}
-
-impl Arrived {
-    pub(super) fn give_up_below(&mut self, floor: u64) {
-        if floor.saturating_sub(1) > self.upto {
-            self.upto = floor - 1;
-            self.above.remove_below(&floor);
-            self.advance();
-        }
-    }
-
-    /// Adds a message. Returns `false` if there are too many gaps to record.
-    pub(super) fn add(&mut self, sequence: u64) -> bool {
-        if sequence > self.upto {
-            self.above.insert(sequence);
-            self.advance();
-        }
-        self.above.len() <= MAX_ABOVE
-    }
-
-    fn advance(&mut self) {
-        while self.above.first() == Some(&(self.upto + 1)) {
-            self.above.pop_first();
-            self.upto += 1;
         }
     }
 }

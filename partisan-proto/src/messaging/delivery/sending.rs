@@ -174,7 +174,9 @@ impl Deliveries {
         let mut impossible = Vec::new();
         while let Some(sequence) = outgoing.first_unsent(&numbers) {
             numbers = sequence + 1..=*numbers.end();
-            let Some((lane, frame)) = outgoing.frame(sequence, full) else { continue };
+            let Some((lane, frame)) = outgoing.frame(cx.routes, to, sequence, full) else {
+                continue;
+            };
             // The receiver's mailbox has asked to wait. Messages for others continue.
             if cx.routes.holds(to, &frame) {
                 continue;
