@@ -261,7 +261,7 @@ mod tests {
     use super::*;
     use crate::connections::{Lane, Room, Terms};
     use partisan_proto::config::CallConfig;
-    use partisan_proto::wire::{self, ControlMessage, Frame};
+    use partisan_proto::wire::{self, ControlMessage, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
@@ -366,6 +366,26 @@ mod tests {
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
         assert!(all.told.try_recv().is_err(), "nothing else went to the core");
+    }
+
+    #[tokio::test]
+    async fn acknowledged_messages_share_their_room_and_no_later_message_overtakes_them() {
+        let reliable = |sequence| {
+            let (terms, destination) = Default::default();
+            let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
+            Frame::Reliable { header: Box::new(header), payload: "payload".into() }
+        };
+        let mut all = served().await;
+        establish(&all.connection);
+        let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
+        let [first, second, plain, last] = frames.each_ref().map(Frame::payload_frame_len);
+        all.peer.write_all(&encoded(&frames)).await.unwrap();
+        for expected in frames.into_iter().zip([0, first + second, plain, last]) {
+            let Some(LoopEvent::Frame { frame, room, .. }) = all.told.recv().await else {
+                panic!("no frame");
+            };
+            assert_eq!((frame, room.map_or(0, |room| room.num_permits())), expected);
+        }
     }
 
     #[tokio::test]
