@@ -5,6 +5,7 @@ mod compress;
 pub(crate) mod network;
 mod queue;
 pub(crate) mod reach;
+mod read_buffer;
 mod reader;
 mod reliable;
 mod serve;

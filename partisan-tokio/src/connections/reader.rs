@@ -7,7 +7,6 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, BytesMut};
 use partisan_proto::CloseReason;
 use partisan_proto::types::{DecodeError, TlsError};
 use partisan_proto::wire::{self, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT};
@@ -15,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, Sleep, sleep};
 
+use super::read_buffer::ReadBuffer;
 use super::reliable::ReliableRun;
 use super::{Connection, Gate, Lane, Surroundings};
 use crate::messaging::interception::Arrival;
@@ -23,20 +23,6 @@ use crate::messaging::mailboxes::Arrived;
 use crate::node::event_loop::LoopEvent;
 use crate::processes::calls::is_of_call;
 use crate::security::close_reason;
-
-/// How much memory is allocated at once for a frame of an established peer, before it arrives.
-const EAGER: usize = 1 << 20;
-
-/// How many earlier buffers a busy connection keeps.
-const SPARES: usize = 4;
-
-/// Memory for reading begins at a multiple of this, a cache line. Allocators return long pieces a few bytes
-/// behind the start of a page. The data in the kernel often begins at the start of one, and some processors
-/// take twice as long to copy between such addresses.
-const ALIGNMENT: usize = 64;
-
-/// A read of fewer bytes shows that the connection is not busy.
-const BUSY: usize = 4 << 10;
 
 /// After this many bytes of messages in a row, their receivers run.
 const LONG_BURST: usize = 64 << 10;
@@ -59,16 +45,7 @@ const FOLLOWERS: usize = 64;
 /// The state of reading one connection.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    buffer: BytesMut,
-    /// The last read filled the buffer, so the next one should ask for more.
-    filled: bool,
-    /// The length of the last frame that did not arrive at once. The next one may be as long.
-    length: usize,
-    /// Earlier buffers of a busy connection. Each is used again once all messages in it are dropped. An
-    /// allocator may give that much memory back to the system, and the next read then waits for new pages.
-    spares: Vec<BytesMut>,
-    /// The buffer has grown for a long frame, so it is not kept.
-    grown: bool,
+    buffer: ReadBuffer,
     /// What has arrived since this connection last waited for more.
     burst: Burst,
     /// Complete frames that are not decoded yet.
@@ -117,11 +94,7 @@ impl Burst {
 impl Reader {
     pub(crate) fn new() -> Self {
         Self {
-            buffer: BytesMut::new(),
-            filled: false,
-            length: 0,
-            spares: Vec::new(),
-            grown: false,
+            buffer: ReadBuffer::default(),
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
@@ -152,7 +125,7 @@ impl Reader {
                 return Ok(());
             }
             let established = connection.lane().is_some();
-            if established && (self.unseen || !self.buffer.is_empty()) {
+            if established && (self.unseen || !self.buffer.bytes.is_empty()) {
                 self.tell_heard(connection, around);
             }
             if self.burst.is_long() {
@@ -160,13 +133,13 @@ impl Reader {
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
             }
-            self.make_room(missing, around.config.read_chunk, established);
-            let within_frame = !self.buffer.is_empty();
+            self.buffer.make_room(missing, around.config.read_chunk, established);
+            let within_frame = !self.buffer.bytes.is_empty();
             match self.read(from).await {
                 Ok(0) => return Err(CloseReason::ClosedByPeer),
                 Ok(count) => {
                     connection.received.add(count, 0);
-                    self.on_read(count, within_frame);
+                    self.buffer.on_read(count, within_frame);
                 }
                 Err(error) => return Err(close_reason(&error)),
             }
@@ -175,7 +148,7 @@ impl Reader {
 
     /// Reads once. A wait ends the burst, since the receivers can run meanwhile.
     async fn read(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
-        let mut reading = pin!(from.read_buf(&mut self.buffer));
+        let mut reading = pin!(from.read_buf(&mut self.buffer.bytes));
         poll_fn(|context| {
             let polled = reading.as_mut().poll(context);
             if polled.is_pending() {
@@ -186,20 +159,9 @@ impl Reader {
         .await
     }
 
-    /// Decides about memory after a read of `count` bytes. `within_frame`: the start of a frame had
-    /// arrived before.
-    fn on_read(&mut self, count: usize, within_frame: bool) {
-        self.filled = self.buffer.len() == self.buffer.capacity();
-        // The last bytes of a long frame are few on a busy connection, too.
-        if count < BUSY && !within_frame {
-            self.spares.clear();
-            self.length = 0;
-        }
-    }
-
     /// The peer's hello, when the connection turns to TLS. Nothing may have followed it.
     pub(crate) fn take_greeting(&mut self) -> Result<Box<Hello>, CloseReason> {
-        let greeting = self.greeting.take().filter(|_| self.buffer.is_empty());
+        let greeting = self.greeting.take().filter(|_| self.buffer.bytes.is_empty());
         greeting.ok_or(CloseReason::Tls(TlsError::Corrupt))
     }
 
@@ -228,63 +190,12 @@ impl Reader {
         self.arrived.clear();
         self.frames = Frames::default();
         loop {
-            self.buffer.clear();
-            self.buffer.reserve(16 << 10);
-            match from.read_buf(&mut self.buffer).await {
+            self.buffer.bytes.clear();
+            self.buffer.bytes.reserve(16 << 10);
+            match from.read_buf(&mut self.buffer.bytes).await {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {}
             }
-        }
-    }
-
-    /// Reserves memory for the next read. For a peer that is not established, the buffer grows only
-    /// to twice what has arrived, so an announced length alone allocates nothing. For an
-    /// established peer, memory for the whole frame is reserved at once (up to `EAGER`), so that it
-    /// is not copied while it arrives.
-    fn make_room(&mut self, missing: usize, chunk: usize, established: bool) {
-        let here = self.buffer.len();
-        let mut wanted = chunk / 4;
-        if here > 0 {
-            let most = if established { here.max(EAGER) } else { here };
-            wanted = wanted.max(missing.min(most));
-            self.length = here + missing;
-        } else if self.length <= 4 * chunk {
-            wanted = wanted.max(self.length);
-        }
-        if self.buffer.capacity() - here < wanted {
-            let chunk = if self.filled { 4 * chunk } else { chunk };
-            self.renew(wanted.max(chunk));
-        }
-    }
-
-    /// Makes room for `more` bytes behind those in the buffer, in memory that no message uses.
-    fn renew(&mut self, more: usize) {
-        let here = self.buffer.len();
-        if self.buffer.try_reclaim(more + ALIGNMENT) {
-            return if here == 0 {
-                align(&mut self.buffer)
-            };
-        }
-        if here > more {
-            self.grown = true;
-            return self.buffer.reserve(more);
-        }
-        // The one that was used last is the most likely to be in the cache.
-        let needed = here + more + ALIGNMENT;
-        let free = self.spares.iter_mut().rposition(|spare| spare.try_reclaim(needed));
-        let mut next = match free {
-            Some(place) => self.spares.remove(place),
-            None => BytesMut::with_capacity(needed),
-        };
-        align(&mut next);
-        next.extend_from_slice(&self.buffer);
-        let mut last = std::mem::replace(&mut self.buffer, next);
-        if !std::mem::take(&mut self.grown) {
-            last.clear();
-            if self.spares.len() == SPARES {
-                self.spares.remove(0);
-            }
-            self.spares.push(last);
         }
     }
 
@@ -463,10 +374,10 @@ impl Reader {
             return decoded;
         }
         if !self.shaken {
-            return wire::decode(&mut self.buffer, MIN_FRAME_LIMIT.min(max_frame));
+            return wire::decode(&mut self.buffer.bytes, MIN_FRAME_LIMIT.min(max_frame));
         }
-        match wire::missing(&self.buffer, max_frame)? {
-            0 => self.frames = Frames::take(&mut self.buffer, max_frame),
+        match wire::missing(&self.buffer.bytes, max_frame)? {
+            0 => self.frames = Frames::take(&mut self.buffer.bytes, max_frame),
             missing => return Ok(Decoded::Incomplete(missing)),
         }
         // There is at least one frame.
@@ -597,89 +508,5 @@ impl Reader {
         };
         let frame = Frame::App { destination, payload };
         self.hand_over(connection, frame, None, around).await
-    }
-}
-
-/// Moves the start of an empty buffer to the next multiple of [`ALIGNMENT`].
-fn align(buffer: &mut BytesMut) {
-    let gap = buffer.as_ptr().align_offset(ALIGNMENT);
-    if gap < ALIGNMENT {
-        buffer.put_bytes(0, gap);
-        buffer.advance(gap);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-
-    const CHUNK: usize = 1024;
-
-    fn read(reader: &mut Reader) -> Bytes {
-        reader.make_room(0, CHUNK, true);
-        reader.buffer.put_bytes(7, CHUNK);
-        reader.buffer.split().freeze()
-    }
-
-    #[test]
-    fn a_busy_reader_uses_memory_again_once_its_messages_are_dropped() {
-        let mut reader = Reader::new();
-        let (first, second) = (read(&mut reader), read(&mut reader));
-        let place = first.as_ptr();
-        drop(first);
-        // This would take the place of the first buffer if that had been given back.
-        let other = vec![0_u8; CHUNK];
-        let third = read(&mut reader);
-        assert_eq!(third.as_ptr(), place);
-        assert!(second.iter().all(|byte| *byte == 7) && other.len() == CHUNK);
-    }
-
-    #[test]
-    fn reads_begin_at_a_cache_line() {
-        let mut reader = Reader::new();
-        for _ in 0..10 {
-            reader.make_room(0, CHUNK, true);
-            assert_eq!(reader.buffer.as_ptr().align_offset(ALIGNMENT), 0);
-            reader.buffer.put_bytes(7, CHUNK);
-            drop(reader.buffer.split());
-        }
-    }
-
-    #[test]
-    fn a_frame_as_long_as_the_last_one_finds_room_at_once() {
-        let mut reader = Reader::new();
-        reader.make_room(0, CHUNK, true);
-        reader.buffer.put_bytes(7, CHUNK);
-        reader.make_room(100, CHUNK, true);
-        let place = reader.buffer.as_ptr();
-        reader.buffer.put_bytes(7, 100);
-        let _first = reader.buffer.split();
-        reader.make_room(0, CHUNK, true);
-        assert!(reader.buffer.capacity() >= CHUNK + 100 && reader.buffer.as_ptr() != place);
-    }
-
-    #[test]
-    fn only_a_short_frame_shows_that_a_connection_is_quiet() {
-        let mut reader = Reader::new();
-        let _messages = (read(&mut reader), read(&mut reader));
-        reader.on_read(10, true);
-        assert!(!reader.spares.is_empty());
-        reader.on_read(10, false);
-        assert!(reader.spares.is_empty());
-    }
-
-    #[test]
-    fn the_buffer_of_a_long_frame_is_not_kept() {
-        let mut reader = Reader::new();
-        let first = read(&mut reader);
-        while reader.buffer.len() < 64 * CHUNK {
-            reader.make_room(CHUNK, CHUNK, false);
-            reader.buffer.put_bytes(7, CHUNK);
-        }
-        let long = reader.buffer.split().freeze();
-        let next = read(&mut reader);
-        drop((first, long, next));
-        assert!(!reader.spares.iter_mut().any(|spare| spare.try_reclaim(8 * CHUNK)));
     }
 }

@@ -86,7 +86,7 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum Request {
     Command(Command, Reply),
-    /// [`Command::SendReliable`] without its box, which would be allocated while the request waits.
+    /// [`Command::SendReliable`] without its box, so that waiting requests need no allocation.
     SendReliable(SendReliable, Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),

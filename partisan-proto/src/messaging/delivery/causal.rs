@@ -81,7 +81,8 @@ pub(super) struct Causal {
 }
 
 impl Causal {
-    /// The stamp of the next message to `to`. The settings keep `most` within what a header holds.
+    /// The stamp of the next message to `to`. The settings keep `most` within what a header
+    /// holds.
     pub(super) fn stamp(
         &mut self,
         now: Instant,

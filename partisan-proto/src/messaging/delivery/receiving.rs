@@ -102,6 +102,7 @@ impl Deliveries {
         let Some(barrier) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
+        // The first message takes the long way, which sets the timer.
         if !barrier.is_empty() && barrier.pass(cx, from, &header) {
             return self.deliver(cx, from, sequence, arrival);
         }

@@ -11,12 +11,13 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::Deliveries;
+use super::causal::Stamp;
 use super::outgoing::{Outgoing, Outstanding};
 use crate::interface::{
     Action, Answer, Change, Context, Delivery, Lane, SendReliable, Timer, Transport,
 };
 use crate::types::ordered::OrderedSet;
-use crate::types::{ChannelId, CommandError, Instance, NodeId, Ticket};
+use crate::types::{ChannelId, CommandError, Instance, LabelId, NodeId, Ticket};
 use crate::wire::Acknowledgement;
 
 impl Deliveries {
@@ -108,21 +109,7 @@ impl Deliveries {
         if self.bytes.saturating_add(payload.len()) > limit {
             return Err(CommandError::TooManyOutstandingBytes { limit });
         }
-        let causal = match label {
-            None => None,
-            Some(label) => {
-                let peer = cx.routes.check(to)?.instance;
-                let (patience, most) = (config.causal_patience, config.max_dependencies);
-                let barrier = self.labels.entry(label).or_default();
-                let stamp = barrier.stamp(cx.now, (label, peer), patience, most)?;
-                let was_empty = barrier.is_empty();
-                barrier.sent(cx.now, cx.me.instance, peer);
-                if was_empty {
-                    self.set_causal_timer(cx);
-                }
-                Some(stamp)
-            }
-        };
+        let causal = label.map(|label| self.stamp(cx, label, to)).transpose()?;
         let keep = expires.unwrap_or(config.expire_after).min(config.expire_after);
         let lane = Lane { channel, key };
         let expires = cx.now + keep;
@@ -144,6 +131,25 @@ impl Deliveries {
         };
         let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
         Ok(Some((to, outgoing.add(outstanding))))
+    }
+
+    /// Gives the next message to a node its place in the order of a label.
+    fn stamp(
+        &mut self,
+        cx: &mut Context<'_>,
+        label: LabelId,
+        to: NodeId,
+    ) -> Result<Stamp, CommandError> {
+        let (config, peer) = (&cx.config.delivery, cx.routes.check(to)?.instance);
+        let (patience, most) = (config.causal_patience, config.max_dependencies);
+        let barrier = self.labels.entry(label).or_default();
+        let stamp = barrier.stamp(cx.now, (label, peer), patience, most)?;
+        let was_empty = barrier.is_empty();
+        barrier.sent(cx.now, cx.me.instance, peer);
+        if was_empty {
+            self.set_causal_timer(cx);
+        }
+        Ok(stamp)
     }
 
     /// Transmits all waiting messages as far as there is room, and sets the timer.

@@ -1,0 +1,180 @@
+//! The memory into which one connection reads. Messages keep parts of it until they are dropped.
+
+use bytes::{Buf, BufMut, BytesMut};
+
+/// How much memory is allocated at once for a frame of an established peer, before it arrives.
+const EAGER: usize = 1 << 20;
+
+/// How many earlier buffers a busy connection keeps.
+const SPARES: usize = 4;
+
+/// Memory for reading begins at a multiple of this, a cache line. Allocators return long pieces a few bytes
+/// behind the start of a page. The data in the kernel often begins at the start of one, and some processors
+/// take twice as long to copy between such addresses.
+const ALIGNMENT: usize = 64;
+
+/// A read of fewer bytes shows that the connection is not busy.
+const BUSY: usize = 4 << 10;
+
+/// The bytes that are not decoded yet, and memory for later reads.
+#[derive(Debug, Default)]
+pub(super) struct ReadBuffer {
+    pub(super) bytes: BytesMut,
+    /// The last read filled the buffer, so the next one should ask for more.
+    filled: bool,
+    /// The length of the last frame that did not arrive at once. The next one may be as long.
+    length: usize,
+    /// Earlier buffers of a busy connection. Each is used again once all messages in it are dropped. An
+    /// allocator may give that much memory back to the system, and the next read then waits for new pages.
+    spares: Vec<BytesMut>,
+    /// The buffer has grown for a long frame, so it is not kept.
+    grown: bool,
+}
+
+impl ReadBuffer {
+    /// Reserves memory for the next read. For a peer that is not established, the buffer grows only
+    /// to twice what has arrived, so an announced length alone allocates nothing. For an
+    /// established peer, memory for the whole frame is reserved at once (up to `EAGER`), so that it
+    /// is not copied while it arrives.
+    pub(super) fn make_room(&mut self, missing: usize, chunk: usize, established: bool) {
+        let here = self.bytes.len();
+        let mut wanted = chunk / 4;
+        if here > 0 {
+            let most = if established { here.max(EAGER) } else { here };
+            wanted = wanted.max(missing.min(most));
+            self.length = here + missing;
+        } else if self.length <= 4 * chunk {
+            wanted = wanted.max(self.length);
+        }
+        if self.bytes.capacity() - here < wanted {
+            let chunk = if self.filled { 4 * chunk } else { chunk };
+            self.renew(wanted.max(chunk));
+        }
+    }
+
+    /// Decides about memory after a read of `count` bytes. `within_frame`: the start of a frame had
+    /// arrived before.
+    pub(super) fn on_read(&mut self, count: usize, within_frame: bool) {
+        self.filled = self.bytes.len() == self.bytes.capacity();
+        // The last bytes of a long frame are few on a busy connection, too.
+        if count < BUSY && !within_frame {
+            self.spares.clear();
+            self.length = 0;
+        }
+    }
+
+    /// Makes room for `more` bytes behind those in the buffer, in memory that no message uses.
+    fn renew(&mut self, more: usize) {
+        let here = self.bytes.len();
+        if self.bytes.try_reclaim(more + ALIGNMENT) {
+            return if here == 0 {
+                align(&mut self.bytes)
+            };
+        }
+        if here > more {
+            self.grown = true;
+            return self.bytes.reserve(more);
+        }
+        // The one that was used last is the most likely to be in the cache.
+        let needed = here + more + ALIGNMENT;
+        let free = self.spares.iter_mut().rposition(|spare| spare.try_reclaim(needed));
+        let mut next = match free {
+            Some(place) => self.spares.remove(place),
+            None => BytesMut::with_capacity(needed),
+        };
+        align(&mut next);
+        next.extend_from_slice(&self.bytes);
+        let mut last = std::mem::replace(&mut self.bytes, next);
+        if !std::mem::take(&mut self.grown) {
+            last.clear();
+            if self.spares.len() == SPARES {
+                self.spares.remove(0);
+            }
+            self.spares.push(last);
+        }
+    }
+}
+
+/// Moves the start of an empty buffer to the next multiple of [`ALIGNMENT`].
+fn align(buffer: &mut BytesMut) {
+    let gap = buffer.as_ptr().align_offset(ALIGNMENT);
+    if gap < ALIGNMENT {
+        buffer.put_bytes(0, gap);
+        buffer.advance(gap);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    const CHUNK: usize = 1024;
+
+    fn read(buffer: &mut ReadBuffer) -> Bytes {
+        buffer.make_room(0, CHUNK, true);
+        buffer.bytes.put_bytes(7, CHUNK);
+        buffer.bytes.split().freeze()
+    }
+
+    #[test]
+    fn a_busy_reader_uses_memory_again_once_its_messages_are_dropped() {
+        let mut buffer = ReadBuffer::default();
+        let (first, second) = (read(&mut buffer), read(&mut buffer));
+        let place = first.as_ptr();
+        drop(first);
+        // This would take the place of the first buffer if that had been given back.
+        let other = vec![0_u8; CHUNK];
+        let third = read(&mut buffer);
+        assert_eq!(third.as_ptr(), place);
+        assert!(second.iter().all(|byte| *byte == 7) && other.len() == CHUNK);
+    }
+
+    #[test]
+    fn reads_begin_at_a_cache_line() {
+        let mut buffer = ReadBuffer::default();
+        for _ in 0..10 {
+            buffer.make_room(0, CHUNK, true);
+            assert_eq!(buffer.bytes.as_ptr().align_offset(ALIGNMENT), 0);
+            buffer.bytes.put_bytes(7, CHUNK);
+            drop(buffer.bytes.split());
+        }
+    }
+
+    #[test]
+    fn a_frame_as_long_as_the_last_one_finds_room_at_once() {
+        let mut buffer = ReadBuffer::default();
+        buffer.make_room(0, CHUNK, true);
+        buffer.bytes.put_bytes(7, CHUNK);
+        buffer.make_room(100, CHUNK, true);
+        let place = buffer.bytes.as_ptr();
+        buffer.bytes.put_bytes(7, 100);
+        let _first = buffer.bytes.split();
+        buffer.make_room(0, CHUNK, true);
+        assert!(buffer.bytes.capacity() >= CHUNK + 100 && buffer.bytes.as_ptr() != place);
+    }
+
+    #[test]
+    fn only_a_short_frame_shows_that_a_connection_is_quiet() {
+        let mut buffer = ReadBuffer::default();
+        let _messages = (read(&mut buffer), read(&mut buffer));
+        buffer.on_read(10, true);
+        assert!(!buffer.spares.is_empty());
+        buffer.on_read(10, false);
+        assert!(buffer.spares.is_empty());
+    }
+
+    #[test]
+    fn the_buffer_of_a_long_frame_is_not_kept() {
+        let mut buffer = ReadBuffer::default();
+        let first = read(&mut buffer);
+        while buffer.bytes.len() < 64 * CHUNK {
+            buffer.make_room(CHUNK, CHUNK, false);
+            buffer.bytes.put_bytes(7, CHUNK);
+        }
+        let long = buffer.bytes.split().freeze();
+        let next = read(&mut buffer);
+        drop((first, long, next));
+        assert!(!buffer.spares.iter_mut().any(|spare| spare.try_reclaim(8 * CHUNK)));
+    }
+}
