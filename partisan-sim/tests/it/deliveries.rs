@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use clap::ValueEnum;
+use partisan_proto::config::{ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig};
 use partisan_proto::{
     Answer, ChannelName, ChannelOptions, Channels, Command, Config, Duration, LabelId, LabelName,
     SendReliable, Ticket,
 };
-use partisan_sim::{World, WorldOptions};
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::Load;
+use partisan_sim::{Scenario, World, WorldOptions};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -59,4 +63,24 @@ fn no_message_of_a_long_burst_on_several_lanes_is_sent_twice() {
         let sent = world.hosts()[0].node().unwrap().counters().delivery;
         assert_eq!((sent.acknowledged, sent.retransmitted), (10_000, 0), "seed {seed}");
     }
+}
+
+/// Node 3 returns without its state and with an earlier clock. It learns that it needs a later
+/// incarnation while its causal messages wait for a lane.
+#[test]
+fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation() {
+    let strategy = StrategyConfig::ScampV1(ScampConfig::default());
+    let manager =
+        ManagerConfig::Pluggable(PluggableConfig { strategy, ..PluggableConfig::default() });
+    let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+    let run = Scenario {
+        seed: 210,
+        nodes: 4,
+        manager,
+        load,
+        faults,
+        bootstrap: None,
+        ..Scenario::default()
+    };
+    assert_eq!(run.run().violations, []);
 }

@@ -24,7 +24,8 @@ pub(super) struct Waiting {
 /// The place of a sent message in its order. The sender keeps it until the acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Stamp {
-    /// The incarnation of the receiver.
+    /// The incarnations of this node and of the receiver.
+    pub(super) from: Instance,
     pub(super) to: Instance,
     pub(super) label: LabelId,
     pub(super) number: u64,
@@ -42,6 +43,16 @@ struct Dependencies {
 }
 
 impl Stamp {
+    /// The message, as later ones name it.
+    pub(super) const fn message(&self) -> Dependency {
+        Dependency { origin: self.from, number: self.number }
+    }
+
+    /// The messages that the receiver must deliver first.
+    pub(super) fn after_mut(&mut self) -> impl Iterator<Item = &mut Dependency> {
+        self.after.iter_mut().chain(self.more.iter_mut().flat_map(|more| &mut more.after))
+    }
+
     /// The stamp as it is transmitted.
     pub(super) fn header(&self) -> CausalHeader {
         let (after, elsewhere) = match self.more.as_deref() {
@@ -86,7 +97,7 @@ impl Causal {
     pub(super) fn stamp(
         &mut self,
         now: Instant,
-        (label, to): (LabelId, Instance),
+        (label, from, to): (LabelId, Instance, Instance),
         patience: Duration,
         most: usize,
     ) -> Result<Stamp, CommandError> {
@@ -96,7 +107,7 @@ impl Causal {
         if self.barrier.len() > most {
             return Err(CommandError::TooManyDependencies { limit: most });
         }
-        let mut stamp = Stamp { to, label, number: self.sent + 1, after: None, more: None };
+        let mut stamp = Stamp { from, to, label, number: self.sent + 1, after: None, more: None };
         for ((receiver, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
             if *receiver != to {
@@ -131,6 +142,15 @@ impl Causal {
         let known = self.barrier.get(&(to, me));
         if known.is_some_and(|dated| dated.number <= number) {
             self.barrier.remove(&(to, me));
+        }
+    }
+
+    /// Notes that a message of an earlier incarnation of this node now counts as one of `me`.
+    pub(super) fn rename(&mut self, to: Instance, message: Dependency, me: Instance) {
+        let known = self.barrier.get(&(to, message.origin)).copied();
+        if let Some(dated) = known.filter(|dated| dated.number == message.number) {
+            self.barrier.remove(&(to, message.origin));
+            self.learn(to, me, dated);
         }
     }
 

@@ -67,7 +67,8 @@
 //! success for messages that did not arrive (`reused_numbers`). Messages from before the snapshot
 //! may arrive twice. So may the messages of a node that takes a later incarnation while it runs,
 //! because its clock was set back: it waits a second for acknowledgements, and then sends the other
-//! messages again.
+//! messages again. Third nodes may know causal ones by the earlier incarnation; their messages that
+//! depend on them then wait for `delivery.expire_after`.
 //!
 //! On a **monotonic** channel only the newest message matters (`newest`).
 //!
@@ -261,6 +262,9 @@ impl Deliveries {
         if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
             outgoing.connected();
             outgoing.skip_to(self.used);
+            for (label, message) in outgoing.rename(cx.me.instance) {
+                self.labels.entry(label).or_default().rename(instance, message, cx.me.instance);
+            }
         }
         self.deliver_all_causal(cx);
     }

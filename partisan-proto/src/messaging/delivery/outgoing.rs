@@ -15,9 +15,10 @@ use super::times::Times;
 use crate::config::DeliveryConfig;
 use crate::interface::{Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{ConnectionId, Duration, Instance, Instant, NodeId, Ticket};
+use crate::types::{ConnectionId, Duration, Instance, Instant, LabelId, NodeId, Ticket};
 use crate::wire::{
-    Acknowledgement, Destination, Frame, InOrder, RelayedFrame, ReliableHeader, StableHasher, Terms,
+    Acknowledgement, Dependency, Destination, Frame, InOrder, RelayedFrame, ReliableHeader,
+    StableHasher, Terms,
 };
 
 /// A message that is kept until it is acknowledged.
@@ -268,6 +269,24 @@ impl Outgoing {
     pub(super) fn connected(&mut self) {
         self.renumbered = false;
         self.send_again(|by| by.is_none());
+    }
+
+    /// Makes the causal messages of earlier incarnations of this node messages of `me`, also where
+    /// they name each other: the receiver takes the sender of a message from the session. Returns
+    /// their old names.
+    pub(super) fn rename(&mut self, me: Instance) -> OrderedSet<(LabelId, Dependency)> {
+        let mut renamed = OrderedSet::new();
+        for stamp in self.messages.iter_mut().filter_map(|(_, message)| message.causal.as_mut()) {
+            let label = stamp.label;
+            for before in stamp.after_mut().filter(|before| renamed.contains(&(label, **before))) {
+                before.origin = me;
+            }
+            if stamp.from != me {
+                renamed.insert((label, stamp.message()));
+                stamp.from = me;
+            }
+        }
+        renamed
     }
 
     fn send_again(&mut self, which: impl Fn(Option<ConnectionId>) -> bool) {

@@ -143,7 +143,7 @@ impl Deliveries {
         let (config, peer) = (&cx.config.delivery, cx.routes.check(to)?.instance);
         let (patience, most) = (config.causal_patience, config.max_dependencies);
         let barrier = self.labels.entry(label).or_default();
-        let stamp = barrier.stamp(cx.now, (label, peer), patience, most)?;
+        let stamp = barrier.stamp(cx.now, (label, cx.me.instance, peer), patience, most)?;
         let was_empty = barrier.is_empty();
         barrier.sent(cx.now, cx.me.instance, peer);
         if was_empty {
@@ -245,10 +245,9 @@ impl Deliveries {
         if let Some(stamp) = &message.causal
             && let Some(causal) = self.labels.get_mut(&stamp.label)
         {
-            let me = cx.me.instance;
             match result {
-                Ok(_) => causal.delivered_to(stamp.to, me, stamp.number),
-                Err(_) => causal.failed(cx.now, stamp.to, me, &stamp.header()),
+                Ok(_) => causal.delivered_to(stamp.to, stamp.from, stamp.number),
+                Err(_) => causal.failed(cx.now, stamp.to, stamp.from, &stamp.header()),
             }
         }
         cx.reply(message.ticket, result);

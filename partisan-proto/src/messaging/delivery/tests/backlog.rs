@@ -1,4 +1,5 @@
-//! The work for one message does not grow with the number of messages that wait.
+//! The work for one message does not grow with the number of messages that wait, and they
+//! remain valid.
 
 use alloc::sync::Arc;
 
@@ -14,6 +15,8 @@ const MESSAGES: u64 = 200;
 #[derive(Default)]
 struct FullLanes {
     attempts: u64,
+    /// The origins of the messages that the tried ones depend on.
+    origins: Vec<Instance>,
 }
 
 impl Transport for FullLanes {
@@ -22,9 +25,14 @@ impl Transport for FullLanes {
         _: &mut Context<'_>,
         to: NodeId,
         _: Lane,
-        _: Frame,
+        frame: Frame,
     ) -> Result<ConnectionId, CommandError> {
         self.attempts += 1;
+        if let Frame::Reliable { header, .. } = frame
+            && let Some(causal) = header.causal
+        {
+            self.origins.extend(causal.after.iter().map(|before| before.origin));
+        }
         Err(CommandError::QueueFull(to))
     }
 
@@ -96,4 +104,24 @@ fn an_expired_message_tries_no_other_message() {
         deliveries.fire(&mut node.context(), &mut lanes, timer);
     }
     assert_eq!((deliveries.counters().expired, lanes.attempts), (MESSAGES, 0));
+}
+
+#[test]
+fn waiting_causal_messages_name_each_other_by_the_incarnation_that_transmits_them() {
+    let (mut node, mut deliveries) = (TestNode::new(0, &config()), Deliveries::new(&config()));
+    node.connect(1);
+    let (cx, label) = (&mut node.context(), Some(LabelId::of(&label())));
+    let mut lanes = FullLanes::default();
+    for number in 0..3 {
+        if number == 2 {
+            cx.catch_up(cx.me.instance.incarnation);
+            deliveries.peer_up(cx, instance(1));
+        }
+        let message =
+            SendReliable { key: Some(number), label, ..SendReliable::new(id(1), "waits") };
+        deliveries.send(cx, &mut lanes, Ticket(number), message);
+    }
+    lanes.origins.clear();
+    deliveries.drained(cx, &mut lanes, id(1));
+    assert_eq!(lanes.origins, [cx.me.instance; 2]);
 }
