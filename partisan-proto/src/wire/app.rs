@@ -36,8 +36,15 @@ impl DestinationName {
 }
 
 impl Destination {
+    /// Reads an encoded destination. The rest of `body` is the payload.
+    pub(super) fn decode(mut body: Bytes) -> Result<(Self, Bytes), DecodeError> {
+        let destination = Self::take(&mut body)?;
+        // An empty payload must not keep the memory of the read that brought it.
+        Ok((destination, if body.is_empty() { Bytes::new() } else { body }))
+    }
+
     /// Takes an encoded destination from the front of `body`.
-    pub(super) fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
+    fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
         let short = |_| DecodeError::Truncated;
         match body.try_get_u8().map_err(short)? {
             INBOX => Ok(Self::Inbox),
@@ -114,8 +121,7 @@ impl AppHeader {
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::BadHeader`].
     pub fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let mut payload = body.clone();
-        let destination = Destination::take(&mut payload)?;
+        let (destination, payload) = Destination::decode(body.clone())?;
         Ok((Self { destination }, payload))
     }
 }

@@ -178,7 +178,7 @@ impl ReliableHeader {
             return Err(DecodeError::BadHeader);
         }
         body.advance(end);
-        header.destination = Destination::take(&mut body)?;
+        (header.destination, body) = Destination::decode(body)?;
         Ok((header, body))
     }
 }

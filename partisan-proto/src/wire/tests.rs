@@ -593,3 +593,10 @@ fn the_stable_hash_is_the_same_everywhere() {
     });
     assert_eq!(hash(&|h| h.write_u128(1 << 64)), halves);
 }
+
+#[test]
+fn an_empty_payload_keeps_no_memory_of_its_frame() {
+    let body = Bytes::from(vec![app::INBOX]);
+    let (_, payload) = AppHeader::decode(&body).unwrap();
+    assert!(payload.is_empty() && body.is_unique());
+}

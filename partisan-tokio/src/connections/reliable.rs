@@ -12,7 +12,7 @@ use crate::node::event_loop::LoopEvent;
 /// The most frames of one run. The queue of the event loop holds many runs.
 const MAX_FRAMES: usize = 64;
 
-/// A run ends when it has this many bytes.
+/// A run ends before a payload that would make it longer than this. So a long message goes alone.
 const MAX_BYTES: usize = 16 << 10;
 
 /// Acknowledged messages for one mailbox, in the order of their arrival.
@@ -25,10 +25,10 @@ pub(super) struct ReliableRun {
 impl ReliableRun {
     /// Whether the run must go to the core before this frame is handled.
     pub(super) fn ends_before(&self, next: &Frame) -> bool {
-        self.frames.first().is_some_and(|first| {
-            let is_full = self.frames.len() == MAX_FRAMES || self.bytes >= MAX_BYTES;
-            is_full || destination(first) != destination(next)
-        })
+        let Some(first) = self.frames.first() else { return false };
+        let Frame::Reliable { header, payload } = next else { return true };
+        let is_full = self.frames.len() == MAX_FRAMES || self.bytes + payload.len() > MAX_BYTES;
+        is_full || destination(first) != Some(&header.destination)
     }
 
     pub(super) fn push(&mut self, frame: Frame) {
@@ -64,5 +64,26 @@ fn destination(frame: &Frame) -> Option<&Destination> {
     match frame {
         Frame::Reliable { header, .. } => Some(&header.destination),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use partisan_proto::wire::ReliableHeader;
+
+    use super::*;
+
+    #[test]
+    fn a_long_message_shares_its_run_with_no_other() {
+        let message = |bytes| {
+            let (terms, destination) = Default::default();
+            let header = ReliableHeader { sequence: 1, floor: 1, causal: None, terms, destination };
+            Frame::Reliable { header: Box::new(header), payload: vec![0; bytes].into() }
+        };
+        for (first, next, ends) in [(1, 1, false), (1, MAX_BYTES, true), (MAX_BYTES, 1, true)] {
+            let mut run = ReliableRun::default();
+            run.push(message(first));
+            assert_eq!(run.ends_before(&message(next)), ends, "{first}, then {next} bytes");
+        }
     }
 }

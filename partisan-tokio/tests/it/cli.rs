@@ -226,6 +226,7 @@ fn the_example_settings_file_is_valid_and_shows_the_defaults() {
     assert_eq!(settings.config.connections, plain.config.connections);
     assert_eq!(settings.config.manager, plain.config.manager);
     assert_eq!(settings.config.relay, plain.config.relay);
+    assert_eq!(settings.config.delivery, plain.config.delivery);
     assert_eq!(settings.config.partitions, plain.config.partitions);
     let mut broadcast = settings.config.broadcast.clone();
     let named = broadcast.handlers.remove("default");

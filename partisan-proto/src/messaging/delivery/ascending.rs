@@ -144,6 +144,7 @@ mod tests {
             }
             assert_eq!(map.get(key), model.get(&key));
             assert_eq!(map.remove(key), model.remove(&key));
+            assert!(map.removed <= map.entries.len() / 2);
             assert_eq!(map.first_key(), model.keys().next().copied());
             let range = |keys| model.range(keys).map(|(key, value)| (*key, value));
             assert!(map.between(key - 1, key + 9).eq(range(key - 1..=key + 9)));

@@ -1,4 +1,7 @@
 //! A set of message numbers. It takes memory for each gap, however many numbers follow the gap.
+//!
+//! The `IntervalSet` of broadcasts is one list, which moves when its lowest gap closes. Here tens of
+//! thousands of gaps may close in that order, so the ranges stand in a map.
 
 use crate::types::ordered::OrderedMap;
 
