@@ -84,3 +84,12 @@ fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation(
     };
     assert_eq!(run.run().violations, []);
 }
+
+/// Node 0 takes a later incarnation while a partition holds up its messages of a monotonic channel.
+#[test]
+fn values_do_not_go_back_when_their_sender_takes_a_later_incarnation() {
+    let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+    let run =
+        Scenario { seed: 640, nodes: 4, load, faults, bootstrap: None, ..Scenario::default() };
+    assert_eq!(run.run().violations, []);
+}

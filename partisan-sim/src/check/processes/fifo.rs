@@ -1,13 +1,15 @@
 //! Ordinary messages between two processes arrive in the order in which they were sent, and none
 //! arrives twice. Messages without a key on a channel with several lanes may arrive in any order,
 //! but not twice. On a monotonic channel the order holds for each destination until the receiver
-//! restarts.
+//! restarts. There the newest message may arrive again when its sender takes a later incarnation.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use partisan_proto::types::{MonitorId, Reference};
-use partisan_proto::{Action, Event, ExitReason, NodeId, ProcessAct, ProcessId, Signal, Target};
+use partisan_proto::{
+    Action, Event, ExitReason, Incarnation, NodeId, ProcessAct, ProcessId, Signal, Target,
+};
 
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::run::workload::deed::{Note, Road, Said};
@@ -19,8 +21,8 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Fifo {
     last: BTreeMap<(ProcessId, NodeId, Road), u64>,
-    /// The same for monotonic channels.
-    newest: BTreeMap<(ProcessId, Reference, Road), u64>,
+    /// The same for monotonic channels, with the incarnation of the node that sent the last message.
+    newest: BTreeMap<(ProcessId, Reference, Road), (u64, Option<Incarnation>)>,
     /// The lane of each monitor.
     watched: BTreeMap<(usize, MonitorId), Road>,
     /// The processes whose end was reported, to which node and on which lane.
@@ -54,8 +56,13 @@ impl Fifo {
         let config = world.hosts()[step.node].rest.config.clone();
         let channel = partisan_proto::ChannelId(note.road.channel);
         if config.channels.is_monotonic(channel) {
-            let last = self.newest.entry((note.from, note.to.clone(), note.road)).or_default();
-            return out_of_order(last, note);
+            let node = world.hosts()[step.node].node();
+            let sender = node.and_then(|node| node.routes().peer(note.from.node));
+            let sender = sender.map(|peer| peer.instance.incarnation);
+            let (last, from) =
+                self.newest.entry((note.from, note.to.clone(), note.road)).or_default();
+            let may_repeat = std::mem::replace(from, sender) < sender && *last == note.number;
+            return out_of_order(last, note).filter(|_| !may_repeat);
         }
         let one = config.channels.options(channel).map(|options| options.parallelism) == Some(1);
         if note.road.key.is_none() && !one {
