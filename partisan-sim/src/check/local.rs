@@ -1,10 +1,13 @@
 //! Properties of each node by itself.
 
+use partisan_proto::{Action, Node, Timer};
+
 use super::{Checker, Violation, ViolationKind};
 use crate::world::node_host::NodeHost;
 use crate::world::{Happened, Step, World};
 
-/// A node is among its own members, and asks to be woken in the future.
+/// A node is among its own members, asks to be woken in the future, and keeps no timer of a
+/// connection that it closes.
 ///
 /// The world itself checks that a node sends only on open connections.
 #[derive(Debug, Default)]
@@ -21,6 +24,9 @@ impl Checker for Local {
         {
             report(ViolationKind::NotSelf, "is not among its own members".into());
         }
+        if let Some(timer) = node.and_then(|node| timer_of_closed(node, step.actions)) {
+            report(ViolationKind::Leak, format!("closes a connection and keeps {timer:?}"));
+        }
         if step.happened == Happened::Wake
             && let Some((at, timer)) = step.wake_at
             && at <= step.now
@@ -29,4 +35,14 @@ impl Checker for Local {
             report(ViolationKind::WakeInThePast, text);
         }
     }
+}
+
+/// A timer of a connection that the actions close. It would have fired before the cluster is at
+/// rest, so the check at the end of a run cannot find it.
+fn timer_of_closed(node: &Node, actions: &[Action]) -> Option<Timer> {
+    actions.iter().find_map(|action| {
+        let Action::Close { connection, .. } = *action else { return None };
+        let own = [Timer::KeepAlive(connection), Timer::EndHandshake(connection)];
+        node.timers().map(|(_, timer)| timer).find(|timer| own.contains(timer))
+    })
 }

@@ -10,10 +10,12 @@ mod commands;
 mod dialing;
 pub mod fixed;
 pub mod hyparview;
+mod keys;
 mod local;
 pub mod mesh;
 mod order;
 mod partition;
+mod pings;
 pub mod processes;
 mod relay;
 mod removal;
@@ -25,9 +27,11 @@ pub use alternation::Alternation;
 pub use arrival::Arrivals;
 pub use commands::Commands;
 pub use dialing::Dialing;
+pub use keys::Keys;
 pub use local::Local;
 pub use order::Order;
 pub use partition::Partitions;
+pub use pings::Pings;
 pub use relay::Relays;
 pub use removal::NoResurrection;
 pub use send_queues::SendQueues;
@@ -84,7 +88,8 @@ pub enum ViolationKind {
     Alternation,
     /// A removed incarnation is a member again.
     Resurrection,
-    /// Messages with the same key arrived in a different order than they were sent.
+    /// Messages with the same key arrived in a different order than they were sent, or took
+    /// different lanes.
     Order,
     /// A message arrived twice.
     Duplicate,
@@ -130,7 +135,7 @@ pub enum ViolationKind {
     Membership,
     /// The views of a node contradict each other or are too large.
     Views,
-    /// The connections do not match the members.
+    /// The connections do not match the members, or a dead one stays open.
     Connections,
     /// Timers, connections or queue entries are left at rest.
     Leak,
@@ -224,11 +229,13 @@ pub fn watch_with(world: &mut World, ledger: &Ledger) {
     world.check(NoResurrection::default());
     world.check(Alternation::default());
     world.check(Order::default());
+    world.check(Keys::default());
     world.check(Relays::default());
     world.check(Partitions::default());
     world.check(Commands::default());
     world.check(Local::default());
     world.check(SendQueues::default());
     world.check(Dialing::default());
+    world.check(Pings::default());
     world.check(broadcast::Watch::new(ledger.clone()));
 }

@@ -258,6 +258,12 @@ impl Network {
         })
     }
 
+    /// The node at the other end of an established connection.
+    pub(crate) fn peer_of(&self, node: usize, id: ConnectionId) -> Option<usize> {
+        let (link, side) = self.find(node, id)?;
+        Some(self.links[link.place as usize].end(side.other()).node as usize)
+    }
+
     /// Ends one side of a connection. If the other side has ended too, the place in the table
     /// becomes free.
     fn end(&mut self, link: LinkRef, side: Side) {

@@ -223,7 +223,10 @@ impl Scenario {
             // No node restarts in this case, and the stored state would be most of the memory.
             Arc::make_mut(hyparview).store_interval = Duration::ZERO;
         }
-        if self.faults.contains(&FaultClass::Absence) {
+        // Only where a node is absent: short memories also hide a removal that does not spread.
+        if self.faults.contains(&FaultClass::Absence)
+            && !draw_faults(self.seed, self.nodes, self.span, &[FaultClass::Absence]).is_empty()
+        {
             specs::shorten_memories(&mut manager);
         }
         // Every fourth cluster has a secret, so its connections turn to TLS.
@@ -248,6 +251,20 @@ impl Scenario {
     #[must_use]
     pub fn run(&self) -> Report {
         self.run_watched(&mut |_| {})
+    }
+
+    /// Like [`Scenario::run`], but repeats a run without violations. It is a violation if the two
+    /// runs differ.
+    #[must_use]
+    pub fn run_twice(&self) -> Report {
+        let mut report = self.run();
+        let again = report.violations.is_empty().then(|| self.run().hash);
+        if let Some(other) = again.filter(|hash| *hash != report.hash) {
+            let text = format!("hashes {:016x} and {other:016x}", report.hash);
+            let kind = ViolationKind::Nondeterminism;
+            report.violations.push(Violation::new(kind, Instant::ZERO, None, text));
+        }
+        report
     }
 
     /// Like [`Scenario::run`], but calls `progress` from time to time with the world.

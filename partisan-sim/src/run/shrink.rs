@@ -9,12 +9,14 @@ use crate::run::Scenario;
 /// This is delta debugging (Zeller and Hildebrandt 2002), first of the planned faults, then of the
 /// work. `tried` is called for each attempt. Returns `None` if the scenario does not fail.
 pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario, ViolationKind)> {
-    let kind = scenario.run().violations.first()?.kind;
+    let kind = scenario.run_twice().violations.first()?.kind;
+    let run =
+        if kind == ViolationKind::Nondeterminism { Scenario::run_twice } else { Scenario::run };
     let mut best = scenario.clone();
     let plan = scenario.plan();
     let mut fails = |candidate: &Scenario| {
         tried();
-        candidate.run().violations.first().is_some_and(|violation| violation.kind == kind)
+        run(candidate).violations.first().is_some_and(|violation| violation.kind == kind)
     };
     let faults = complement(plan.faults.len(), &scenario.without_faults);
     let kept = minimize(faults, |kept| {

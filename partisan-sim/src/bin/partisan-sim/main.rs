@@ -19,7 +19,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use partisan_proto::{Duration, Instant};
-use partisan_sim::check::{Violation, ViolationKind};
+use partisan_sim::check::Violation;
 use partisan_sim::paper::Options;
 use partisan_sim::run::shrink;
 use partisan_sim::{Report, Scenario, World};
@@ -190,16 +190,8 @@ fn to_json(scenario: &Scenario, report: &Report) -> Value {
 /// Runs one seed of a sweep. Every `twice`th seed is run twice.
 fn try_seed(seed: u64, cluster: &Cluster, twice: u64) -> (Scenario, Report) {
     let scenario = cluster.scenario(seed, &(3..9));
-    let mut report = scenario.run();
-    if twice > 0 && seed.is_multiple_of(twice) && report.violations.is_empty() {
-        let again = scenario.run();
-        if again.hash != report.hash {
-            let text = format!("hashes {:016x} and {:016x}", report.hash, again.hash);
-            let kind = ViolationKind::Nondeterminism;
-            let at = Instant::ZERO;
-            report.violations.push(Violation::new(kind, at, None, text));
-        }
-    }
+    let repeats = twice > 0 && seed.is_multiple_of(twice);
+    let report = if repeats { scenario.run_twice() } else { scenario.run() };
     (scenario, report)
 }
 

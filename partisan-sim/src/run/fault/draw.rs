@@ -10,7 +10,7 @@ use crate::world::Restart;
 /// The longest message in bytes. It fits into a frame of the default configuration.
 const LONGEST: u64 = 8 << 20;
 
-/// If absences are among the faults, every node has forgotten a dead node after this time.
+/// In a run with an absence, every node has forgotten a dead node after this time.
 pub(crate) const FORGOTTEN: Duration = Duration::from_secs(30);
 
 /// A class of faults, switched on or off as a whole.

@@ -1,0 +1,60 @@
+//! Nodes give up connections to silent peers.
+
+use std::collections::BTreeMap;
+
+use partisan_proto::wire::{ControlMessage, Frame};
+use partisan_proto::{Action, ConnectionId, Instant};
+
+use super::{Checker, Violation, ViolationKind};
+use crate::world::{Happened, Step, World};
+
+/// How many pings a node may send beyond `max_attempts`: lanes get at least four attempts, and some
+/// pings only measure the round trip.
+const SPARE_PINGS: usize = 5;
+
+/// A node that hears nothing from a peer sends only a few more pings on each connection to it.
+///
+/// The checker counts pings instead of seconds, since a paused node notices nothing. The check at
+/// the end of a run cannot replace it: by then TCP has given up every dead connection.
+#[derive(Debug, Default)]
+pub struct Pings {
+    /// By node and peer, the pings that count since the node last heard the peer.
+    unanswered: BTreeMap<(usize, usize), Vec<(ConnectionId, Instant)>>,
+}
+
+impl Checker for Pings {
+    fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
+        let peer_of = |connection| world.network().peer_of(step.node, connection);
+        if let Happened::Received(connection) = step.happened
+            && let Some(peer) = peer_of(connection)
+        {
+            self.unanswered.remove(&(step.node, peer));
+        }
+        for action in step.actions {
+            if let Action::Send { connection, frame } = action
+                && let Frame::Control(ControlMessage::Ping { .. }) = frame
+                && let Some(peer) = peer_of(*connection)
+            {
+                let config = &world.hosts()[step.node].rest.config.connections.keep_alive;
+                let pings = self.unanswered.entry((step.node, peer)).or_default();
+                // X-BOT may measure a round trip at any time, so one ping counts for each idle time.
+                if pings
+                    .iter()
+                    .all(|(by, at)| by != connection || *at + config.idle_timeout <= step.now)
+                {
+                    pings.push((*connection, step.now));
+                }
+                let count = pings.iter().filter(|(by, _)| by == connection).count();
+                if config.enabled && count > usize::from(config.max_attempts) + SPARE_PINGS {
+                    let text = format!("keeps pinging the silent node {peer} on {connection:?}");
+                    let kind = ViolationKind::Connections;
+                    found.push(Violation::new(kind, step.now, Some(step.node), text));
+                }
+            }
+        }
+    }
+
+    fn on_crash(&mut self, _: &World, node: usize) {
+        self.unanswered.retain(|(of, _), _| *of != node);
+    }
+}
