@@ -11,6 +11,7 @@ use crate::interface::{
     Action, Change, Contact, ContactId, Context, DialError, Notification, Timer,
 };
 use crate::types::ordered::OrderedMap;
+use crate::types::planted::Bug;
 use crate::types::{
     Address, CloseReason, ConnectionId, Duration, Epoch, Instance, NodeId, NodeSpec, OpenError,
     Refusal,
@@ -282,6 +283,7 @@ impl Connections {
             return Duration::ZERO;
         };
         let config = &cx.config.connections;
+        let doublings = if Bug::NoBackOff.is_planted() { 0 } else { doublings };
         let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
         let most = config.retry_least.saturating_mul(factor).min(config.retry_most);
         most / 2 + self.random.up_to(most / 2)

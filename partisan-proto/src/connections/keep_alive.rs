@@ -13,6 +13,7 @@
 //! node that closely watches a peer tells them when the peer falls silent.
 
 use crate::config::KeepAliveConfig;
+use crate::types::planted::Bug;
 use crate::types::{Duration, Instant};
 
 /// The round trip is measured again when no ping was sent for this many idle timeouts.
@@ -201,7 +202,7 @@ impl KeepAlive {
         let Timing { idle, ping, attempts } = self.timing(config);
         let patience = self.heard + config.lane_timeout.max(idle);
         let alive = heard_on_lanes > self.pinged && now < patience;
-        if self.attempts >= attempts && !alive {
+        if self.attempts >= attempts && !alive && !Bug::PingsForever.is_planted() {
             return Due::Dead;
         }
         let unanswered = self.is_unanswered() && self.watch != Watch::Lane && !alive;

@@ -49,6 +49,7 @@ use crate::config::Encryption;
 use crate::interface::{Action, Change, ContactId, Context, DialError, Notification, Timer};
 use crate::types::compact::Sorted;
 use crate::types::ordered::OrderedMap;
+use crate::types::planted::Bug;
 use crate::types::{
     Address, ChannelId, CloseReason, CommandError, ConnectionId, Epoch, Incarnation, Instance,
     Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
@@ -358,7 +359,9 @@ impl Connections {
             Stage::Open(_) => Timer::KeepAlive(id),
             Stage::Opening(_) | Stage::Handshaking(_) => Timer::EndHandshake(id),
         };
-        cx.timers.cancel(timer);
+        if !Bug::KeepsTimers.is_planted() {
+            cx.timers.cancel(timer);
+        }
         Some(connection)
     }
 
@@ -377,7 +380,7 @@ impl Connections {
 
     pub(crate) fn set_congested(&mut self, id: ConnectionId, congested: bool) {
         if let Some(connection) = self.table.get_mut(&id) {
-            connection.congested = congested;
+            connection.congested = congested && !Bug::IgnoresFullQueue.is_planted();
         }
     }
 

@@ -11,6 +11,7 @@ use core::ops::Index;
 
 use super::held::Held;
 use crate::types::compact::Sorted;
+use crate::types::planted::Bug;
 use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
     NodeId,
@@ -263,9 +264,15 @@ impl Routes {
         let lanes = self.lanes(routes, channel)?;
         routes.fits(frame)?;
         let lane = match key {
+            Some(key) if Bug::KeyAmongOpenLanes.is_planted() => {
+                lanes.iter().copied().flatten().cycle().nth(rendezvous(key, lanes.len()))
+            }
             Some(key) => lanes[rendezvous(key, lanes.len())],
             None => least_loaded(lanes, load),
         };
+        if Bug::FallsBackToDefault.is_planted() && lane.is_none() {
+            return self.lanes(routes, ChannelId::DEFAULT)?[0].ok_or(CommandError::LaneDown(node));
+        }
         lane.ok_or(CommandError::LaneDown(node))
     }
 

@@ -7,6 +7,8 @@ mod error;
 mod exit_reason;
 mod id;
 pub(crate) mod ordered;
+#[doc(hidden)]
+pub mod planted;
 mod process;
 mod random;
 mod readable;

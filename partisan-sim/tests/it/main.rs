@@ -13,7 +13,6 @@ mod hyparview_restarts;
 mod joining;
 mod membership;
 mod planted;
-mod planted_nodes;
 mod planted_processes;
 mod planted_protocol;
 mod processes;

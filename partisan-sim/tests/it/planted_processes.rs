@@ -19,11 +19,11 @@ use partisan_sim::check::processes::{
     self, Acknowledged, Monitors, NodeNews, Outcomes, Truth, links,
 };
 use partisan_sim::check::{Checker, ViolationKind, mesh};
-use partisan_sim::run::workload::Work;
 use partisan_sim::run::workload::deed::{Aim, Deed, Ending, Manner, Parcel, Road, Said};
 use partisan_sim::run::workload::processes::{labels, prepare};
+use partisan_sim::run::workload::{Load, Work};
 use partisan_sim::world::{Happened, Restart, Step};
-use partisan_sim::{InFlight, Verdict, World, WorldOptions};
+use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 
 const ROAD: Road = Road { channel: 1, key: Some(0) };
 
@@ -496,4 +496,27 @@ fn repeated_and_late_node_signals_are_reported() {
     assert_eq!(found(&[up.clone(), up.clone()]), [ViolationKind::Alternation]);
     assert_eq!(found(&[other]), [ViolationKind::Alternation]);
     assert_eq!(found(&[up, down, late]), [ViolationKind::Alternation]);
+}
+
+/// Exit signals do not travel with the messages of their sender, and are late.
+fn delay_exits(world: &mut World) {
+    world.rule(|flying| match flying.frame {
+        Frame::Signal(message) if matches!(**message, ProcessMessage::Exit { .. }) => {
+            Verdict::Delay(Duration::from_millis(200))
+        }
+        _ => Verdict::Pass,
+    });
+}
+
+#[test]
+fn a_message_that_overtakes_an_exit_signal_is_reported() {
+    let (load, span) = (Load::Processes, Duration::from_secs(20));
+    let found = |seed, prepare| {
+        let run = Scenario { seed, nodes: 3, load, span, prepare, ..Scenario::default() };
+        run.run().violations.first().map(|violation| (seed, violation.kind))
+    };
+    let (seed, kind) =
+        (0..10).find_map(|seed| found(seed, Some(delay_exits as fn(&mut World)))).unwrap();
+    assert_eq!(kind, ViolationKind::Order);
+    assert_eq!(found(seed, None), None);
 }

@@ -17,6 +17,7 @@ use super::check::is_inconclusive;
 use super::passive::Known;
 use super::peers::{Peer, Purpose, State};
 use crate::interface::{Change, Context, DialError, Notification, Timer};
+use crate::types::planted::Bug;
 use crate::types::{CloseReason, Duration, NodeId, NodeSpec, Refusal};
 use crate::wire::{
     ControlMessage, Declined, DisconnectReason, HyParViewMessage, Introduction, NeighborAccept,
@@ -234,7 +235,7 @@ impl HyParView {
         let pledged = self.peers.asked().filter(|peer| peer.node != node).count();
         let pledged = pledged + self.places_for_candidate();
         let room = peer.is_some_and(|peer| self.fits(&peer.spec, pledged));
-        if !room {
+        if !room && !Bug::FullViewAccepts.is_planted() {
             let (victim, why, hints) = match purpose {
                 Purpose::Place => {
                     let newcomer = peer.map(Peer::introduction).into_iter().collect();

@@ -26,6 +26,7 @@ use super::HyParView;
 use super::passive::Known;
 use super::peers::{Purpose, State};
 use crate::interface::{Context, Timer};
+use crate::types::planted::Bug;
 use crate::types::{CloseReason, Instant, NodeId};
 
 /// The promotion interval is doubled at most this many times.
@@ -193,7 +194,7 @@ impl HyParView {
 
     /// Asks enough nodes to fill the active view, but at most `parallel_requests` at a time.
     pub(super) fn refill(&mut self, cx: &mut Context<'_>) {
-        if cx.me.stopping {
+        if cx.me.stopping || Bug::NoPromotion.is_planted() {
             return;
         }
         while self.missing() > 0

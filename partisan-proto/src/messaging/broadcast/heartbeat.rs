@@ -19,6 +19,7 @@ use super::engine::Engine;
 use super::tree::Tree;
 use crate::config::OwnTrees;
 use crate::interface::{BroadcastTimer, Context};
+use crate::types::planted::Bug;
 use crate::types::{Bounded, Duration, Instance, Instant, NodeId};
 use crate::wire::{ControlMessage, Heartbeat, MAX_HEARTBEATS, PlumtreeMessage, TreeId};
 
@@ -343,6 +344,9 @@ impl Engine {
         } else if tree.is_orphan(me) && hops < tree.hops {
             tree.attach(from);
             self.tell_parent(cx, id, from);
+        } else if let Some(first) = tree.parent.filter(|_| Bug::PrunesParent.is_planted()) {
+            tree.relax(first);
+            self.send_prune(cx, first, id);
         } else {
             tree.relax(from);
         }

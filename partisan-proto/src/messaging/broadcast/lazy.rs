@@ -9,6 +9,7 @@ use super::tree::Tree;
 use crate::config::BroadcastConfig;
 use crate::interface::{BroadcastTimer, Context, Question, Timer};
 use crate::types::ordered::OrderedMap;
+use crate::types::planted::Bug;
 use crate::types::{Bounded, Duration, Instant, MessageId, NodeId};
 use crate::wire::{
     Announcement, ControlMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, Subject, TreeId, Wanted,
@@ -177,6 +178,9 @@ impl Engine {
                 continue;
             }
             match self.missing.choose(id, &self.links, cx.now, &loads) {
+                Choice::Ask(_, 2..) if Bug::GraftsOnce.is_planted() => {
+                    self.missing.set_due(id, Instant::FAR_FUTURE);
+                }
                 Choice::Ask(node, times) => {
                     loads.entry(node).or_default().add();
                     let wait = self.wait_for_answer(cx, node, times);

@@ -8,6 +8,7 @@ use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
 use crate::interface::Context;
 use crate::types::ordered::OrderedMap;
+use crate::types::planted::Bug;
 use crate::types::{Bounded, CommandError, Duration, Instance, Instant, LabelId};
 use crate::wire::{CausalHeader, Dependency, Elsewhere, MAX_DEPENDENCIES};
 
@@ -273,7 +274,7 @@ impl Causal {
         let last = self.delivered.entry(from).or_insert(Dated { number, at: now });
         (last.number, last.at) = (last.number.max(number), now);
         for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
-            if to == me {
+            if to == me || Bug::ForgetsCausalPast.is_planted() {
                 continue;
             }
             let at = back(now, Duration::from_millis(age.into()));

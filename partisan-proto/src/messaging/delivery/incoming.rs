@@ -6,6 +6,7 @@ use super::numbers::Numbers;
 use super::reused_numbers::ContentHashes;
 use crate::interface::Delivery;
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::planted::Bug;
 use crate::types::{Bounded, ChannelId, Duration, Epoch, Instance, Instant};
 use crate::wire::{Acknowledgement, InOrder, MAX_RANGES, NewestHeader, Terms};
 
@@ -123,6 +124,9 @@ impl Incoming {
     /// Notes an arrival from this incarnation of the node. If it is another one, its record starts
     /// empty.
     pub(super) fn begin(&mut self, from: Instance, now: Instant) {
+        if Bug::IgnoresIncarnations.is_planted() && self.from != from {
+            (self.from, self.content_hashes) = (from, ContentHashes::default());
+        }
         if self.from != from {
             let (owed, ids) = (self.owed, core::mem::take(&mut self.ids));
             *self = Self { owed, ids, ..Self::new(from) };

@@ -12,6 +12,7 @@ use super::incoming::{Arrival, Incoming, Novelty};
 use super::reused_numbers::hash_content;
 use crate::interface::{Action, Change, Context, Delivery, Parcel, Timer, Transport};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
+use crate::types::planted::Bug;
 use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
 use crate::wire::{
     Acknowledgement, CausalHeader, ControlMessage, Destination, RelayedFrame, ReliableHeader,
@@ -50,7 +51,7 @@ impl Deliveries {
     ) {
         let ahead = cx.config.delivery.max_ahead;
         let Some(incoming) = self.incoming_of(cx, from) else { return };
-        let (sequence, terms) = (header.sequence, header.terms);
+        let (sequence, mut terms) = (header.sequence, header.terms);
         // The sender has given up the messages below the floor. Messages that waited for them are
         // delivered first.
         incoming.give_up_below(header.floor.min(sequence));
@@ -60,6 +61,9 @@ impl Deliveries {
         }
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let content_hash = hash_content(&header.destination, &payload);
+        if Bug::ComparesContents.is_planted() {
+            terms.id.get_or_insert(u128::from(content_hash));
+        }
         let novelty = match incoming.judge(sequence, ahead) {
             Novelty::Known if incoming.is_repeated(sequence, content_hash) => Novelty::New,
             novelty => novelty,

@@ -2,6 +2,7 @@
 
 use super::{DownNotice, Processes, Watched, Watcher, send, split};
 use crate::interface::{Action, Context, Lane, Signal, Transport};
+use crate::types::planted::Bug;
 use crate::types::{CommandError, ExitReason, MonitorId, NodeId, Serial, Target};
 use crate::wire::{Frame, ProcessMessage, TargetAt};
 use alloc::boxed::Box;
@@ -110,6 +111,7 @@ impl Processes {
         }
         let message = ProcessMessage::Down { monitor, reason };
         match transport.transmit(cx, node, lane, Frame::Signal(Box::new(message.clone()))) {
+            Ok(_) if Bug::ForgetsMonitorEarly.is_planted() => {}
             Ok(connection) => {
                 let ProcessMessage::Down { reason, .. } = message else { return };
                 self.watchers

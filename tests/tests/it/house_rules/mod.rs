@@ -145,6 +145,8 @@ fn tests_never_sleep() {
 /// Runs handlers of applications that wait, with a lock of the standard library. It belongs to a
 /// feature, and the node does not use it.
 const HANDLERS_THAT_WAIT: &str = "partisan-proto/src/processes/behaviour/async_server/";
+/// The switch for planted bugs is local to a thread. It belongs to a feature that only tests enable.
+const PLANTED_BUGS: &str = "partisan-proto/src/types/planted.rs";
 
 /// The rules for the code of the core outside tests.
 fn purity(source: &Source) -> Complaints {
@@ -162,8 +164,8 @@ fn purity(source: &Source) -> Complaints {
         (&["std::"], "the core is no_std: use core or alloc"),
         (&["async fn", "async move", ".await"], "the core is a state machine: take an event"),
     ];
-    let waits = source.path.starts_with(HANDLERS_THAT_WAIT);
-    let rules = &rules[..if waits { 4 } else { rules.len() }];
+    let has_std = source.path.starts_with(HANDLERS_THAT_WAIT) || source.path == PLANTED_BUGS;
+    let rules = &rules[..if has_std { 4 } else { rules.len() }];
     let code = 0..source.tests_at;
     let ban = |(words, advice): &(&[&str], &str)| ban(source, code.clone(), words, advice);
     let mut complaints: Complaints = rules.iter().flat_map(ban).collect();

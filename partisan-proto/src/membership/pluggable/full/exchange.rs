@@ -7,6 +7,7 @@ use super::Full;
 use super::forgetting::empty_entry;
 use crate::interface::Context;
 use crate::membership::pluggable::strategy::Outcomes;
+use crate::types::planted::Bug;
 use crate::types::{Bounded, Incarnation, NodeId};
 use crate::wire::{
     ControlMessage, Delta, Digest, Entry, Gossip, MAX_SUMMARY, Request, Summary, SummaryEntry,
@@ -263,7 +264,8 @@ fn has_more(one: &SummaryEntry, other: &SummaryEntry) -> bool {
     }
     let present = one.present > other.present && one.present > other.removed;
     let same = one.present == other.present && one.removed == other.removed;
-    one.removed > other.removed || present || same
+    let removed = one.removed > other.removed && !Bug::RemovalMissesAbsentMembers.is_planted();
+    removed || present || same
 }
 
 /// Splits entries into deltas that fit a control frame.

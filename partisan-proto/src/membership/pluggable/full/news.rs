@@ -7,6 +7,7 @@ use super::Full;
 use crate::interface::Context;
 use crate::types::NodeId;
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::planted::Bug;
 
 /// Nodes of which there is news. At most twice the number of entries that the set can have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -58,7 +59,8 @@ impl Full {
     /// Sends the news collected so far, and forgets it.
     pub(super) fn flush_news(&mut self, cx: &mut Context<'_>) {
         let News { all, some } = core::mem::take(&mut self.news);
-        let peers: Vec<NodeId> = self.sessions.keys().copied().collect();
+        let mut peers: Vec<NodeId> = self.sessions.keys().copied().collect();
+        Bug::HashOrder.reorder(&mut peers);
         let all: Vec<NodeId> = all.into_iter().collect();
         if !all.is_empty() {
             for peer in &peers {

@@ -27,6 +27,7 @@ use core::hash::{Hash, Hasher};
 
 use crate::membership::MembershipCounters;
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::planted::Bug;
 use crate::types::{Duration, Incarnation, Instant, NodeId, NodeSpec};
 use crate::wire::{Digest, Entry, Presence, SummaryEntry};
 use hash::entry_hash;
@@ -136,7 +137,8 @@ impl MemberSet {
         let known = self.records.get(&entry.node);
         let removed = known.map_or(Incarnation::NONE, |record| record.removed);
         let present = known.and_then(|record| record.presence.as_ref());
-        let merged_removed = removed.max(entry.removed);
+        let overwrites = Bug::MergeIgnoresRemovals.is_planted();
+        let merged_removed = if overwrites { entry.removed } else { removed.max(entry.removed) };
         let newest = newest(present, entry.presence.as_ref());
         let merged_presence = newest.filter(|presence| presence.joined > merged_removed);
         let uncovered = |presence: &&Presence| presence.joined > entry.removed;
