@@ -118,7 +118,8 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for BoundedVisitor<T
         if items.size_hint().is_some_and(|length| length > N) {
             return Err(de::Error::invalid_length(N + 1, &self));
         }
-        let mut list = Bounded::new();
+        // Most lists are short. A long one grows only as its items arrive.
+        let mut list = Bounded(Vec::with_capacity(items.size_hint().unwrap_or(0).min(8)));
         while let Some(item) = items.next_element()? {
             if list.push(item).is_err() {
                 return Err(de::Error::invalid_length(N + 1, &self));

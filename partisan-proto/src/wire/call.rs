@@ -54,20 +54,17 @@ pub struct ReplyHeader {
 
 /// Appends the length of a header and the header.
 pub(super) fn encode_header(header: &impl Serialize, out: &mut Vec<u8>) {
-    encode_header_and(header, out, |_| ());
+    with_length(out, |out| {
+        // Serialization into a growing vector cannot fail.
+        *out = postcard::to_extend(header, core::mem::take(out)).expect("headers always serialize");
+    });
 }
 
-/// As [`encode_header`], but the length also covers the bytes that `more` appends.
-pub(super) fn encode_header_and(
-    header: &impl Serialize,
-    out: &mut Vec<u8>,
-    more: impl FnOnce(&mut Vec<u8>),
-) {
+/// Appends the length of a header, and the header that `write` appends.
+pub(super) fn with_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend_from_slice(&[0; 2]);
-    // Serialization into a growing vector cannot fail.
-    *out = postcard::to_extend(header, core::mem::take(out)).expect("headers always serialize");
-    more(out);
+    write(out);
     // Fits: exit reasons have at most 32 KiB, and names 255 bytes.
     let length = u16::try_from(out.len() - start - 2).unwrap_or(u16::MAX);
     out[start..start + 2].copy_from_slice(&length.to_be_bytes());

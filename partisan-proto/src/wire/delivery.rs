@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-use super::call::{decode_header_and, encode_header_and, header_len};
+use super::call::{decode_header_and, with_length};
+use super::varint::{put_varint, varint_len};
 use super::{Bounded, DecodeError, Destination, read_whole};
 use crate::types::{Instance, LabelId};
 
@@ -160,12 +161,33 @@ impl<'a> arbitrary::Arbitrary<'a> for ReliableHeader {
 
 impl ReliableHeader {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        encode_header_and(self, out, |out| self.terms.encode(out));
+        with_length(out, |out| {
+            self.each_number(|number| put_varint(number, out));
+            self.terms.encode(out);
+        });
     }
 
     /// The encoded length without the destination.
     pub(super) fn encoded_len(&self) -> usize {
-        header_len(self) + self.terms.encoded_len()
+        let mut length = size_of::<u16>() + self.terms.encoded_len();
+        self.each_number(|number| length += varint_len(number));
+        length
+    }
+
+    /// The numbers that postcard would write for the header, in their order. postcard copies each
+    /// one from a buffer, even to count its bytes, which is slow for short messages.
+    fn each_number(&self, mut take: impl FnMut(u64)) {
+        let mut all = |numbers: &[u64]| numbers.iter().for_each(|number| take(*number));
+        all(&[self.sequence, self.floor, self.causal.is_some().into()]);
+        let Some(CausalHeader { label, number, after, elsewhere }) = &self.causal else { return };
+        all(&[label.as_u64(), *number, after.len() as u64]);
+        after.iter().for_each(|message| all(&message.numbers()));
+        all(&[elsewhere.len() as u64]);
+        for Elsewhere { to, message, age } in elsewhere.iter() {
+            all(&[to.node.as_u64(), to.incarnation.0]);
+            all(&message.numbers());
+            all(&[u64::from(*age)]);
+        }
     }
 
     /// Reads what [`ReliableHeader::encode`] wrote and the destination. The rest is the payload.
@@ -207,6 +229,12 @@ pub struct Dependency {
     pub origin: Instance,
     /// The message's number among the sender's messages with the label.
     pub number: u64,
+}
+
+impl Dependency {
+    const fn numbers(&self) -> [u64; 3] {
+        [self.origin.node.as_u64(), self.origin.incarnation.0, self.number]
+    }
 }
 
 /// A causal message to another node than the receiver of the header.

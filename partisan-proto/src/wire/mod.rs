@@ -46,6 +46,7 @@ mod star;
 pub(crate) mod strategies;
 #[cfg(test)]
 mod tests;
+mod varint;
 
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};

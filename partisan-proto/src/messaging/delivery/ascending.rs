@@ -45,12 +45,14 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries[place].1.as_mut()
     }
 
-    pub(super) fn remove(&mut self, key: K) -> Option<V> {
-        let place = self.place(key)?;
-        let value = self.entries[place].1.take();
-        self.removed += usize::from(value.is_some());
+    /// Drops the value of a key where it is, since values may be large. Returns whether there was one.
+    pub(super) fn remove(&mut self, key: K) -> bool {
+        let value = self.place(key).map(|place| &mut self.entries[place].1);
+        let Some(value @ Some(_)) = value else { return false };
+        *value = None;
+        self.removed += 1;
         self.drop_removed();
-        value
+        true
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
@@ -143,7 +145,7 @@ mod tests {
                 model.insert(step, !step);
             }
             assert_eq!(map.get(key), model.get(&key));
-            assert_eq!(map.remove(key), model.remove(&key));
+            assert_eq!(map.remove(key), model.remove(&key).is_some());
             assert!(map.removed <= map.entries.len() / 2);
             assert_eq!(map.first_key(), model.keys().next().copied());
             let range = |keys| model.range(keys).map(|(key, value)| (*key, value));

@@ -115,15 +115,17 @@ impl Outgoing {
         let old = core::mem::replace(self, Self { last: known, newest, ..Self::default() });
         self.renumbered = true;
         for message in old.messages.into_values() {
-            self.add(Outstanding { sent: None, tried: false, ..message });
+            let sequence = self.add(Outstanding { sent: None, tried: false, ..message });
+            self.wait_unless_sent(sequence);
         }
         true
     }
 
-    /// Adds a message that waits for transmission. Returns its number.
+    /// Adds a message, and returns its number. The caller may try to transmit it, and then calls
+    /// [`Self::wait_unless_sent`].
+    #[inline]
     pub(super) fn add(&mut self, message: Outstanding) -> u64 {
         self.last += 1;
-        self.unsent.insert(self.last);
         self.expiries.insert(message.expires, self.last);
         self.relayable += usize::from(message.relay);
         if message.ordered {
@@ -133,8 +135,19 @@ impl Outgoing {
         self.last
     }
 
-    pub(super) fn remove(&mut self, sequence: u64) -> Option<Outstanding> {
-        let message = self.messages.remove(sequence)?;
+    /// Lets a new message wait for transmission, unless it is on its way or has failed.
+    pub(super) fn wait_unless_sent(&mut self, sequence: u64) {
+        if self.get(sequence).is_some_and(|message| message.sent.is_none()) {
+            self.unsent.insert(sequence);
+        }
+    }
+
+    pub(super) fn get(&self, sequence: u64) -> Option<&Outstanding> {
+        self.messages.get(sequence)
+    }
+
+    pub(super) fn remove(&mut self, sequence: u64) {
+        let Some(message) = self.messages.get(sequence) else { return };
         self.expiries.remove(message.expires, sequence);
         self.relayable -= usize::from(message.relay);
         if message.ordered
@@ -152,7 +165,7 @@ impl Outgoing {
                 self.relayed -= usize::from(by.is_none());
             }
         }
-        Some(message)
+        self.messages.remove(sequence);
     }
 
     /// The first message with one of these numbers that waits for transmission.

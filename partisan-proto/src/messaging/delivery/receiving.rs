@@ -62,7 +62,7 @@ impl Deliveries {
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let content_hash = hash_content(&header.destination, &payload);
         if Bug::ComparesContents.is_planted() {
-            terms.id.get_or_insert(u128::from(content_hash));
+            terms.id.get_or_insert_with(|| content_hash.into());
         }
         let novelty = match incoming.judge(sequence, ahead) {
             Novelty::Known if incoming.is_repeated(sequence, content_hash) => Novelty::New,

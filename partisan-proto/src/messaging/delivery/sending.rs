@@ -8,7 +8,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::RangeInclusive;
+use core::ops::{ControlFlow, RangeInclusive};
 
 use super::Deliveries;
 use super::causal::Stamp;
@@ -36,8 +36,10 @@ impl Deliveries {
         };
         match taken {
             Ok(Some((to, sequence))) => {
-                self.flush_messages(cx, transport, to, sequence..=sequence, &mut OrderedSet::new());
-                if self.outgoing.get(&to).is_some_and(|all| all.may_be_due_first(sequence)) {
+                _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
+                let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
+                outgoing.wait_unless_sent(sequence);
+                if outgoing.may_be_due_first(sequence) {
                     self.set_timer(cx, to);
                 }
             }
@@ -175,44 +177,54 @@ impl Deliveries {
         mut numbers: RangeInclusive<u64>,
         full: &mut OrderedSet<Lane>,
     ) {
-        let window = cx.config.delivery.relay_window;
-        let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let mut impossible = Vec::new();
-        while let Some(sequence) = outgoing.first_unsent(&numbers) {
+        while let Some(sequence) = self.outgoing.get(&to).and_then(|all| all.first_unsent(&numbers))
+            && self.transmit(cx, transport, to, sequence, full).is_continue()
+        {
             numbers = sequence + 1..=*numbers.end();
-            let Some((lane, frame)) = outgoing.frame(cx.routes, to, sequence, full) else {
-                continue;
-            };
-            // The receiver's mailbox has asked to wait. Messages for others continue.
-            if cx.routes.holds(to, &frame) {
-                continue;
-            }
-            match transport.transmit(cx, to, lane, frame) {
-                Ok(connection) => {
-                    let again = outgoing.sent(sequence, Some(connection), cx.now);
-                    self.counters.retransmitted += u64::from(again);
-                }
-                Err(error) if may_help_to_relay(&error) && outgoing.may_relay(sequence, window) => {
-                    if let Some(parcel) = outgoing.parcel(to, sequence) {
-                        cx.change(Change::Relay(Box::new(parcel)));
-                    }
-                    let again = outgoing.sent(sequence, None, cx.now);
-                    self.counters.retransmitted += u64::from(again);
-                }
-                Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
-                    full.insert(lane);
-                }
-                Err(error) if is_permanent(&error) => impossible.push((sequence, error)),
-                Err(CommandError::Partitioned(_)) => break,
-                // Not connected: the other messages cannot be sent either, except through other
-                // nodes.
-                Err(_) if outgoing.has_room(window) => {}
-                Err(_) => break,
-            }
         }
-        for (sequence, error) in impossible {
-            self.settle(cx, to, sequence, Err(error));
+    }
+
+    /// Tries to transmit one message. Breaks if no other message to the node can go either.
+    fn transmit(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        to: NodeId,
+        sequence: u64,
+        full: &mut OrderedSet<Lane>,
+    ) -> ControlFlow<()> {
+        let window = cx.config.delivery.relay_window;
+        let Some(outgoing) = self.outgoing.get_mut(&to) else { return ControlFlow::Break(()) };
+        let Some((lane, frame)) = outgoing.frame(cx.routes, to, sequence, full) else {
+            return ControlFlow::Continue(());
+        };
+        // The receiver's mailbox has asked to wait. Messages for others continue.
+        if cx.routes.holds(to, &frame) {
+            return ControlFlow::Continue(());
         }
+        match transport.transmit(cx, to, lane, frame) {
+            Ok(connection) => {
+                let again = outgoing.sent(sequence, Some(connection), cx.now);
+                self.counters.retransmitted += u64::from(again);
+            }
+            Err(error) if may_help_to_relay(&error) && outgoing.may_relay(sequence, window) => {
+                if let Some(parcel) = outgoing.parcel(to, sequence) {
+                    cx.change(Change::Relay(Box::new(parcel)));
+                }
+                let again = outgoing.sent(sequence, None, cx.now);
+                self.counters.retransmitted += u64::from(again);
+            }
+            Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
+                full.insert(lane);
+            }
+            Err(error) if is_permanent(&error) => self.settle(cx, to, sequence, Err(error)),
+            Err(CommandError::Partitioned(_)) => return ControlFlow::Break(()),
+            // Not connected: the other messages cannot be sent either, except through other
+            // nodes.
+            Err(_) if outgoing.has_room(window) => {}
+            Err(_) => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
     }
 
     pub(super) fn set_timer(&self, cx: &mut Context<'_>, to: NodeId) {
@@ -239,7 +251,7 @@ impl Deliveries {
         result: Result<Answer, CommandError>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let Some(message) = outgoing.remove(sequence) else { return };
+        let Some(message) = outgoing.get(sequence) else { return };
         self.outstanding -= 1;
         self.bytes -= message.payload.len();
         if let Some(stamp) = &message.causal
@@ -251,6 +263,7 @@ impl Deliveries {
             }
         }
         cx.reply(message.ticket, result);
+        outgoing.remove(sequence);
     }
 
     /// Handles an acknowledgement.

@@ -28,7 +28,7 @@ impl Times {
     }
 
     pub(super) fn remove(&mut self, at: Instant, number: u64) {
-        if self.queue.remove((at, number)).is_none() {
+        if !self.queue.remove((at, number)) {
             self.others.remove(&(at, number));
         }
     }
