@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use partisan_proto::{Answer, Command, CommandError, LabelId, SendReliable};
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 
 use crate::node::Node;
 use crate::node::event_loop::Request;
@@ -21,7 +22,10 @@ impl Future for DeliveryHandle {
     type Output = Result<(), SendError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Poll::Ready(match ready!(Pin::new(&mut self.0).poll(cx)) {
+        // The task has paid from its budget for beginning the message. Paying again would halve the
+        // number of messages in each write.
+        let polled = Pin::new(&mut unconstrained(&mut self.0)).poll(cx);
+        Poll::Ready(match ready!(polled) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(SendError::Stopped),

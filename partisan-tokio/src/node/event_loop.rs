@@ -22,6 +22,7 @@ use tracing::Instrument;
 use crate::connections::network::stream::Stream;
 use crate::connections::{Connection, Surroundings, serve};
 use crate::node::Node;
+use crate::node::message_tickets::MessageTickets;
 use crate::node::shared::Shared;
 use crate::node::start::random_seed;
 use crate::processes::calls::is_direct;
@@ -125,7 +126,7 @@ pub(crate) struct EventLoop {
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
     /// The open commands that send a message. They do not change the members.
-    pub(crate) message_tickets: HashMap<Ticket, Reply, BuildIdHasher>,
+    pub(crate) message_tickets: MessageTickets<Reply>,
     /// The other open commands of handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
@@ -173,7 +174,7 @@ impl EventLoop {
             handshaking: BTreeSet::new(),
             dials: HashMap::new(),
             accepted: 0,
-            message_tickets: HashMap::default(),
+            message_tickets: MessageTickets::new(),
             tickets: HashMap::default(),
             now: Instant::ZERO,
             next_ticket: 0,
@@ -298,7 +299,7 @@ impl EventLoop {
         happened: &mut Vec<LoopEvent>,
         asked: &mut Vec<Request>,
     ) -> bool {
-        let mut handled = Vec::new();
+        let mut handled = Vec::with_capacity(happened.len());
         for operation in told.drain(..) {
             self.on_operation(operation);
         }
@@ -387,17 +388,16 @@ impl EventLoop {
     }
 
     pub(crate) fn command(&mut self, command: Command, reply: Reply) {
-        let ticket = self.ticket();
-        let sends =
-            matches!(command, Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_));
-        self.feed(Event::Command { ticket, command });
-        if sends {
-            self.message_tickets.insert(ticket, reply);
+        if let Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_) = command {
+            let ticket = self.message_tickets.insert(reply);
+            self.feed(Event::Command { ticket, command });
             // The core learns of a full lane before the next message, whose frame gets the memory of
             // this one.
             self.perform_all();
         } else {
+            let ticket = self.ticket();
             self.tickets.insert(ticket, reply);
+            self.feed(Event::Command { ticket, command });
         }
     }
 

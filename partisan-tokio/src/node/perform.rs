@@ -51,8 +51,7 @@ impl EventLoop {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::DeliverBroadcast(message) => self.deliver_broadcast(&message),
             Action::Reply { ticket, result } => {
-                match self.message_tickets.remove(&ticket).or_else(|| self.tickets.remove(&ticket))
-                {
+                match self.message_tickets.remove(ticket).or_else(|| self.tickets.remove(&ticket)) {
                     // The caller may have given up waiting.
                     Some(reply) => drop(reply.send(result)),
                     None => self.answered(ticket, result),
