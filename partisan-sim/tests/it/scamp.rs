@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
+use clap::ValueEnum;
 use partisan_proto::config::{ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig};
 use partisan_proto::{Config, Duration};
 use partisan_sim::check::scamp;
-use partisan_sim::run::workload::Bootstrap;
-use partisan_sim::{Wire, World, WorldOptions};
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::{Bootstrap, Load};
+use partisan_sim::{Scenario, Wire, World, WorldOptions};
 
 /// A cluster of `nodes` nodes that joined one after the other.
 fn formed(
@@ -110,5 +112,19 @@ fn the_overlay_survives_the_death_of_a_third() {
         let mut known = world.live().flat_map(|node| world.members(node));
         assert!(known.all(|node| node % 3 != 0));
         assert_eq!(scamp::parts(&world).len(), 1);
+    }
+}
+
+/// A node leaves, loses its state, and joins again with an earlier clock. Much later it dials the
+/// first node that remembers the leave.
+#[test]
+fn an_old_removal_does_not_end_a_later_stay_of_a_node_whose_clock_went_back() {
+    for (seed, nodes) in [(157, 5), (393, 8)] {
+        let strategy = StrategyConfig::ScampV1(ScampConfig::default());
+        let manager = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
+        let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+        let run =
+            Scenario { seed, nodes, manager, load, faults, bootstrap: None, ..Scenario::default() };
+        assert_eq!(run.run().violations, [], "seed {seed}");
     }
 }

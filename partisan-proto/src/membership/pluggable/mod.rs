@@ -276,16 +276,34 @@ impl Pluggable {
                     self.start_alone(cx, known, CloseReason::Left);
                     return self.joining.renew(cx);
                 }
-                (self.duplicate, self.told_duplicate) = (None, false);
-                cx.catch_up(known);
-                cx.change(Change::Verify);
-                self.unsaved = true;
-                self.step(cx, |strategy, cx, out| strategy.announce(cx, out));
+                self.catch_up(cx, known);
             }
+            Refusal::Removed(upto) if self.joined_after(cx, upto) => self.catch_up(cx, upto),
             Refusal::Removed(upto) if upto >= own => self.on_removed(cx, upto),
             Refusal::DuplicateName => self.notify_duplicate(cx, None),
             _ => {}
         }
+    }
+
+    /// Takes an incarnation after `known`, and stays in the cluster.
+    fn catch_up(&mut self, cx: &mut Context<'_>, known: Incarnation) {
+        (self.duplicate, self.told_duplicate) = (None, false);
+        cx.catch_up(known);
+        cx.change(Change::Verify);
+        self.unsaved = true;
+        self.step(cx, |strategy, cx, out| strategy.announce(cx, out));
+    }
+
+    /// Whether this node joined after a removal that covers its incarnation only because its clock went
+    /// back. With partial views the contact may not know of the removal, so that the node learns of it
+    /// much later. A node that started with stored state cannot tell: the state may be an old copy from
+    /// the stay that was removed.
+    fn joined_after(&self, cx: &Context<'_>, removed: Incarnation) -> bool {
+        removed > cx.me.instance.incarnation
+            && self.stored == Incarnation::NONE
+            && !is_recent(self.duplicate, cx.now)
+            && !self.strategy.knows_all()
+            && self.strategy.members().len() > 1
     }
 
     /// Another node has this node's name. If a peer refused this node for that, the peer is

@@ -324,3 +324,19 @@ fn update_members_joins_only_if_no_member_is_known() {
     assert_eq!(output.replies(), [(Ticket(2), Ok(crate::Answer::Done))]);
     assert_eq!(names(&machine), ["m", "p"]);
 }
+
+#[test]
+fn only_a_node_without_stored_state_outlasts_the_removal_of_a_later_incarnation() {
+    let stays = |snapshot, upto| {
+        let mut machine = machine(StrategyConfig::ScampV1(plain()), snapshot);
+        viewed(&mut machine, "a", 2);
+        machine.change(Change::Outdated { refusal: Refusal::Removed(Incarnation(upto)) });
+        assert!(machine.me.instance.incarnation > Incarnation(upto));
+        names(&machine).len() > 1
+    };
+    let (name, incarnation) = (spec_at("m", 1).name().clone(), Incarnation(9));
+    let old_copy = Snapshot { name, incarnation, joined: incarnation, entries: Vec::new() };
+    assert!(stays(None, 30));
+    assert!(!stays(None, 10), "this incarnation was removed");
+    assert!(!stays(Some(old_copy), 30));
+}
