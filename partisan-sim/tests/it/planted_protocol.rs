@@ -16,8 +16,6 @@ use partisan_sim::{Scenario, World};
 
 /// How many seeds a sweep may need.
 const SEEDS: u64 = 500;
-/// How many faults a shrunk run may have.
-const FEW: usize = 3;
 
 /// The runs of `partisan-sim sweep` with these arguments.
 fn mesh(nodes: usize, load: Load, faults: &[FaultClass]) -> Scenario {
@@ -30,8 +28,9 @@ fn overlay(faults: &[FaultClass]) -> Scenario {
     Scenario { manager, ..mesh(8, Load::None, faults) }
 }
 
-/// Runs seeds from 0 until one fails, and shrinks it. Returns the failing run.
-fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind) -> Scenario {
+/// Runs seeds from 0 until one fails, and shrinks it to the `needed` faults.
+/// Returns the failing run.
+fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind, needed: &[&str]) -> Scenario {
     let twice = expected == ViolationKind::Nondeterminism;
     let run = if twice { Scenario::run_twice } else { Scenario::run };
     let began = Instant::now();
@@ -46,132 +45,138 @@ fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind) -> Scenario {
     let (classes, seeds) = (&runs.faults, failing.seed + 1);
     println!("| {bug} | {classes:?} | {kind:?} | {seeds} | {faults:?} | {seconds:.1} s |");
     assert_eq!(kind, expected);
-    assert!(faults.len() <= FEW, "{faults:?}");
+    assert_eq!(faults, needed);
     failing
 }
 
-fn find(bug: Bug, runs: &Scenario, expected: ViolationKind) {
-    let failing = bug.plant(|| sweep(&format!("{bug:?}"), runs, expected));
+fn find(bug: Bug, runs: &Scenario, expected: ViolationKind, needed: &[&str]) {
+    let failing = bug.plant(|| sweep(&format!("{bug:?}"), runs, expected, needed));
     assert_eq!(failing.run_twice().violations, [], "without the bug");
 }
 
-fn find_in_driver(bug: &str, plant: fn(&mut World), runs: Scenario, expected: ViolationKind) {
-    let failing = sweep(bug, &Scenario { prepare: Some(plant), ..runs }, expected);
+fn find_in_driver(
+    bug: &str,
+    plant: fn(&mut World),
+    runs: Scenario,
+    expected: ViolationKind,
+    needed: &[&str],
+) {
+    let failing = sweep(bug, &Scenario { prepare: Some(plant), ..runs }, expected, needed);
     assert_eq!(Scenario { prepare: None, ..failing }.run().violations, [], "without the bug");
 }
 
 #[test]
 fn a_merge_that_ignores_removals_is_found() {
     let runs = mesh(4, Load::Churn, &[Crash, Partition, Clog]);
-    find(Bug::MergeIgnoresRemovals, &runs, ViolationKind::Resurrection);
+    find(Bug::MergeIgnoresRemovals, &runs, ViolationKind::Resurrection, &["crash", "crash"]);
 }
 
 #[test]
 fn a_removal_that_misses_absent_members_is_found() {
     let runs = mesh(5, Load::Churn, &[Crash]);
-    find(Bug::RemovalMissesAbsentMembers, &runs, ViolationKind::Membership);
+    find(Bug::RemovalMissesAbsentMembers, &runs, ViolationKind::Membership, &["crash"]);
 }
 
 #[test]
 fn a_full_view_that_accepts_a_neighbor_is_found() {
     let runs = overlay(&[]);
-    find(Bug::FullViewAccepts, &runs, ViolationKind::Views);
+    find(Bug::FullViewAccepts, &runs, ViolationKind::Views, &[]);
 }
 
 #[test]
 fn an_overlay_that_does_not_replace_neighbors_is_found() {
     let runs = overlay(&[Crash]);
-    find(Bug::NoPromotion, &runs, ViolationKind::Membership);
+    find(Bug::NoPromotion, &runs, ViolationKind::Membership, &["crash", "crash"]);
 }
 
 #[test]
 fn a_missing_broadcast_that_is_requested_once_is_found() {
     let runs = mesh(4, Load::Broadcast, &[Cut]);
-    find(Bug::GraftsOnce, &runs, ViolationKind::Undelivered);
+    find(Bug::GraftsOnce, &runs, ViolationKind::Undelivered, &[]);
 }
 
 #[test]
 fn a_pruned_parent_is_found() {
     let runs = mesh(4, Load::Broadcast, &[]);
-    find(Bug::PrunesParent, &runs, ViolationKind::Tree);
+    find(Bug::PrunesParent, &runs, ViolationKind::Tree, &[]);
 }
 
 #[test]
 fn an_acknowledgement_before_the_delivery_is_found() {
     let runs = mesh(3, Load::Processes, &[HalfStep]);
     let plant = |world: &mut World| world.plant(DriverError::LateInbox);
-    find_in_driver("LateInbox", plant, runs, ViolationKind::Acknowledgement);
+    find_in_driver("LateInbox", plant, runs, ViolationKind::Acknowledgement, &["half a step"]);
 }
 
 #[test]
 fn a_receiver_that_compares_contents_is_found() {
     let runs = mesh(3, Load::Processes, &[]);
-    find(Bug::ComparesContents, &runs, ViolationKind::Acknowledgement);
+    find(Bug::ComparesContents, &runs, ViolationKind::Acknowledgement, &[]);
 }
 
 #[test]
 fn a_receiver_that_ignores_incarnations_is_found() {
     let runs = mesh(3, Load::Processes, &[Crash]);
-    find(Bug::IgnoresIncarnations, &runs, ViolationKind::Acknowledgement);
+    find(Bug::IgnoresIncarnations, &runs, ViolationKind::Acknowledgement, &[]);
 }
 
 #[test]
 fn a_forgotten_causal_past_is_found() {
     let runs = mesh(3, Load::Processes, &[Clog]);
-    find(Bug::ForgetsCausalPast, &runs, ViolationKind::Causality);
+    find(Bug::ForgetsCausalPast, &runs, ViolationKind::Causality, &["clog", "clog"]);
 }
 
 #[test]
 fn a_key_that_moves_to_another_lane_is_found() {
     let runs = mesh(3, Load::Traffic, &[Cut, Refuse]);
-    find(Bug::KeyAmongOpenLanes, &runs, ViolationKind::Order);
+    find(Bug::KeyAmongOpenLanes, &runs, ViolationKind::Order, &["cut lane"]);
 }
 
 #[test]
 fn a_fallback_to_the_default_channel_is_found() {
     let runs = mesh(3, Load::Traffic, &[Cut, Refuse]);
-    find(Bug::FallsBackToDefault, &runs, ViolationKind::Misdelivered);
+    find(Bug::FallsBackToDefault, &runs, ViolationKind::Misdelivered, &["cut lane"]);
 }
 
 #[test]
 fn a_dead_connection_that_is_pinged_forever_is_found() {
     let runs = mesh(3, Load::Traffic, &[Cut]);
-    find(Bug::PingsForever, &runs, ViolationKind::Connections);
+    find(Bug::PingsForever, &runs, ViolationKind::Connections, &["cut"]);
 }
 
 #[test]
 fn a_monitor_that_is_forgotten_early_is_found() {
     let runs = mesh(3, Load::Processes, &[Cut]);
-    find(Bug::ForgetsMonitorEarly, &runs, ViolationKind::Untold);
+    find(Bug::ForgetsMonitorEarly, &runs, ViolationKind::Untold, &["cut", "cut lane"]);
 }
 
 #[test]
 fn a_wait_between_dials_that_does_not_grow_is_found() {
     let runs = mesh(3, Load::Traffic, &[Crash]);
-    find(Bug::NoBackOff, &runs, ViolationKind::Impatient);
+    find(Bug::NoBackOff, &runs, ViolationKind::Impatient, &["crash"]);
 }
 
 #[test]
 fn a_send_queue_without_a_bound_is_found() {
     let runs = mesh(3, Load::Traffic, &[LongMessage]);
-    find(Bug::IgnoresFullQueue, &runs, ViolationKind::Flooded);
+    find(Bug::IgnoresFullQueue, &runs, ViolationKind::Flooded, &["long message"]);
 }
 
 #[test]
 fn a_timer_that_outlives_its_connection_is_found() {
     let runs = mesh(3, Load::Churn, &[]);
-    find(Bug::KeepsTimers, &runs, ViolationKind::Leak);
+    find(Bug::KeepsTimers, &runs, ViolationKind::Leak, &[]);
 }
 
 #[test]
 fn a_driver_that_uses_the_wall_clock_is_found() {
     let runs = mesh(5, Load::Churn, &[TurnedClock]);
     let plant = |world: &mut World| world.plant(DriverError::WallClock);
-    find_in_driver("WallClock", plant, runs, ViolationKind::Leak);
+    find_in_driver("WallClock", plant, runs, ViolationKind::Leak, &["turned clock"]);
 }
 
 #[test]
 fn an_order_that_depends_on_a_hash_table_is_found() {
     let runs = mesh(5, Load::Churn, &[]);
-    find(Bug::HashOrder, &runs, ViolationKind::Nondeterminism);
+    find(Bug::HashOrder, &runs, ViolationKind::Nondeterminism, &[]);
 }
