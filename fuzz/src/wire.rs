@@ -71,7 +71,7 @@ fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
     let mut frames = Vec::new();
     for piece in stream.chunks(cut) {
         buffer.extend_from_slice(piece);
-        for decoded in Frames::take(&mut buffer, LIMIT) {
+        for decoded in in_runs(Frames::take(&mut buffer, LIMIT)) {
             match decoded {
                 Ok(Decoded::Frame(frame)) => frames.push(frame),
                 Ok(_) => {}
@@ -83,6 +83,27 @@ fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
         }
     }
     (frames, None)
+}
+
+/// Decodes frames, and takes the reliable messages among them in runs.
+fn in_runs(mut frames: Frames) -> Vec<Result<Decoded, DecodeError>> {
+    let mut all = Vec::new();
+    while !frames.is_empty() {
+        let Some(run) = frames.take_reliable(3, 1 << 10) else {
+            all.extend(frames.next());
+            continue;
+        };
+        for decoded in run.frames {
+            if let Ok(decoded) = &decoded {
+                let Decoded::Frame(Frame::Reliable { header, .. }) = decoded else {
+                    panic!("a run has a frame of another kind");
+                };
+                assert_eq!(header.destination, run.destination, "a run has two destinations");
+            }
+            all.push(decoded);
+        }
+    }
+    all
 }
 
 /// Encodes the frame that the input generates. It must decode to itself.

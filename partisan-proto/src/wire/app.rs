@@ -37,15 +37,9 @@ impl DestinationName {
 }
 
 impl Destination {
-    /// Reads an encoded destination. The rest of `body` is the payload.
-    pub(super) fn decode(mut body: Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let destination = Self::take(&mut body)?;
-        // An empty payload must not keep the memory of the read that brought it.
-        Ok((destination, if body.is_empty() { Bytes::new() } else { body }))
-    }
-
     /// Takes an encoded destination from the front of `body`.
-    fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
+    #[inline]
+    pub(super) fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
         let short = |_| DecodeError::Truncated;
         match body.try_get_u8().map_err(short)? {
             INBOX => Ok(Self::Inbox),
@@ -122,15 +116,25 @@ impl AppHeader {
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::BadHeader`].
     pub fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let (destination, payload) = Destination::decode(body.clone())?;
-        Ok((Self { destination }, payload))
+        let mut body = body.clone();
+        let destination = Destination::take(&mut body)?;
+        Ok((Self { destination }, payload(body)))
     }
+}
+
+/// The rest of a body as a payload. An empty one must not keep the memory of the read that brought it.
+pub(super) fn payload(rest: Bytes) -> Bytes {
+    if rest.is_empty() { Bytes::new() } else { rest }
 }
 
 /// Appends a header to `out`. The payload must follow it.
 pub fn encode_app_header(header: &AppHeader, out: &mut Vec<u8>) {
-    match &header.destination {
-        Destination::Inbox => out.put_u8(INBOX),
+    put_destination(&header.destination, out);
+}
+
+pub(super) fn put_destination(destination: &Destination, out: &mut Vec<u8>) {
+    match destination {
+        Destination::Inbox => out.push(INBOX),
         Destination::Name(name) => {
             out.put_u8(NAMED);
             // A destination name has at most 255 bytes.

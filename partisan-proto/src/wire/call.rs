@@ -1,12 +1,10 @@
 //! Requests and their answers.
 
-use alloc::vec::Vec;
-
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::header::{Header, Output, read_narrow};
 use super::{DecodeError, ProcessAt};
-use crate::types::{Failure, Incarnation, ProcessName, RequestId};
+use crate::types::{Failure, Incarnation, ProcessName, RequestId, Serial};
 
 /// The longest header of a request: three numbers, a kind, and a name with its length. Senders
 /// subtract it from the frame limit to get the longest payload.
@@ -52,47 +50,103 @@ pub struct ReplyHeader {
     pub failure: Option<Failure>,
 }
 
-/// Appends the length of a header and the header.
-pub(super) fn encode_header(header: &impl Serialize, out: &mut Vec<u8>) {
-    with_length(out, |out| {
-        // Serialization into a growing vector cannot fail.
-        *out = postcard::to_extend(header, core::mem::take(out)).expect("headers always serialize");
-    });
-}
+impl Header for RequestHeader {
+    fn write(&self, out: &mut impl Output) {
+        self.birth.write(out);
+        self.request.write(out);
+        self.to.write(out);
+    }
 
-/// Appends the length of a header, and the header that `write` appends.
-pub(super) fn with_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    out.extend_from_slice(&[0; 2]);
-    write(out);
-    // Fits: exit reasons have at most 32 KiB, and names 255 bytes.
-    let length = u16::try_from(out.len() - start - 2).unwrap_or(u16::MAX);
-    out[start..start + 2].copy_from_slice(&length.to_be_bytes());
-}
-
-/// How many bytes [`encode_header`] appends.
-pub(super) fn header_len(header: &impl Serialize) -> usize {
-    2 + postcard::experimental::serialized_size(header).unwrap_or_else(|_| usize::from(u16::MAX))
-}
-
-/// Reads a header from the front of `body`; the rest is the payload.
-pub(super) fn decode_header<T: for<'de> Deserialize<'de>>(
-    body: &Bytes,
-) -> Result<(T, Bytes), DecodeError> {
-    match decode_header_and(body)? {
-        (header, [], end) => Ok((header, body.slice(end..))),
-        (_, _, _) => Err(DecodeError::BadHeader),
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (birth, request) = (Incarnation::read(rest)?, RequestId::read(rest)?);
+        Ok(Self { birth, request, to: ServerAt::read(rest)? })
     }
 }
 
-/// As [`decode_header`], but more bytes may follow the header within its length. They are the
-/// second value. The third is where the rest of the body begins.
-pub(super) fn decode_header_and<T: for<'de> Deserialize<'de>>(
-    body: &[u8],
-) -> Result<(T, &[u8], usize), DecodeError> {
-    let [high, low] = *body.first_chunk::<2>().ok_or(DecodeError::Truncated)?;
-    let end = 2 + usize::from(u16::from_be_bytes([high, low]));
-    let header = body.get(2..end).ok_or(DecodeError::Truncated)?;
-    let (header, more) = postcard::take_from_bytes(header).map_err(|_| DecodeError::BadHeader)?;
-    Ok((header, more, end))
+impl Header for ReplyHeader {
+    fn write(&self, out: &mut impl Output) {
+        self.birth.write(out);
+        self.request.write(out);
+        self.failure.write(out);
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (birth, request) = (Incarnation::read(rest)?, RequestId::read(rest)?);
+        Ok(Self { birth, request, failure: Option::read(rest)? })
+    }
+}
+
+impl Header for RequestId {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.owner.0);
+        out.number(self.number);
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self { owner: Serial(u64::read(rest)?), number: u64::read(rest)? })
+    }
+}
+
+/// The tags of [`ServerAt`].
+const PROCESS: u64 = 0;
+const NAME: u64 = 1;
+const FUNCTION: u64 = 2;
+
+impl Header for ServerAt {
+    fn write(&self, out: &mut impl Output) {
+        match self {
+            Self::Process(ProcessAt { birth, serial }) => {
+                out.number(PROCESS);
+                birth.write(out);
+                out.number(serial.0);
+            }
+            Self::Name(name) => {
+                out.number(NAME);
+                name.write(out);
+            }
+            Self::Function(name) => {
+                out.number(FUNCTION);
+                name.write(out);
+            }
+        }
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        match u64::read(rest)? {
+            PROCESS => {
+                let (birth, serial) = (Incarnation::read(rest)?, Serial(u64::read(rest)?));
+                Ok(Self::Process(ProcessAt { birth, serial }))
+            }
+            NAME => ProcessName::read(rest).map(Self::Name),
+            FUNCTION => ProcessName::read(rest).map(Self::Function),
+            _ => Err(DecodeError::BadHeader),
+        }
+    }
+}
+
+impl Header for ProcessName {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.as_str().len() as u64);
+        out.bytes(self.as_str().as_bytes());
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let length: usize = read_narrow(rest)?;
+        let text = rest.split_off(..length).and_then(|bytes| str::from_utf8(bytes).ok());
+        text.and_then(|text| Self::new(text).ok()).ok_or(DecodeError::BadHeader)
+    }
+}
+
+/// Failures are rare and have many forms, so postcard writes and reads them.
+impl Header for Failure {
+    fn write(&self, out: &mut impl Output) {
+        // Serialization into a growing vector cannot fail.
+        out.bytes(&postcard::to_allocvec(self).unwrap_or_default());
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let failure;
+        (failure, *rest) = postcard::take_from_bytes(rest).map_err(|_| DecodeError::BadHeader)?;
+        Ok(failure)
+    }
 }

@@ -1,15 +1,12 @@
 //! Reliable messages, messages of monotonic channels, and their acknowledgements. The sender of a
 //! reliable message repeats it until the receiver acknowledges it.
 
-use alloc::vec::Vec;
-
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
-use super::call::{decode_header_and, with_length};
-use super::varint::{put_varint, varint_len};
+use super::header::{Header, Output, read_narrow};
 use super::{Bounded, DecodeError, Destination, read_whole};
-use crate::types::{Instance, LabelId};
+use crate::types::{Incarnation, Instance, LabelId, NodeId};
 
 /// The most dependencies that a causal message may carry.
 pub const MAX_DEPENDENCIES: usize = 1_024;
@@ -97,17 +94,17 @@ impl Terms {
         }
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut impl Output) {
         if self.are_none() {
             return;
         }
         let after = self.order.and_then(|order| order.after);
         let flag = |is_some: bool, flag: u8| if is_some { flag } else { 0 };
         let order = flag(self.order.is_some(), ORDER) | flag(after.is_some(), AFTER);
-        out.put_u8(order | flag(self.id.is_some(), ID));
-        self.order.into_iter().for_each(|order| out.put_u64(order.order));
-        after.into_iter().for_each(|after| out.put_u64(after));
-        self.id.into_iter().for_each(|id| out.put_u128(id));
+        out.bytes(&[order | flag(self.id.is_some(), ID)]);
+        self.order.into_iter().for_each(|order| out.bytes(&order.order.to_be_bytes()));
+        after.into_iter().for_each(|after| out.bytes(&after.to_be_bytes()));
+        self.id.into_iter().for_each(|id| out.bytes(&id.to_be_bytes()));
     }
 
     /// Reads the terms of message `sequence` from the front of `rest`.
@@ -159,49 +156,20 @@ impl<'a> arbitrary::Arbitrary<'a> for ReliableHeader {
     }
 }
 
-impl ReliableHeader {
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        with_length(out, |out| {
-            self.each_number(|number| put_varint(number, out));
-            self.terms.encode(out);
-        });
+/// Without the destination, which follows the header.
+impl Header for ReliableHeader {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.sequence);
+        out.number(self.floor);
+        self.causal.write(out);
+        self.terms.encode(out);
     }
 
-    /// The encoded length without the destination.
-    pub(super) fn encoded_len(&self) -> usize {
-        let mut length = size_of::<u16>() + self.terms.encoded_len();
-        self.each_number(|number| length += varint_len(number));
-        length
-    }
-
-    /// The numbers that postcard would write for the header, in their order. postcard copies each
-    /// one from a buffer, even to count its bytes, which is slow for short messages.
-    fn each_number(&self, mut take: impl FnMut(u64)) {
-        let mut all = |numbers: &[u64]| numbers.iter().for_each(|number| take(*number));
-        all(&[self.sequence, self.floor, self.causal.is_some().into()]);
-        let Some(CausalHeader { label, number, after, elsewhere }) = &self.causal else { return };
-        all(&[label.as_u64(), *number, after.len() as u64]);
-        after.iter().for_each(|message| all(&message.numbers()));
-        all(&[elsewhere.len() as u64]);
-        for Elsewhere { to, message, age } in elsewhere.iter() {
-            all(&[to.node.as_u64(), to.incarnation.0]);
-            all(&message.numbers());
-            all(&[u64::from(*age)]);
-        }
-    }
-
-    /// Reads what [`ReliableHeader::encode`] wrote and the destination. The rest is the payload.
-    pub(super) fn decode(mut body: Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let (mut header, mut more, end): (Self, _, _) = decode_header_and(&body)?;
-        if !more.is_empty() {
-            header.terms = Terms::decode(&mut more, header.sequence)?;
-        }
-        if !more.is_empty() {
-            return Err(DecodeError::BadHeader);
-        }
-        body.advance(end);
-        (header.destination, body) = Destination::decode(body)?;
-        Ok((header, body))
+    #[inline]
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (sequence, floor, causal) = (u64::read(rest)?, u64::read(rest)?, Option::read(rest)?);
+        let terms = if rest.is_empty() { Terms::default() } else { Terms::decode(rest, sequence)? };
+        Ok(Self { sequence, floor, causal, terms, destination: Destination::Inbox })
     }
 }
 
@@ -221,6 +189,21 @@ pub struct CausalHeader {
     pub elsewhere: Bounded<Elsewhere, MAX_DEPENDENCIES>,
 }
 
+impl Header for CausalHeader {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.label.as_u64());
+        out.number(self.number);
+        self.after.write(out);
+        self.elsewhere.write(out);
+    }
+
+    #[inline]
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (label, number) = (LabelId::from_u64(u64::read(rest)?), u64::read(rest)?);
+        Ok(Self { label, number, after: Bounded::read(rest)?, elsewhere: Bounded::read(rest)? })
+    }
+}
+
 /// A causal message that must be delivered before another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -231,9 +214,27 @@ pub struct Dependency {
     pub number: u64,
 }
 
-impl Dependency {
-    const fn numbers(&self) -> [u64; 3] {
-        [self.origin.node.as_u64(), self.origin.incarnation.0, self.number]
+impl Header for Dependency {
+    fn write(&self, out: &mut impl Output) {
+        self.origin.write(out);
+        out.number(self.number);
+    }
+
+    #[inline]
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self { origin: Instance::read(rest)?, number: u64::read(rest)? })
+    }
+}
+
+impl Header for Instance {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.node.as_u64());
+        self.incarnation.write(out);
+    }
+
+    #[inline]
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self { node: NodeId::from_u64(u64::read(rest)?), incarnation: Incarnation::read(rest)? })
     }
 }
 
@@ -247,6 +248,19 @@ pub struct Elsewhere {
     pub message: Dependency,
     /// How long ago the message was sent, in milliseconds.
     pub age: u32,
+}
+
+impl Header for Elsewhere {
+    fn write(&self, out: &mut impl Output) {
+        self.to.write(out);
+        self.message.write(out);
+        out.number(self.age.into());
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (to, message) = (Instance::read(rest)?, Dependency::read(rest)?);
+        Ok(Self { to, message, age: read_narrow(rest)? })
+    }
 }
 
 /// The header before the payload of a message of a monotonic channel, encoded as that of a reliable
@@ -263,6 +277,19 @@ pub struct NewestHeader {
     /// The receiver at the node; encoded after the other fields, as in an application message.
     #[serde(skip)]
     pub destination: Destination,
+}
+
+/// Without the destination, which follows the header.
+impl Header for NewestHeader {
+    fn write(&self, out: &mut impl Output) {
+        out.number(self.place);
+        out.number(self.number);
+    }
+
+    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (place, number) = (u64::read(rest)?, u64::read(rest)?);
+        Ok(Self { place, number, destination: Destination::Inbox })
+    }
 }
 
 /// States which messages of the receiver the sender has delivered.

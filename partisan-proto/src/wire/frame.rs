@@ -6,11 +6,9 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use serde::Serialize;
-
-use super::app::INBOX;
-use super::call::{decode_header, encode_header, header_len};
+use super::app::{payload, put_destination};
 use super::compress::{compress, decompress};
+use super::header::{Header, decode_header, encode_header, header_len};
 use super::{
     AppHeader, BroadcastMessage, ControlMessage, DecodeError, Destination, Hello,
     MAX_CONTROL_FRAME, NewestHeader, ProcessMessage, Refuse, RelayHeader, ReliableHeader,
@@ -27,7 +25,7 @@ pub const MIN_FRAME_LIMIT: u32 = 1 << 10;
 pub const MAX_HELLO_FRAME: u32 = 4 << 10;
 
 const HELLO: u8 = 0;
-const APP: u8 = 1;
+pub(super) const APP: u8 = 1;
 const CONTROL: u8 = 2;
 const REFUSE: u8 = 3;
 const BROADCAST: u8 = 4;
@@ -35,7 +33,7 @@ const RELAYED: u8 = 5;
 const SIGNAL: u8 = 6;
 const REQUEST: u8 = 7;
 const REPLY: u8 = 8;
-const RELIABLE: u8 = 9;
+pub(super) const RELIABLE: u8 = 9;
 const NEWEST: u8 = 10;
 const COMPRESSED: u8 = 11;
 const SKIPPABLE: u8 = 0x80;
@@ -142,7 +140,7 @@ impl Frame {
             }
             Self::Reliable { header, payload } => {
                 let destination = header.destination.header_len();
-                kind + header.encoded_len() + destination + payload.len()
+                kind + header_len(&**header) + destination + payload.len()
             }
             Self::Reply { header, payload } => kind + header_len(&**header) + payload.len(),
             // Signals have the fixed limit of control frames, not the peer's limit.
@@ -199,14 +197,14 @@ pub fn missing(buffer: &[u8], limit: u32) -> Result<usize, DecodeError> {
     })
 }
 
-enum Front {
+pub(super) enum Front {
     /// The frame has `bytes` bytes, its length field included.
     Whole { kind: u8, bytes: usize },
     /// At least this many more bytes are needed.
     Incomplete(usize),
 }
 
-fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
+pub(super) fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
     let Some(prefix) = buffer.first_chunk::<4>() else {
         return Ok(Front::Incomplete(FRAME_PREFIX - buffer.len()));
     };
@@ -225,59 +223,6 @@ fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
         None | Some(0) => Front::Whole { kind, bytes },
         Some(missing) => Front::Incomplete(missing),
     })
-}
-
-/// The whole frames of one read, decoded one by one.
-///
-/// Yields what [`decode`] returns for each frame, in the same order. It is much cheaper, since it
-/// takes all frames from the buffer together. It ends after the first error.
-#[derive(Clone, Debug, Default)]
-pub struct Frames {
-    bytes: Bytes,
-    limit: u32,
-}
-
-impl Frames {
-    /// Takes every whole frame from the front of `buffer` and stops at the first one that is
-    /// incomplete or illegal. Call [`missing`] to learn which of the two it is. `limit` is as for
-    /// [`decode`].
-    #[must_use]
-    pub fn take(buffer: &mut BytesMut, limit: u32) -> Self {
-        let mut end = 0;
-        while let Ok(Front::Whole { bytes, .. }) = front(&buffer[end..], limit) {
-            end += bytes;
-        }
-        if end == 0 {
-            return Self::default();
-        }
-        Self { bytes: buffer.split_to(end).freeze(), limit }
-    }
-}
-
-impl Iterator for Frames {
-    type Item = Result<Decoded, DecodeError>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        let [prefix @ .., kind] = *self.bytes.first_chunk::<FRAME_PREFIX>()?;
-        let bytes = 4 + u32::from_be_bytes(prefix) as usize;
-        // A fast path for the most frequent frame: an application message for the inbox.
-        let plain = kind == APP && bytes > FRAME_PREFIX && self.bytes[FRAME_PREFIX] == INBOX;
-        let decoded = if plain {
-            let payload = self.bytes.slice(FRAME_PREFIX + 1..bytes);
-            self.bytes.advance(bytes);
-            let destination = Destination::Inbox;
-            Ok(Decoded::Frame(Frame::App { destination, payload }))
-        } else {
-            let mut body = self.bytes.split_to(bytes);
-            body.advance(FRAME_PREFIX);
-            decode_outer(kind, body, self.limit)
-        };
-        if decoded.is_err() {
-            self.bytes.clear();
-        }
-        Some(decoded)
-    }
 }
 
 /// The longest frame of this kind; `limit` applies to frames with a payload.
@@ -299,7 +244,7 @@ fn check_length(length: u32, limit: u32) -> Result<(), DecodeError> {
 }
 
 /// Decodes a body that may be compressed.
-fn decode_outer(kind: u8, body: Bytes, limit: u32) -> Result<Decoded, DecodeError> {
+pub(super) fn decode_outer(kind: u8, body: Bytes, limit: u32) -> Result<Decoded, DecodeError> {
     if kind != COMPRESSED {
         return decode_body(kind, body);
     }
@@ -311,11 +256,11 @@ fn decode_outer(kind: u8, body: Bytes, limit: u32) -> Result<Decoded, DecodeErro
     }
 }
 
-fn decode_body(kind: u8, body: Bytes) -> Result<Decoded, DecodeError> {
+fn decode_body(kind: u8, mut body: Bytes) -> Result<Decoded, DecodeError> {
     let frame = match kind {
         APP => {
-            let (AppHeader { destination }, payload) = AppHeader::decode(&body)?;
-            Frame::App { destination, payload }
+            let destination = Destination::take(&mut body)?;
+            Frame::App { destination, payload: payload(body) }
         }
         CONTROL => Frame::Control(ControlMessage::decode(&body)?),
         HELLO => Frame::Hello(Box::new(Hello::decode(&body)?)),
@@ -327,27 +272,34 @@ fn decode_body(kind: u8, body: Bytes) -> Result<Decoded, DecodeError> {
         BROADCAST => Frame::Broadcast(Arc::new(BroadcastMessage::decode(body)?)),
         SIGNAL => Frame::Signal(Box::new(ProcessMessage::decode(&body)?)),
         REQUEST => {
-            let (header, payload) = decode_header(&body)?;
-            Frame::Request { header: Box::new(header), payload }
+            let header = take_header(&mut body)?;
+            Frame::Request { header, payload: payload(body) }
         }
         NEWEST => {
-            let (header, rest) = decode_header(&body)?;
-            let (AppHeader { destination }, payload) = AppHeader::decode(&rest)?;
-            let header = NewestHeader { destination, ..header };
-            Frame::Newest { header: Box::new(header), payload }
+            let mut header: Box<NewestHeader> = take_header(&mut body)?;
+            header.destination = Destination::take(&mut body)?;
+            Frame::Newest { header, payload: payload(body) }
         }
         RELIABLE => {
-            let (header, payload) = ReliableHeader::decode(body)?;
-            Frame::Reliable { header: Box::new(header), payload }
+            let mut header: Box<ReliableHeader> = take_header(&mut body)?;
+            header.destination = Destination::take(&mut body)?;
+            Frame::Reliable { header, payload: payload(body) }
         }
         REPLY => {
-            let (header, payload) = decode_header(&body)?;
-            Frame::Reply { header: Box::new(header), payload }
+            let header = take_header(&mut body)?;
+            Frame::Reply { header, payload: payload(body) }
         }
         SKIPPABLE.. => return Ok(Decoded::Skipped),
         unknown => return Err(DecodeError::UnknownKind(unknown)),
     };
     Ok(Decoded::Frame(frame))
+}
+
+/// Takes a header from the front of `body`.
+fn take_header<T: Header>(body: &mut Bytes) -> Result<Box<T>, DecodeError> {
+    let (header, end) = decode_header(body)?;
+    body.advance(end);
+    Ok(header)
 }
 
 /// The kind byte of the frame at the front of `buffer`, if it has arrived.
@@ -441,31 +393,29 @@ pub fn encode_reply(header: &ReplyHeader, payload: usize, out: &mut Vec<u8>) {
 
 /// Appends a reliable message without its payload. The caller must append `payload` bytes next.
 pub fn encode_reliable(header: &ReliableHeader, payload: usize, out: &mut Vec<u8>) {
-    with_headers(RELIABLE, |out| header.encode(out), &header.destination, payload, out);
+    with_headers(RELIABLE, header, &header.destination, payload, out);
 }
 
 /// Appends a message of a monotonic channel without its payload. The caller must append `payload`
 /// bytes next.
 pub fn encode_newest(header: &NewestHeader, payload: usize, out: &mut Vec<u8>) {
-    let encode = |out: &mut Vec<u8>| encode_header(header, out);
-    with_headers(NEWEST, encode, &header.destination, payload, out);
+    with_headers(NEWEST, header, &header.destination, payload, out);
 }
 
 fn with_headers(
     kind: u8,
-    header: impl FnOnce(&mut Vec<u8>),
+    header: &impl Header,
     destination: &Destination,
     payload: usize,
     out: &mut Vec<u8>,
 ) {
-    let app = AppHeader { destination: destination.clone() };
     with_prefix_and(kind, payload, out, |out| {
-        header(out);
-        encode_app_header(&app, out);
+        encode_header(header, out);
+        put_destination(destination, out);
     });
 }
 
-fn with_header(kind: u8, header: &impl Serialize, payload: usize, out: &mut Vec<u8>) {
+fn with_header(kind: u8, header: &impl Header, payload: usize, out: &mut Vec<u8>) {
     with_prefix_and(kind, payload, out, |out| encode_header(header, out));
 }
 
@@ -476,8 +426,7 @@ fn with_prefix(kind: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 /// Writes a frame whose length counts `payload` bytes that follow after what `body` writes.
 fn with_prefix_and(kind: u8, payload: usize, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    out.put_u32(0);
-    out.put_u8(kind);
+    out.extend_from_slice(&[0, 0, 0, 0, kind]);
     body(out);
     // Senders have checked the frame against the peer's limit, which is below 2^32.
     let length = u32::try_from(out.len() - start - 4 + payload).unwrap_or(u32::MAX);

@@ -32,7 +32,9 @@ mod control;
 mod delivery;
 mod flow;
 mod frame;
+mod frames;
 mod hash;
+mod header;
 mod hello;
 mod hyparview;
 mod partition;
@@ -64,10 +66,11 @@ pub use delivery::{
 };
 pub use flow::{FEATURE_FLOW, FlowMessage, ReceiverId};
 pub use frame::{
-    Decoded, FRAME_PREFIX, Frame, Frames, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode,
-    encode, encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable,
-    encode_reply, encode_request, missing, peek_kind,
+    Decoded, FRAME_PREFIX, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode,
+    encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable, encode_reply,
+    encode_request, missing, peek_kind,
 };
+pub use frames::{Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
 #[deprecated(note = "it is called `DisconnectReason`")]

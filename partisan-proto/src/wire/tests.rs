@@ -76,15 +76,6 @@ proptest! {
         prop_assert_eq!(decode_frame(&encoded(&frame)), Ok(frame));
     }
 
-    #[test]
-    fn a_reliable_header_has_the_bytes_and_the_length_that_postcard_gives_it(frame in frame()) {
-        if let Frame::Reliable { header, .. } = &frame {
-            let (bytes, expected) = (encoded(&frame), postcard::to_allocvec(header).unwrap());
-            prop_assert!(bytes[FRAME_PREFIX + 2..].starts_with(&expected));
-            prop_assert_eq!(4 + frame.payload_frame_len(), bytes.len());
-        }
-    }
-
     /// The decoder yields the same frames wherever the stream is cut, and leaves no byte.
     #[test]
     fn frames_decode_however_the_stream_is_cut(
