@@ -25,6 +25,12 @@ impl<T, const N: usize> Bounded<T, N> {
         Self(Vec::new())
     }
 
+    /// A list of one item.
+    pub(crate) fn of_one(item: T) -> Self {
+        const { assert!(N > 0) };
+        Self(alloc::vec![item])
+    }
+
     /// Adds an item.
     ///
     /// # Errors

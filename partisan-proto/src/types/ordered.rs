@@ -508,7 +508,7 @@ impl<K: Ord> OrderedSet<K> {
     where
         K: Borrow<Q>,
     {
-        self.0.contains_key(key)
+        !self.is_empty() && self.0.contains_key(key)
     }
 
     /// Whether the key is new.
@@ -521,7 +521,7 @@ impl<K: Ord> OrderedSet<K> {
     where
         K: Borrow<Q>,
     {
-        self.0.remove(key).is_some()
+        !self.is_empty() && self.0.remove(key).is_some()
     }
 
     /// Removes all keys below `first`.

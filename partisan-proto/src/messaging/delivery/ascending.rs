@@ -31,6 +31,7 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries.back().is_none_or(|(last, _)| *last < key)
     }
 
+    #[inline]
     pub(super) fn push(&mut self, key: K, value: V) {
         debug_assert!(self.can_push(key));
         self.entries.push_back((key, Some(value)));
@@ -45,13 +46,23 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries[place].1.as_mut()
     }
 
-    /// Drops the value of a key where it is, since values may be large. Returns whether there was one.
+    /// Returns whether the key had a value.
     pub(super) fn remove(&mut self, key: K) -> bool {
-        let value = self.place(key).map(|place| &mut self.entries[place].1);
-        let Some(value @ Some(_)) = value else { return false };
-        *value = None;
-        self.removed += 1;
-        self.drop_removed();
+        if self.first_key() == Some(key) {
+            self.entries.pop_front();
+        } else {
+            let value = self.place(key).map(|place| &mut self.entries[place].1);
+            let Some(value @ Some(_)) = value else { return false };
+            *value = None;
+            self.removed += 1;
+        }
+        if self.removed > 0 {
+            self.drop_removed();
+        }
+        // Nearly all memory is unused.
+        if self.entries.capacity() > KEPT_CAPACITY.max(64 * self.entries.len()) {
+            self.entries.shrink_to(KEPT_CAPACITY.max(2 * self.entries.len()));
+        }
         true
     }
 
@@ -78,18 +89,24 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries.into_iter().filter_map(|(_, value)| value)
     }
 
+    #[inline]
     fn place(&self, key: K) -> Option<usize> {
         if self.entries.back()?.0 == key {
             Some(self.entries.len() - 1)
         } else if self.first_key() == Some(key) {
             Some(0)
         } else {
-            self.entries.binary_search_by_key(&key, |(key, _)| *key).ok()
+            self.search(key)
         }
     }
 
-    /// Drops the removed entries at the ends, and all if they are more than half. Returns memory
-    /// when nearly all of it is unused.
+    /// Not inlined, so that the search for one of the ends is.
+    #[inline(never)]
+    fn search(&self, key: K) -> Option<usize> {
+        self.entries.binary_search_by_key(&key, |(key, _)| *key).ok()
+    }
+
+    /// Drops the removed entries at the ends, and all if they are more than half.
     fn drop_removed(&mut self) {
         while let Some((_, None)) = self.entries.front() {
             self.entries.pop_front();
@@ -102,9 +119,6 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         if self.removed > self.entries.len() / 2 {
             self.entries.retain(|(_, value)| value.is_some());
             self.removed = 0;
-        }
-        if self.entries.capacity() > KEPT_CAPACITY.max(64 * self.entries.len()) {
-            self.entries.shrink_to(KEPT_CAPACITY.max(2 * self.entries.len()));
         }
     }
 }

@@ -55,9 +55,10 @@ impl Stamp {
     }
 
     /// The stamp as it is transmitted.
+    #[inline]
     pub(super) fn header(&self) -> CausalHeader {
         let (after, elsewhere) = match self.more.as_deref() {
-            None => (Bounded::from_first(self.after), Bounded::new()),
+            None => (self.after.map_or_else(Bounded::new, Bounded::of_one), Bounded::new()),
             Some(more) => (
                 Bounded::from_first(self.after.iter().chain(&more.after).copied()),
                 Bounded::from_first(more.elsewhere.iter().copied()),
@@ -93,22 +94,26 @@ pub(super) struct Causal {
 }
 
 impl Causal {
-    /// The stamp of the next message to `to`. The settings keep `most` within what a header
-    /// holds.
-    pub(super) fn stamp(
-        &mut self,
-        now: Instant,
-        (label, from, to): (LabelId, Instance, Instance),
-        patience: Duration,
-        most: usize,
-    ) -> Result<Stamp, CommandError> {
+    /// Whether the next message has at most `most` dependencies, if necessary without the old ones.
+    /// The settings keep `most` within what a header holds.
+    pub(super) fn fits(&mut self, now: Instant, patience: Duration, most: usize) -> bool {
         if self.barrier.len() >= most {
             self.forget_old(now, patience);
         }
-        if self.barrier.len() > most {
-            return Err(CommandError::TooManyDependencies { limit: most });
-        }
-        let mut stamp = Stamp { from, to, label, number: self.sent + 1, after: None, more: None };
+        self.barrier.len() <= most
+    }
+
+    /// Stamps the next message to `to`. It replaces all earlier messages to `to` in the barrier,
+    /// because it names them itself.
+    pub(super) fn stamp(
+        &mut self,
+        now: Instant,
+        label: LabelId,
+        from: Instance,
+        to: Instance,
+    ) -> Stamp {
+        self.sent += 1;
+        let mut stamp = Stamp { from, to, label, number: self.sent, after: None, more: None };
         for ((receiver, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
             if *receiver != to {
@@ -120,7 +125,11 @@ impl Causal {
                 stamp.after = Some(message);
             }
         }
-        Ok(stamp)
+        if stamp.more.is_some() || stamp.after.is_some_and(|before| before.origin != from) {
+            self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == from);
+        }
+        self.barrier.insert((to, from), Dated { number: self.sent, at: now });
+        stamp
     }
 
     /// Skips this many numbers.
@@ -128,14 +137,6 @@ impl Causal {
         if self.sent < MAX_NUMBER {
             self.sent += count;
         }
-    }
-
-    /// Notes that the stamped message is on its way. It replaces all earlier messages to `to` in
-    /// the barrier, because it names them itself.
-    pub(super) fn sent(&mut self, now: Instant, me: Instance, to: Instance) {
-        self.sent += 1;
-        self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == me);
-        self.barrier.insert((to, me), Dated { number: self.sent, at: now });
     }
 
     /// Notes that a message of this node was delivered, so later messages need not wait for it.

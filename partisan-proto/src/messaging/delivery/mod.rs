@@ -238,7 +238,7 @@ impl Deliveries {
             Change::RelayTooLarge { to, sequence }
                 if self.outgoing.get(to).is_some_and(|all| all.is_relayed(*sequence)) =>
             {
-                self.settle(cx, *to, *sequence, Err(CommandError::RelayTooLarge(*to)));
+                self.settle(cx, *to, &[*sequence], Some(&CommandError::RelayTooLarge(*to)));
                 self.flush(cx, transport, *to);
             }
             Change::Partitioned => {
@@ -254,10 +254,8 @@ impl Deliveries {
     /// Handles the start of a session. Messages for an earlier incarnation of the peer fail.
     fn peer_up(&mut self, cx: &mut Context<'_>, instance: Instance) {
         if let Some(outgoing) = self.outgoing.get(&instance.node) {
-            for sequence in outgoing.for_other_incarnations(instance) {
-                let error = CommandError::PeerRestarted(instance.node);
-                self.settle(cx, instance.node, sequence, Err(error));
-            }
+            let old = outgoing.for_other_incarnations(instance);
+            self.settle(cx, instance.node, &old, Some(&CommandError::PeerRestarted(instance.node)));
         }
         if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
             outgoing.connected();
@@ -273,9 +271,7 @@ impl Deliveries {
     /// fail.
     fn peer_left(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let lost = self.outgoing.get(&node).map(Outgoing::not_under_way).unwrap_or_default();
-        for sequence in lost {
-            self.settle(cx, node, sequence, Err(CommandError::PeerLeft(node)));
-        }
+        self.settle(cx, node, &lost, Some(&CommandError::PeerLeft(node)));
     }
 
     /// Ends this incarnation of the node. Delivered messages stay known, because the application
@@ -284,9 +280,7 @@ impl Deliveries {
         let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
         for to in peers {
             let all = self.outgoing.get(&to).map(Outgoing::all).unwrap_or_default();
-            for sequence in all {
-                self.settle(cx, to, sequence, Err(error.clone()));
-            }
+            self.settle(cx, to, &all, Some(error));
             cx.timers.cancel(Timer::Retransmit(to));
         }
         for (node, incoming) in self.incoming.iter_mut() {

@@ -146,8 +146,10 @@ impl Outgoing {
         self.messages.get(sequence)
     }
 
-    pub(super) fn remove(&mut self, sequence: u64) {
+    /// Removes a message, after `last_look` has seen it.
+    pub(super) fn remove(&mut self, sequence: u64, last_look: impl FnOnce(&Outstanding)) {
         let Some(message) = self.messages.get(sequence) else { return };
+        last_look(message);
         self.expiries.remove(message.expires, sequence);
         self.relayable -= usize::from(message.relay);
         if message.ordered
@@ -251,11 +253,14 @@ impl Outgoing {
     ) -> Option<(Lane, Frame)> {
         let message = self.messages.get(sequence)?;
         let lane = Some(message.next_lane(routes, to)).filter(|lane| !full.contains(lane))?;
+        // Allocated first, so that the fields are written to their place and not copied there.
+        let header = Box::new_uninit();
         let floor = self.floor(sequence);
+        let terms = self.terms(sequence, message);
         let causal = message.causal.as_ref().map(Stamp::header);
         let destination = message.destination.clone();
-        let terms = self.terms(sequence, message);
-        let header = Box::new(ReliableHeader { sequence, floor, causal, terms, destination });
+        let header =
+            Box::write(header, ReliableHeader { sequence, floor, causal, terms, destination });
         Some((lane, Frame::Reliable { header, payload: message.payload.clone() }))
     }
 

@@ -26,17 +26,19 @@ impl Deliveries {
         cx: &mut Context<'_>,
         from: Instance,
     ) -> Option<&mut Incoming> {
-        if self.is_outdated(cx, from) {
+        let (known, peer) = (self.incoming.get(&from.node), cx.routes.peer(from.node));
+        let session = peer.map(|routes| (routes.instance, routes.epoch));
+        if is_outdated(cx, from, known, session.map(|(instance, _)| instance)) {
             self.counters.refused += 1;
             return None;
         }
-        if !self.incoming.contains_key(&from.node) {
+        if known.is_none() {
             self.make_room(cx);
         }
         let incoming = self.incoming.entry(from.node).or_insert_with(|| Incoming::new(from));
         incoming.begin(from, cx.now);
-        if let Some(routes) = cx.routes.peer(from.node) {
-            incoming.set_session(routes.epoch);
+        if let Some((_, epoch)) = session {
+            incoming.set_session(epoch);
         }
         Some(incoming)
     }
@@ -217,18 +219,6 @@ impl Deliveries {
         }
     }
 
-    /// Whether a later incarnation of the node is known. Relayed messages can arrive late, and must
-    /// not look like the start of a new incarnation.
-    fn is_outdated(&self, cx: &Context<'_>, from: Instance) -> bool {
-        let known = self
-            .incoming
-            .get(&from.node)
-            .filter(|it| it.heard_since(cx.now, OLD_INCARNATION_TIMEOUT));
-        let peer = cx.routes.peer(from.node).map(|routes| routes.instance);
-        let instances = known.map(Incoming::from).into_iter().chain(peer);
-        instances.map(|instance| instance.incarnation).max().is_some_and(|it| it > from.incarnation)
-    }
-
     fn deliver(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, arrival: Arrival) {
         let Arrival { delivery, terms } = arrival;
         let most = cx.config.delivery.max_ids;
@@ -353,4 +343,17 @@ impl Deliveries {
             cx.timers.cancel(Timer::Ordered(oldest));
         }
     }
+}
+
+/// Whether a later incarnation of a node is known, from its messages or from the session with it.
+/// Relayed messages can arrive late, and must not look like the start of a new incarnation.
+fn is_outdated(
+    cx: &Context<'_>,
+    from: Instance,
+    known: Option<&Incoming>,
+    peer: Option<Instance>,
+) -> bool {
+    let is_later = |instance: Instance| instance.incarnation > from.incarnation;
+    let is_recent = |known: &Incoming| known.heard_since(cx.now, OLD_INCARNATION_TIMEOUT);
+    peer.is_some_and(is_later) || known.is_some_and(|it| is_later(it.from()) && is_recent(it))
 }

@@ -46,6 +46,7 @@ impl ContentHashes {
     pub(super) fn add(&mut self, sequence: u64, content_hash: u64) {
         match self.place(sequence) {
             Ok(place) => self.0[place].1 = content_hash,
+            Err(place) if place == self.0.len() => self.0.push_back((sequence, content_hash)),
             Err(place) => self.0.insert(place, (sequence, content_hash)),
         }
         if self.0.len() > MAX_HASHES {

@@ -30,21 +30,22 @@ impl Deliveries {
         ticket: Ticket,
         send: SendReliable,
     ) {
-        let taken = match self.check(cx, &send) {
-            Ok(()) => self.enqueue(cx, ticket, send),
-            Err(error) => Err(error),
+        let to = send.to;
+        if let Err(error) = self.check(cx, &send) {
+            return cx.reply(ticket, Err(error));
+        }
+        if to == cx.me.instance.node {
+            return self.deliver_here(cx, ticket, send);
+        }
+        let sequence = match self.enqueue(cx, ticket, send) {
+            Ok(sequence) => sequence,
+            Err(error) => return cx.reply(ticket, Err(error)),
         };
-        match taken {
-            Ok(Some((to, sequence))) => {
-                _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
-                let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-                outgoing.wait_unless_sent(sequence);
-                if outgoing.may_be_due_first(sequence) {
-                    self.set_timer(cx, to);
-                }
-            }
-            Ok(None) => {}
-            Err(error) => cx.reply(ticket, Err(error)),
+        _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
+        let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
+        outgoing.wait_unless_sent(sequence);
+        if outgoing.may_be_due_first(sequence) {
+            self.set_timer(cx, to);
         }
     }
 
@@ -73,85 +74,83 @@ impl Deliveries {
         }
     }
 
-    /// Keeps a message for transmission. Returns its receiver and its number, or `None` if the
-    /// message was for this node and is already delivered.
+    /// Delivers a message for this node. Messages that precede it and are for this node have already
+    /// been delivered here.
+    fn deliver_here(&mut self, cx: &mut Context<'_>, ticket: Ticket, send: SendReliable) {
+        let SendReliable { to: from, channel, destination, payload, id, .. } = send;
+        if self.is_new_id(cx, cx.me.instance, id) {
+            let relayed = false;
+            cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
+        }
+        cx.reply(ticket, Ok(Answer::Acknowledged));
+    }
+
+    /// Keeps a message for transmission. Returns its number.
     fn enqueue(
         &mut self,
         cx: &mut Context<'_>,
         ticket: Ticket,
         send: SendReliable,
-    ) -> Result<Option<(NodeId, u64)>, CommandError> {
-        let SendReliable {
-            to,
-            channel,
-            key,
-            destination,
-            payload,
-            expires,
-            relay,
-            label,
-            ordered,
-            id,
-        } = send;
+    ) -> Result<u64, CommandError> {
         let config = &cx.config.delivery;
-        if to == cx.me.instance.node {
-            // Messages that precede it and are for this node have already been delivered here.
-            let delivery = Delivery { from: to, channel, relayed: false, destination, payload };
-            if self.is_new_id(cx, cx.me.instance, id) {
-                cx.act(Action::Deliver(delivery));
-            }
-            cx.reply(ticket, Ok(Answer::Acknowledged));
-            return Ok(None);
-        }
         let limit = config.max_outstanding;
         if self.outstanding >= limit {
             return Err(CommandError::TooManyOutstanding { limit });
         }
         let limit = config.max_outstanding_bytes;
-        if self.bytes.saturating_add(payload.len()) > limit {
+        if self.bytes.saturating_add(send.payload.len()) > limit {
             return Err(CommandError::TooManyOutstandingBytes { limit });
         }
-        let causal = label.map(|label| self.stamp(cx, label, to)).transpose()?;
-        let keep = expires.unwrap_or(config.expire_after).min(config.expire_after);
-        let lane = Lane { channel, key };
-        let expires = cx.now + keep;
+        let keep = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
+        let order = match send.label {
+            Some(label) => Some((label, self.causal_receiver(cx, label, send.to)?)),
+            None => None,
+        };
         self.outstanding += 1;
-        self.bytes += payload.len();
+        self.bytes += send.payload.len();
         self.counters.sent += 1;
-        let outstanding = Outstanding {
+        let causal = order.map(|(label, peer)| self.stamp(cx, label, peer));
+        let outgoing = self.outgoing.entry(send.to).or_insert_with(|| Outgoing::after(self.used));
+        Ok(outgoing.add(Outstanding {
             ticket,
-            lane,
-            destination,
-            payload,
-            relay,
+            lane: Lane { channel: send.channel, key: send.key },
+            destination: send.destination,
+            payload: send.payload,
+            relay: send.relay,
             causal,
-            ordered,
-            id,
-            expires,
+            ordered: send.ordered,
+            id: send.id,
+            expires: cx.now + keep,
             sent: None,
             tried: false,
-        };
-        let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
-        Ok(Some((to, outgoing.add(outstanding))))
+        }))
+    }
+
+    /// The incarnation of a node that a message with this label is for, if one can be sent.
+    fn causal_receiver(
+        &mut self,
+        cx: &Context<'_>,
+        label: LabelId,
+        to: NodeId,
+    ) -> Result<Instance, CommandError> {
+        let (config, peer) = (&cx.config.delivery, cx.routes.check(to)?.instance);
+        let limit = config.max_dependencies;
+        let barrier = self.labels.entry(label).or_default();
+        match barrier.fits(cx.now, config.causal_patience, limit) {
+            true => Ok(peer),
+            false => Err(CommandError::TooManyDependencies { limit }),
+        }
     }
 
     /// Gives the next message to a node its place in the order of a label.
-    fn stamp(
-        &mut self,
-        cx: &mut Context<'_>,
-        label: LabelId,
-        to: NodeId,
-    ) -> Result<Stamp, CommandError> {
-        let (config, peer) = (&cx.config.delivery, cx.routes.check(to)?.instance);
-        let (patience, most) = (config.causal_patience, config.max_dependencies);
+    fn stamp(&mut self, cx: &mut Context<'_>, label: LabelId, to: Instance) -> Stamp {
         let barrier = self.labels.entry(label).or_default();
-        let stamp = barrier.stamp(cx.now, (label, cx.me.instance, peer), patience, most)?;
         let was_empty = barrier.is_empty();
-        barrier.sent(cx.now, cx.me.instance, peer);
+        let stamp = barrier.stamp(cx.now, label, cx.me.instance, to);
         if was_empty {
             self.set_causal_timer(cx);
         }
-        Ok(stamp)
+        stamp
     }
 
     /// Transmits all waiting messages as far as there is room, and sets the timer.
@@ -217,7 +216,7 @@ impl Deliveries {
             Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
                 full.insert(lane);
             }
-            Err(error) if is_permanent(&error) => self.settle(cx, to, sequence, Err(error)),
+            Err(error) if is_permanent(&error) => self.settle(cx, to, &[sequence], Some(&error)),
             Err(CommandError::Partitioned(_)) => return ControlFlow::Break(()),
             // Not connected: the other messages cannot be sent either, except through other
             // nodes.
@@ -242,28 +241,30 @@ impl Deliveries {
         }
     }
 
-    /// Answers the ticket of a message that is acknowledged or has failed.
+    /// Answers the tickets of messages that have failed with this error, or else are acknowledged.
     pub(super) fn settle(
         &mut self,
         cx: &mut Context<'_>,
         to: NodeId,
-        sequence: u64,
-        result: Result<Answer, CommandError>,
+        numbers: &[u64],
+        error: Option<&CommandError>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let Some(message) = outgoing.get(sequence) else { return };
-        self.outstanding -= 1;
-        self.bytes -= message.payload.len();
-        if let Some(stamp) = &message.causal
-            && let Some(causal) = self.labels.get_mut(&stamp.label)
-        {
-            match result {
-                Ok(_) => causal.delivered_to(stamp.to, stamp.from, stamp.number),
-                Err(_) => causal.failed(cx.now, stamp.to, stamp.from, &stamp.header()),
-            }
+        for sequence in numbers {
+            outgoing.remove(*sequence, |message| {
+                self.outstanding -= 1;
+                self.bytes -= message.payload.len();
+                if let Some(stamp) = &message.causal
+                    && let Some(causal) = self.labels.get_mut(&stamp.label)
+                {
+                    match error {
+                        None => causal.delivered_to(stamp.to, stamp.from, stamp.number),
+                        Some(_) => causal.failed(cx.now, stamp.to, stamp.from, &stamp.header()),
+                    }
+                }
+                cx.reply(message.ticket, error.cloned().map_or(Ok(Answer::Acknowledged), Err));
+            });
         }
-        cx.reply(message.ticket, result);
-        outgoing.remove(sequence);
     }
 
     /// Handles an acknowledgement.
@@ -281,10 +282,9 @@ impl Deliveries {
         if outgoing.renumber(acknowledgement) {
             return self.flush(cx, transport, from.node);
         }
-        for sequence in outgoing.acknowledged(acknowledgement) {
-            self.counters.acknowledged += 1;
-            self.settle(cx, from.node, sequence, Ok(Answer::Acknowledged));
-        }
+        let numbers = outgoing.acknowledged(acknowledgement);
+        self.counters.acknowledged += numbers.len() as u64;
+        self.settle(cx, from.node, &numbers, None);
         // There may be room now for messages that waited for a window: that of their place, or that
         // of relayed messages.
         if self.can_relay_more(cx, from.node) {
@@ -311,10 +311,9 @@ impl Deliveries {
     ) {
         self.forget_newest(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        for sequence in outgoing.expired(cx.now) {
-            self.counters.expired += 1;
-            self.settle(cx, to, sequence, Err(CommandError::NotAcknowledged(to)));
-        }
+        let expired = outgoing.expired(cx.now);
+        self.counters.expired += expired.len() as u64;
+        self.settle(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
         if self.can_relay_more(cx, to) {
