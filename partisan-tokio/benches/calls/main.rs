@@ -6,8 +6,8 @@
 //!
 //! Two nodes run in one process, each on its own runtime with one thread, connected by loopback
 //! TCP. The bare stream (`bare.rs`) connects the same two runtimes. *Process* is `Node::call_bytes`
-//! to a process that answers with the request's payload. *Function* is `Node::rpc_bytes`, with a
-//! task for each request. The three take turns in every round, and the numbers are medians of the
+//! to a process that answers with the request's payload. *Function* is `Node::rpc_bytes` to a
+//! function that does the same. The three take turns in every round, and the numbers are medians of the
 //! rounds.
 //!
 //! `docs/performance.md` has the figures.

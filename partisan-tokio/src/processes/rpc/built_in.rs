@@ -87,7 +87,7 @@ impl std::fmt::Debug for HeldProcess {
 }
 
 impl EventLoop {
-    /// Runs a function in a task of its own. The functions of the node itself run at once.
+    /// Runs a function in another task. The functions of the node itself run at once.
     pub(crate) fn run_function(
         &mut self,
         reply_to: ReplyTo,

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
-use tracing::Instrument;
 
-use crate::processes::process::{
-    IntoExitReason, OperationSender, Process, Sender, catch_panic, end_tasks, reason_of,
-};
+use super::runners::{Job, Runners};
+use crate::processes::process::{IntoExitReason, OperationSender, Process, reason_of};
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
 
+type ByName<T> = HashMap<ProcessName, T, RandomState>;
+
 /// A running function, which returns its answer.
 pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
-type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
+pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
 
 /// The code of a process that other nodes may spawn.
 pub(crate) type Code =
@@ -32,11 +32,11 @@ type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + Send + Sync>
 
 /// What a node offers to other nodes by name.
 pub(crate) struct Functions {
-    functions: Mutex<HashMap<ProcessName, Function>>,
-    factories: Mutex<HashMap<ProcessName, Factory>>,
+    functions: Mutex<ByName<Function>>,
+    factories: Mutex<ByName<Factory>>,
     /// One permit for each function that may run. Closed when the node has stopped.
     places: Arc<Semaphore>,
-    running: Mutex<JoinSet<()>>,
+    runners: Runners,
 }
 
 impl fmt::Debug for Functions {
@@ -51,7 +51,7 @@ impl Functions {
             functions: Mutex::default(),
             factories: Mutex::default(),
             places: Arc::new(Semaphore::new(places)),
-            running: Mutex::default(),
+            runners: Runners::default(),
         }
     }
 
@@ -77,7 +77,7 @@ impl Functions {
         factory.ok_or(Failure::NoFunction)?(argument).map_err(|_| Failure::NotUnderstood)
     }
 
-    /// Runs a function in a task of its own, which answers the request, if the function exists and not too
+    /// Runs a function in another task, which answers the request, if the function exists and not too
     /// many are running.
     pub(crate) fn run(
         &self,
@@ -89,44 +89,33 @@ impl Functions {
         let function = self.functions.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
         let place =
             Arc::clone(&self.places).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
-        let name = name.clone();
-        let running = async move {
-            let result = catch_panic(async move { function(payload).await }).await;
-            let result = result.unwrap_or_else(|text| {
-                tracing::error!(function = %name, panic = text, "a function panicked");
-                Err(Failure::Exited(ExitReason::panicked(&text)))
-            });
-            // This fails when the node has stopped.
-            let _ = operations.reply(&Sender::default(), reply_to, result).await;
-            drop(place);
-        };
-        let mut tasks = self.running.lock();
-        while tasks.try_join_next().is_some() {}
-        tasks.spawn(running.in_current_span());
+        self.runners.run(Job {
+            name: name.clone(),
+            function,
+            payload,
+            reply_to,
+            operations,
+            place,
+        });
         Ok(())
     }
 
     /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.
     pub(crate) async fn end_tasks(&self, grace: Duration) {
-        let tasks = std::mem::take(&mut *self.running.lock());
-        end_tasks(tasks, grace).await;
+        self.runners.end_tasks(grace).await;
     }
 
     /// Removes all functions, and drops what they hold.
     pub(crate) fn close(&self) {
         self.places.close();
+        self.runners.close();
         let functions = std::mem::take(&mut *self.functions.lock());
         let factories = std::mem::take(&mut *self.factories.lock());
         // Dropped after the lock is released, since this may run code of the application.
         drop((functions, factories));
     }
 
-    fn offer<T>(
-        &self,
-        to: &Mutex<HashMap<ProcessName, T>>,
-        name: &str,
-        entry: T,
-    ) -> Result<(), NodeError> {
+    fn offer<T>(&self, to: &Mutex<ByName<T>>, name: &str, entry: T) -> Result<(), NodeError> {
         let key = ProcessName::new(name).map_err(NodeError::BadName)?;
         if key.is_reserved() {
             return Err(NodeError::ReservedName(name.to_owned()));
@@ -143,7 +132,7 @@ impl Functions {
     }
 }
 
-fn remove<T>(from: &Mutex<HashMap<ProcessName, T>>, name: &str) -> bool {
+fn remove<T>(from: &Mutex<ByName<T>>, name: &str) -> bool {
     let removed = ProcessName::new(name).ok().and_then(|key| from.lock().remove(&key));
     removed.is_some()
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod built_in;
 mod functions;
+mod runners;
 
 #[cfg(feature = "http")]
 pub(crate) use built_in::{BROADCAST_TREE, TreePart};
@@ -54,8 +55,8 @@ fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestErr
 }
 
 impl Node {
-    /// Registers a function that other nodes and this one can call by name. Each request runs in a
-    /// task of its own, so a slow one does not delay others. At most
+    /// Registers a function that other nodes and this one can call by name. Requests that run at
+    /// the same time have different tasks, so a slow one does not delay others. At most
     /// [`DriverConfig::running_functions`](crate::DriverConfig::running_functions) run at a time.
     ///
     /// The caller gets the result of `run`. An `Err` arrives as [`Failure::Thrown`];
