@@ -35,7 +35,7 @@ pub(crate) struct OpenCall {
     until: OnceLock<Instant>,
     timed_out: AtomicBool,
     /// The way to the other node, if the call is between two.
-    way: Option<Box<Way>>,
+    way: Option<Way>,
     state: Mutex<State>,
 }
 
@@ -80,16 +80,16 @@ impl OpenCall {
         if let Some(until) = timeout.and_then(|timeout| Instant::now().checked_add(timeout)) {
             call.until.get_or_init(|| until);
         }
-        Self { way: Some(Box::new(way)), ..call }
+        Self { way: Some(way), ..call }
     }
 
     /// A call of another node to this one.
     pub(super) fn incoming(reply_to: ReplyTo, way: Way) -> Self {
-        Self { way: Some(Box::new(way)), ..Self::local(reply_to, None, None) }
+        Self { way: Some(way), ..Self::local(reply_to, None, None) }
     }
 
-    pub(super) fn way(&self) -> Option<&Way> {
-        self.way.as_deref()
+    pub(super) const fn way(&self) -> Option<&Way> {
+        self.way.as_ref()
     }
 
     /// Whether another node made the call.

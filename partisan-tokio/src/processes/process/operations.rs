@@ -167,7 +167,8 @@ impl OperationSender {
             self.answer(sender, &call, result);
             return Ok(());
         }
-        let room = self.room(result.as_ref().map_or(0, Bytes::len)).await;
+        // On the heap, so that the futures of most answers do not copy it.
+        let room = Box::pin(self.room(result.as_ref().map_or(0, Bytes::len))).await;
         let act = ProcessAct::Reply { reply_to, result };
         room.act(sender, Serial::NODE, act).map_err(|Stopped| RequestError::Stopped)
     }

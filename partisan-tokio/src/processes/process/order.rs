@@ -1,7 +1,7 @@
 //! The order of what one sender does.
 //!
-//! Messages, and calls to processes of the same node, go straight to where they belong. Calls to other
-//! nodes, and answers, pass through the event loop. A sender that made one waits until the loop has
+//! Messages, calls and answers go straight to where they belong. A call or an answer that finds no room,
+//! no connection or no process passes through the event loop. A sender that made one waits until the loop has
 //! performed it before it sends anything straight. For monitors, links and exit signals, all senders of the
 //! node wait: `OperationSender` counts them.
 
