@@ -13,6 +13,7 @@ mod writer;
 
 pub(crate) use batch::Payload;
 pub(crate) use queue::{Outgoing, Pressure, PutError, Room};
+pub(crate) use reliable::MAX_IN_RUNS;
 pub(crate) use serve::{Surroundings, serve};
 
 use std::sync::OnceLock;

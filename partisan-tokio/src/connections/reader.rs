@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use partisan_proto::CloseReason;
 use partisan_proto::types::{DecodeError, TlsError};
-use partisan_proto::wire::{self, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT};
+use partisan_proto::wire::{self, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, Sleep, sleep};
 
 use super::read_buffer::ReadBuffer;
-use super::reliable::ReliableRun;
+use super::reliable::{hand_over_run, take_run};
 use super::{Connection, Gate, Lane, Surroundings};
 use crate::messaging::interception::Arrival;
 use crate::messaging::mailbox::MailboxQueue;
@@ -52,8 +52,6 @@ pub(crate) struct Reader {
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
-    /// Acknowledged messages that are not passed to the core yet.
-    reliable: ReliableRun,
     /// How many frames were passed to the core.
     handed_over: u64,
     /// How many frames the core must have handled before messages may go past it: they must not overtake
@@ -98,7 +96,6 @@ impl Reader {
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
-            reliable: ReliableRun::default(),
             handed_over: 0,
             barrier: 0,
             followed: 0,
@@ -207,11 +204,17 @@ impl Reader {
     ) -> Result<usize, CloseReason> {
         let mut frames = 0;
         let missing = loop {
-            let next = self.next_frame(around.max_frame);
-            if matches!(&next, Ok(Decoded::Frame(frame)) if self.reliable.ends_before(frame)) {
-                self.pass_on(connection, around).await?;
+            if self.frames.is_empty() && self.shaken {
+                self.frames = Frames::take(&mut self.buffer.bytes, around.max_frame);
             }
-            match next {
+            if !around.interception.is_active()
+                && let Some(run) = take_run(&mut self.frames)
+            {
+                frames += run.count;
+                self.hand_over_run(connection, run, around).await?;
+                continue;
+            }
+            match self.next_frame(around.max_frame) {
                 Ok(Decoded::Frame(Frame::Hello(hello))) if around.tls.is_some() && !self.shaken => {
                     let waits = connection.id.is_dialled() && hello.begins_tls();
                     connection.received.add(0, 1);
@@ -227,12 +230,6 @@ impl Reader {
                 {
                     frames += 1;
                     self.keep(Arrived { destination, payload });
-                }
-                Ok(Decoded::Frame(frame @ Frame::Reliable { .. }))
-                    if !around.interception.is_active() =>
-                {
-                    frames += 1;
-                    self.reliable.push(frame);
                 }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;
@@ -258,24 +255,22 @@ impl Reader {
             }
         };
         connection.received.add(0, frames);
-        self.pass_on(connection, around).await?;
+        self.deliver(connection, around).await?;
         missing
     }
 
-    /// Delivers the plain messages that were kept, and passes the acknowledged ones that followed
-    /// them to the core.
-    async fn pass_on(
+    /// Passes acknowledged messages to the core. They must not overtake plain messages, nor the other
+    /// way round.
+    async fn hand_over_run(
         &mut self,
         connection: &Arc<Connection>,
+        run: ReliableRun,
         around: &Surroundings,
     ) -> Result<(), CloseReason> {
         self.deliver(connection, around).await?;
-        let count = self.reliable.hand_over(connection, around).await?;
-        if count > 0 {
-            self.handed_over += count;
-            self.barrier = self.handed_over;
-        }
-        Ok(())
+        self.handed_over += run.count as u64;
+        self.barrier = self.handed_over;
+        hand_over_run(connection, run, around).await
     }
 
     /// Keeps an application message until all frames of the read are decoded.
@@ -321,7 +316,9 @@ impl Reader {
             mut frame if frame.has_payload() => {
                 // Calls and signals of processes must not overtake messages that were sent
                 // before them, nor the other way round.
-                self.pass_on(connection, around).await?;
+                if !self.arrived.is_empty() {
+                    self.deliver(connection, around).await?;
+                }
                 if is_of_call(&frame) && (self.barrier == 0 || self.has_passed(connection).await) {
                     self.unseen = true;
                     match around.take_call(connection, frame) {
@@ -376,12 +373,7 @@ impl Reader {
         if !self.shaken {
             return wire::decode(&mut self.buffer.bytes, MIN_FRAME_LIMIT.min(max_frame));
         }
-        match wire::missing(&self.buffer.bytes, max_frame)? {
-            0 => self.frames = Frames::take(&mut self.buffer.bytes, max_frame),
-            missing => return Ok(Decoded::Incomplete(missing)),
-        }
-        // There is at least one frame.
-        self.frames.next().unwrap_or(Ok(Decoded::Skipped))
+        wire::missing(&self.buffer.bytes, max_frame).map(Decoded::Incomplete)
     }
 
     async fn hand_over(

@@ -1,89 +1,89 @@
-//! Acknowledged messages that arrive one after the other go to the core together. So their
+//! Acknowledged messages that arrive one after the other go to the event loop together. So their
 //! connection asks for room once for many of them.
+//!
+//! The event loop decodes them. Each header then gets the memory of the one before it, and no thread
+//! frees what another one allocated.
 
 use std::sync::Arc;
 
 use partisan_proto::CloseReason;
-use partisan_proto::wire::{Destination, Frame};
+use partisan_proto::wire::{Frames, ReliableRun};
 
 use super::{Connection, Surroundings};
 use crate::node::event_loop::LoopEvent;
 
-/// The most frames of one run. The queue of the event loop holds many runs.
+/// How many messages of runs may wait for the event loop. A mailbox accepts a run before it counts
+/// the messages, so it may exceed its limit by this many.
+pub(crate) const MAX_IN_RUNS: usize = 1024;
+
+/// The most frames of one run.
 const MAX_FRAMES: usize = 64;
 
-/// A run ends before a payload that would make it longer than this. So a long message goes alone.
+/// A run ends before a frame that would make it longer than this. So a long message goes alone.
 const MAX_BYTES: usize = 16 << 10;
 
-/// Acknowledged messages for one mailbox, in the order of their arrival.
-#[derive(Debug, Default)]
-pub(super) struct ReliableRun {
-    frames: Vec<Frame>,
-    bytes: usize,
+/// The next frames, if they are acknowledged messages.
+pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
+    frames.take_reliable(MAX_FRAMES, MAX_BYTES)
 }
 
-impl ReliableRun {
-    /// Whether the run must go to the core before this frame is handled.
-    pub(super) fn ends_before(&self, next: &Frame) -> bool {
-        let Some(first) = self.frames.first() else { return false };
-        let Frame::Reliable { header, payload } = next else { return true };
-        let is_full = self.frames.len() == MAX_FRAMES || self.bytes + payload.len() > MAX_BYTES;
-        is_full || destination(first) != Some(&header.destination)
+/// Passes a run to the event loop, when that and the mailbox have room.
+pub(super) async fn hand_over_run(
+    connection: &Arc<Connection>,
+    run: ReliableRun,
+    around: &Surroundings,
+) -> Result<(), CloseReason> {
+    if let Some(lane) = connection.lane() {
+        around.mailboxes.room(lane, &run.destination).await;
     }
-
-    pub(super) fn push(&mut self, frame: Frame) {
-        self.bytes += frame.payload_frame_len();
-        self.frames.push(frame);
-    }
-
-    /// Passes the frames to the core, when it and their mailbox have room. Returns their number.
-    pub(super) async fn hand_over(
-        &mut self,
-        connection: &Arc<Connection>,
-        around: &Surroundings,
-    ) -> Result<u64, CloseReason> {
-        let Some(destination) = self.frames.first().and_then(destination) else { return Ok(0) };
-        if let Some(lane) = connection.lane() {
-            around.mailboxes.room(lane, destination).await;
-        }
-        let count = self.frames.len();
-        let mut room = Some(around.room_in_loop(self.bytes).await?);
-        let slots = around.events.reserve_many(count).await.map_err(|_| CloseReason::Stopped)?;
-        self.bytes = 0;
-        for (index, (slot, frame)) in slots.zip(self.frames.drain(..)).enumerate() {
-            // The last frame holds the room of all.
-            let room = room.take_if(|_| index + 1 == count);
-            slot.send(LoopEvent::Frame { connection: Arc::clone(connection), frame, room });
-        }
-        Ok(count as u64)
-    }
-}
-
-/// The mailbox of an acknowledged message. `None` for other frames.
-fn destination(frame: &Frame) -> Option<&Destination> {
-    match frame {
-        Frame::Reliable { header, .. } => Some(&header.destination),
-        _ => None,
-    }
+    let for_bytes = around.room_in_loop(run.bytes).await?;
+    let for_frames = Arc::clone(&around.run_room).acquire_many_owned(run.count as u32).await;
+    let room = [for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?];
+    let (connection, run) = (Arc::clone(connection), Box::new(run));
+    let sent = around.events.send(LoopEvent::Reliable { connection, run, room }).await;
+    sent.map_err(|_| CloseReason::Stopped)
 }
 
 #[cfg(test)]
 mod tests {
-    use partisan_proto::wire::ReliableHeader;
+    use std::time::Duration;
 
-    use super::*;
+    use partisan_proto::ChannelId;
+    use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
 
-    #[test]
-    fn a_long_message_shares_its_run_with_no_other() {
-        let message = |bytes| {
-            let (terms, destination) = Default::default();
-            let header = ReliableHeader { sequence: 1, floor: 1, causal: None, terms, destination };
-            Frame::Reliable { header: Box::new(header), payload: vec![0; bytes].into() }
-        };
-        for (first, next, ends) in [(1, 1, false), (1, MAX_BYTES, true), (MAX_BYTES, 1, true)] {
-            let mut run = ReliableRun::default();
-            run.push(message(first));
-            assert_eq!(run.ends_before(&message(next)), ends, "{first}, then {next} bytes");
-        }
+    use crate::LocalCluster;
+    use crate::connections::{Outgoing, Room};
+
+    fn reliable(sequence: u64, text: &'static str, out: &mut Vec<u8>) {
+        let (terms, destination) = Default::default();
+        let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
+        wire::encode(&Frame::Reliable { header: Box::new(header), payload: text.into() }, out);
+    }
+
+    #[tokio::test]
+    async fn a_malformed_message_in_a_run_closes_the_connection_behind_the_earlier_ones() {
+        let deadline = Duration::from_secs(20);
+        let cluster = LocalCluster::builder(2).start().await.unwrap();
+        cluster.join_all(deadline).await.unwrap();
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let mut inbox = receiver.inbox().unwrap();
+
+        let mut bytes = Vec::new();
+        reliable(1, "before", &mut bytes);
+        // Behind the length of the header and its two numbers.
+        let tag_of_causal = bytes.len() + FRAME_PREFIX + 4;
+        reliable(2, "malformed", &mut bytes);
+        bytes[tag_of_causal] = 7;
+        reliable(3, "behind", &mut bytes);
+        let plain = Frame::App { destination: wire::Destination::Inbox, payload: "plain".into() };
+        wire::encode(&plain, &mut bytes);
+        let published = sender.shared.published.load_full();
+        let lane = published.lane(receiver.id(), ChannelId::DEFAULT, None, 0).unwrap();
+        lane.queue.put(&Outgoing::Encoded(&bytes.into(), Room::NONE)).unwrap();
+
+        tokio::time::timeout(deadline, lane.ended()).await.unwrap();
+        assert_eq!(receiver.counters().protocol.malformed, 1);
+        assert_eq!(inbox.try_recv().unwrap().payload, "before");
+        assert_eq!(inbox.try_recv(), None);
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Surroundings {
     pub(crate) me: NodeId,
     /// One permit for each byte of payload that the event loop may be given.
     pub(crate) loop_room: Arc<Semaphore>,
+    /// One permit for each acknowledged message that the event loop may be given in a run.
+    pub(crate) run_room: Arc<Semaphore>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) operations: OperationSender,
     pub(crate) functions: Arc<Functions>,
@@ -259,10 +261,10 @@ impl Drop for FinishOnDrop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::{Lane, Room, Terms};
+    use crate::connections::{Lane, MAX_IN_RUNS, Room, Terms};
     use partisan_proto::config::CallConfig;
-    use partisan_proto::wire::{self, ControlMessage, Frame, ReliableHeader};
-    use partisan_proto::{ChannelId, ConnectionId, Incarnation, NodeId};
+    use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
+    use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
@@ -292,6 +294,7 @@ mod tests {
             events,
             me: NodeId::from_u64(2),
             loop_room: Arc::new(Semaphore::new(1 << 20)),
+            run_room: Arc::new(Semaphore::new(MAX_IN_RUNS)),
             traffic: Arc::default(),
             operations: OperationSender::new(
                 mpsc::unbounded_channel().0,
@@ -368,24 +371,68 @@ mod tests {
         assert!(all.told.try_recv().is_err(), "nothing else went to the core");
     }
 
+    /// Plays the handshake, after which the connection takes all frames of a read together.
+    async fn shake_hands(all: &mut Served) {
+        let accept = Accept { proof: None, spec: None, epoch: Epoch(1) };
+        let accept = Frame::Control(ControlMessage::Accept(Box::new(accept)));
+        all.peer.write_all(&encoded(&[accept])).await.unwrap();
+        all.told.recv().await.unwrap();
+        establish(&all.connection);
+        all.connection.frames_handled(1);
+    }
+
+    fn reliable(sequence: u64) -> Frame {
+        let (terms, destination) = Default::default();
+        let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
+        Frame::Reliable { header: Box::new(header), payload: "payload".into() }
+    }
+
+    /// The frames of an event, and the room in bytes that it holds.
+    fn frames_and_room(event: Option<LoopEvent>) -> (Vec<Decoded>, usize) {
+        match event {
+            Some(LoopEvent::Frame { frame, room: Some(room), .. }) => {
+                (vec![Decoded::Frame(frame)], room.num_permits())
+            }
+            Some(LoopEvent::Reliable { run, room: [bytes, _], .. }) => {
+                (run.frames.map(Result::unwrap).collect(), bytes.num_permits())
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
     #[tokio::test]
     async fn acknowledged_messages_share_their_room_and_no_later_message_overtakes_them() {
-        let reliable = |sequence| {
-            let (terms, destination) = Default::default();
-            let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
-            Frame::Reliable { header: Box::new(header), payload: "payload".into() }
-        };
         let mut all = served().await;
-        establish(&all.connection);
+        shake_hands(&mut all).await;
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
-        let [first, second, plain, last] = frames.each_ref().map(Frame::payload_frame_len);
         all.peer.write_all(&encoded(&frames)).await.unwrap();
-        for expected in frames.into_iter().zip([0, first + second, plain, last]) {
-            let Some(LoopEvent::Frame { frame, room, .. }) = all.told.recv().await else {
-                panic!("no frame");
-            };
-            assert_eq!((frame, room.map_or(0, |room| room.num_permits())), expected);
+        let (first, plain, last) = (&frames[..2], &frames[2..3], &frames[3..]);
+        let rooms = [encoded(first).len(), plain[0].payload_frame_len(), encoded(last).len()];
+        for (frames, room) in [first, plain, last].into_iter().zip(rooms) {
+            let frames = frames.iter().cloned().map(Decoded::Frame).collect();
+            assert_eq!(frames_and_room(all.told.recv().await), (frames, room));
         }
+    }
+
+    #[tokio::test]
+    async fn a_connection_waits_while_the_event_loop_has_many_acknowledged_messages() {
+        let mut all = served().await;
+        shake_hands(&mut all).await;
+        let frames: Vec<_> = (1..=MAX_IN_RUNS as u64 + 1).map(reliable).collect();
+        all.peer.write_all(&encoded(&frames)).await.unwrap();
+        let (mut held, mut count) = (Vec::new(), 0);
+        while count < MAX_IN_RUNS {
+            let Some(LoopEvent::Reliable { run, room, .. }) = all.told.recv().await else {
+                panic!("no run");
+            };
+            count += run.count;
+            held.push(room);
+        }
+        tokio::task::yield_now().await;
+        assert!(count == MAX_IN_RUNS && all.told.is_empty());
+        held.clear();
+        let last = Decoded::Frame(frames[MAX_IN_RUNS].clone());
+        assert_eq!(frames_and_room(all.told.recv().await).0, [last]);
     }
 
     #[tokio::test]

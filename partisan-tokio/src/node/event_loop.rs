@@ -2,30 +2,29 @@
 //! actions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::TlsBinding;
-use partisan_proto::wire::Frame;
+use partisan_proto::wire::{Frame, ReliableRun};
 use partisan_proto::{
     Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
     ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
-    Response, SendReliable, Ticket, Views,
+    Response, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
-use tracing::Instrument;
 
 use crate::connections::network::stream::Stream;
-use crate::connections::{Connection, Surroundings, serve};
+use crate::connections::{Connection, Surroundings};
+use crate::messaging::reliable::Begun;
 use crate::node::Node;
-use crate::node::message_tickets::MessageTickets;
+use crate::node::loop_events::Handled;
+use crate::node::message_tickets::{Asker, MessageTickets};
 use crate::node::shared::Shared;
-use crate::node::start::random_seed;
-use crate::processes::calls::is_direct;
 use crate::processes::process::{Held, Order, Processes, QueuedOperation};
 use crate::security::secret::NewSecrets;
 use crate::telemetry::Status;
@@ -67,6 +66,12 @@ pub(crate) enum LoopEvent {
         /// actions are performed.
         room: Option<OwnedSemaphorePermit>,
     },
+    /// Acknowledged messages, and their room as for a frame.
+    Reliable {
+        connection: Arc<Connection>,
+        run: Box<ReliableRun>,
+        room: [OwnedSemaphorePermit; 2],
+    },
     Closed {
         connection: ConnectionId,
         reason: CloseReason,
@@ -87,8 +92,6 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum Request {
     Command(Command, Reply),
-    /// [`Command::SendReliable`] without its box, so that waiting requests need no allocation.
-    SendReliable(SendReliable, Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
@@ -111,6 +114,16 @@ pub(crate) struct Store {
     pub(crate) writing: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// What the event loop handles in one turn, in this order.
+#[derive(Default)]
+struct Work {
+    flow: Vec<Event>,
+    operations: Vec<QueuedOperation>,
+    events: Vec<LoopEvent>,
+    messages: Vec<Begun>,
+    requests: Vec<Request>,
+}
+
 /// The event loop of a node.
 pub(crate) struct EventLoop {
     pub(crate) core: partisan_proto::Node,
@@ -126,7 +139,7 @@ pub(crate) struct EventLoop {
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
     /// The open commands that send a message. They do not change the members.
-    pub(crate) message_tickets: MessageTickets<Reply>,
+    pub(crate) message_tickets: MessageTickets<Asker>,
     /// The other open commands of handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
@@ -197,10 +210,7 @@ impl EventLoop {
         mut requests: mpsc::Receiver<Request>,
         mut operations: mpsc::UnboundedReceiver<QueuedOperation>,
     ) {
-        let mut happened = Vec::with_capacity(EVENTS_A_TURN);
-        let mut asked = Vec::with_capacity(REQUESTS_A_TURN);
-        let mut told = Vec::with_capacity(OPERATIONS_A_TURN);
-        let mut asks = Vec::new();
+        let mut work = Work::default();
         let mut handles = true;
         self.now = self.shared.clock();
         self.spawn_own();
@@ -209,7 +219,7 @@ impl EventLoop {
         loop {
             let wake_at = self.wake_at();
             // The order is fixed, so that a simulation can be repeated. What happens rarely comes first;
-            // whatever is waiting in the last three is handled in every turn.
+            // whatever is waiting in the last four is handled in every turn.
             tokio::select! {
                 biased;
                 _ = self.processes.reap(), if self.processes.has_tasks() => {}
@@ -219,38 +229,39 @@ impl EventLoop {
                 Some(ended) = self.helpers.join_next(), if !self.helpers.is_empty() => {
                     report_panic(ended);
                 }
-                _ = self.flow.recv_many(&mut asks, EVENTS_A_TURN) => {}
+                _ = self.flow.recv_many(&mut work.flow, EVENTS_A_TURN) => {}
                 () = sleep_until(wake_at) => {}
-                count = requests.recv_many(&mut asked, REQUESTS_A_TURN), if handles => if count == 0 {
+                count = requests.recv_many(&mut work.requests, REQUESTS_A_TURN), if handles => if count == 0 {
                     // The last handle is gone, so no caller could stop the node any more.
                     handles = false;
-                    asked.push(Request::Command(Command::Stop, oneshot::channel().0));
+                    work.requests.push(Request::Command(Command::Stop, oneshot::channel().0));
                 },
-                _ = operations.recv_many(&mut told, OPERATIONS_A_TURN) => {}
-                _ = events.recv_many(&mut happened, EVENTS_A_TURN) => {}
+                count = poll_fn(|cx| self.shared.intake.poll_waiting(cx)) => {
+                    if count == 1 && !self.message_tickets.is_empty() {
+                        // There may be many senders.
+                        pass().await;
+                    }
+                }
+                _ = operations.recv_many(&mut work.operations, OPERATIONS_A_TURN) => {}
+                _ = events.recv_many(&mut work.events, EVENTS_A_TURN) => {}
             }
-            if matches!(asked[..], [Request::SendReliable(..)]) && !self.message_tickets.is_empty()
-            {
-                // There may be many senders.
-                pass().await;
-            }
-            top_up(&mut events, &mut happened, EVENTS_A_TURN);
-            top_up(&mut requests, &mut asked, REQUESTS_A_TURN);
+            top_up(&mut events, &mut work.events, EVENTS_A_TURN);
+            top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
+            // Taken after the requests and handled before them, which keeps the order of each task.
+            self.shared.intake.take(&mut work.messages);
             // Taken last and handled first, without a limit: what a process did before it sent a
             // message must be done before anything that may follow from that message.
             while let Ok(next) = operations.try_recv() {
-                told.push(next);
+                work.operations.push(next);
             }
             self.now = self.shared.clock();
-            for ask in asks.drain(..) {
-                self.feed(ask);
-            }
-            if self.turn(&mut told, &mut happened, &mut asked) {
+            if self.turn(&mut work) {
                 drop(operations);
                 return self.end_at_once(events).await;
             }
             if self.core.is_stopping() {
                 requests.close();
+                self.shared.intake.close();
                 // Processes may wait for the result of what they sent to this loop, which does not
                 // receive any more.
                 drop(operations);
@@ -293,20 +304,21 @@ impl EventLoop {
     }
 
     /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.
-    fn turn(
-        &mut self,
-        told: &mut Vec<QueuedOperation>,
-        happened: &mut Vec<LoopEvent>,
-        asked: &mut Vec<Request>,
-    ) -> bool {
-        let mut handled = Vec::with_capacity(happened.len());
-        for operation in told.drain(..) {
+    fn turn(&mut self, work: &mut Work) -> bool {
+        let mut handled = Handled::default();
+        for event in work.flow.drain(..) {
+            self.feed(event);
+        }
+        for operation in work.operations.drain(..) {
             self.on_operation(operation);
         }
-        for event in happened.drain(..) {
+        for event in work.events.drain(..) {
             self.take_event(event, &mut handled);
         }
-        for request in asked.drain(..) {
+        for (send, outcome) in work.messages.drain(..) {
+            self.send_message(Command::SendReliable(Box::new(send)), Asker::Delivery(outcome));
+        }
+        for request in work.requests.drain(..) {
             if self.take_request(request) {
                 return true;
             }
@@ -321,9 +333,7 @@ impl EventLoop {
         }
         self.processes.pass_barriers();
         self.held.clear();
-        for same in handled.chunk_by(Arc::ptr_eq) {
-            same[0].frames_handled(same.len() as u64);
-        }
+        handled.tell();
         false
     }
 
@@ -334,9 +344,6 @@ impl EventLoop {
             Request::Abort => return true,
             Request::Command(Command::Stop, reply) => self.stop(reply),
             Request::Command(command, reply) => self.command(command, reply),
-            Request::SendReliable(send, reply) => {
-                self.command(Command::SendReliable(Box::new(send)), reply)
-            }
             Request::Calls(reply) => drop(reply.send(self.calls())),
             Request::Status(peers, reply) => {
                 drop(reply.send(Status::of(&self.core, self.calls(), peers)));
@@ -389,104 +396,19 @@ impl EventLoop {
 
     pub(crate) fn command(&mut self, command: Command, reply: Reply) {
         if let Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_) = command {
-            let ticket = self.message_tickets.insert(reply);
-            self.feed(Event::Command { ticket, command });
-            // The core learns of a full lane before the next message, whose frame gets the memory of
-            // this one.
-            self.perform_all();
-        } else {
-            let ticket = self.ticket();
-            self.tickets.insert(ticket, reply);
-            self.feed(Event::Command { ticket, command });
+            return self.send_message(command, Asker::Command(reply));
         }
+        let ticket = self.ticket();
+        self.tickets.insert(ticket, reply);
+        self.feed(Event::Command { ticket, command });
     }
 
-    fn take_event(&mut self, event: LoopEvent, handled: &mut Vec<Arc<Connection>>) {
-        match event {
-            LoopEvent::Accepted { stream, place } => {
-                let connection = ConnectionId::accepted(self.accepted);
-                self.accepted += 1;
-                self.open(connection, stream, Some(place));
-                self.reseed();
-                self.feed(Event::Accepted { connection });
-            }
-            LoopEvent::Dialled { connection, result } => {
-                // The core has closed this connection in the meantime.
-                if self.dials.remove(&connection).is_none() {
-                    return;
-                }
-                match result {
-                    Ok(stream) => {
-                        self.open(connection, stream, None);
-                        self.reseed();
-                        self.feed(Event::Opened { connection });
-                    }
-                    Err(error) => self.feed(Event::OpenFailed { connection, error }),
-                }
-            }
-            LoopEvent::Secured { connection, binding } => {
-                self.feed(Event::Secured { connection, binding });
-            }
-            LoopEvent::Frame { connection, frame, room } => {
-                self.held.extend(room.map(Held::room));
-                let id = connection.id;
-                handled.push(connection);
-                if self.connections.contains_key(&id) {
-                    self.take_frame(id, frame);
-                }
-            }
-            LoopEvent::Closed { connection, reason } => {
-                if self.forget(connection).is_some() {
-                    self.shared.operations.open_calls().lost(connection);
-                    self.feed(Event::Closed { connection, reason });
-                }
-            }
-            LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
-            LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
-            LoopEvent::Congested(connection) => self.feed(Event::Congested { connection }),
-            LoopEvent::Drained(connection) => self.feed(Event::Drained { connection }),
-        }
-    }
-
-    /// Passes a frame to the core. Frames of calls that the core does not know come here when they could have
-    /// overtaken a signal.
-    fn take_frame(&mut self, connection: ConnectionId, frame: Frame) {
-        let lane = self.connections.get(&connection).and_then(|connection| connection.lane());
-        match (frame, lane) {
-            (Frame::Signal(message), Some(lane)) if self.around.abandoned(lane.peer, &message) => {
-                self.feed(Event::Heard { connection });
-            }
-            (Frame::Reply { header, payload }, Some(_)) if is_direct(header.request) => {
-                // The signals that came before it arrive first.
-                self.settle();
-                self.around.answered(connection, *header, payload);
-                self.feed(Event::Heard { connection });
-            }
-            (frame, _) => self.feed(Event::Received { connection, frame }),
-        }
-    }
-
-    /// Gives the core fresh randomness before each new connection. A virtual machine that is
-    /// restored from a snapshot would otherwise repeat its random numbers. The restore breaks its
-    /// connections, so it always opens new ones.
-    fn reseed(&mut self) {
-        match random_seed(&self.around.config) {
-            Ok(seed) => self.feed(Event::Reseeded { seed }),
-            Err(error) => tracing::error!(%error, "the operating system gave no random numbers"),
-        }
-    }
-
-    fn open(&mut self, id: ConnectionId, stream: Stream, place: Option<OwnedSemaphorePermit>) {
-        let connection = Arc::new(Connection::new(id, &self.around.config, place));
-        self.connections.insert(id, Arc::clone(&connection));
-        self.handshaking.insert(id);
-        let task = serve(connection, stream, Arc::clone(&self.around));
-        self.tasks.spawn(task.in_current_span());
-    }
-
-    pub(crate) fn forget(&mut self, id: ConnectionId) -> Option<Arc<Connection>> {
-        self.handshaking.remove(&id);
-        self.connections.remove(&id)
+    fn send_message(&mut self, command: Command, asker: Asker) {
+        let ticket = self.message_tickets.insert(asker);
+        self.feed(Event::Command { ticket, command });
+        // The core learns of a full lane before the next message, whose frame gets the memory of this
+        // one.
+        self.perform_all();
     }
 
     /// Ends in good order: connections flush their queues within their deadline, and the last state
@@ -541,6 +463,7 @@ impl Drop for EventLoop {
         self.shared.operations.open_calls().close();
         self.publish_disconnected();
         self.processes.close();
+        self.shared.intake.close();
         self.shared.functions.close();
         self.shared.interception.close();
         self.shared.mailboxes.close();

@@ -1,7 +1,11 @@
 //! The open commands that send a message.
 
-use partisan_proto::Ticket;
+use partisan_proto::{Answer, CommandError, Ticket};
 use slab::Slab;
+
+use super::event_loop::Reply;
+use crate::messaging::reliable::OutcomeSender;
+use crate::types::error::SendError;
 
 /// The lowest ticket of a message. The other tickets are counted from 1, and never get this far.
 const FIRST: u64 = 1 << 63;
@@ -33,6 +37,23 @@ impl<T> MessageTickets<T> {
 
     pub(crate) fn clear(&mut self) {
         self.0.clear();
+    }
+}
+
+/// Where the answer to a command goes.
+#[derive(Debug)]
+pub(crate) enum Asker {
+    Command(Reply),
+    Delivery(OutcomeSender),
+}
+
+impl Asker {
+    pub(crate) fn answer(self, result: Result<Answer, CommandError>) {
+        match self {
+            // The caller may have given up waiting.
+            Self::Command(reply) => drop(reply.send(result)),
+            Self::Delivery(outcome) => outcome.send(result.map(drop).map_err(SendError::from)),
+        }
     }
 }
 

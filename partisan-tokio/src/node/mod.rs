@@ -7,6 +7,7 @@ pub(crate) mod event_loop;
 pub(crate) mod events;
 mod handle;
 pub(crate) mod lanes;
+mod loop_events;
 mod message_tickets;
 pub(crate) mod names;
 pub(crate) mod perform;

@@ -13,6 +13,7 @@ use crate::connections::{Lane, Outgoing, Pressure, PutError, Room};
 use crate::messaging::mailboxes::Arrived;
 use crate::node::event_loop::{EventLoop, LoopEvent};
 use crate::node::events::NodeEvent;
+use crate::node::message_tickets::Asker;
 use crate::node::shared::Shared;
 
 /// The target of log events about the cluster.
@@ -51,9 +52,9 @@ impl EventLoop {
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::DeliverBroadcast(message) => self.deliver_broadcast(&message),
             Action::Reply { ticket, result } => {
-                match self.message_tickets.remove(ticket).or_else(|| self.tickets.remove(&ticket)) {
-                    // The caller may have given up waiting.
-                    Some(reply) => drop(reply.send(result)),
+                let of_message = self.message_tickets.remove(ticket);
+                match of_message.or_else(|| self.tickets.remove(&ticket).map(Asker::Command)) {
+                    Some(asker) => asker.answer(result),
                     None => self.answered(ticket, result),
                 }
             }
@@ -97,7 +98,7 @@ impl EventLoop {
         }
     }
 
-    fn close(&mut self, id: ConnectionId, reason: CloseReason, flush: bool) {
+    pub(super) fn close(&mut self, id: ConnectionId, reason: CloseReason, flush: bool) {
         if let Some(dial) = self.dials.remove(&id) {
             dial.abort();
         }

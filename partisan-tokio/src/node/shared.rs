@@ -18,6 +18,7 @@ use crate::messaging::broadcasts::{Answerers, Subscriptions};
 use crate::messaging::interception::Interception;
 use crate::messaging::mailbox::CallCounts;
 use crate::messaging::mailboxes::Mailboxes;
+use crate::messaging::reliable::Intake;
 use crate::node::events::{EventStream, NodeEvent};
 use crate::node::names::Names;
 use crate::node::store::{Recovered, StoreFailures};
@@ -173,6 +174,7 @@ pub(crate) struct Shared {
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) answerers: Arc<Answerers>,
     pub(crate) operations: OperationSender,
+    pub(crate) intake: Intake,
     /// The process on whose behalf handles make calls and set monitors.
     pub(crate) own: Arc<ProcessState>,
     /// The serial number of the last process.

@@ -20,14 +20,15 @@ use tracing::Instrument;
 
 use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
-use crate::connections::Surroundings;
 use crate::connections::network::listener::{accept, bind};
 use crate::connections::network::simulated::SimulatedNetwork;
 use crate::connections::network::stream::Listener;
 use crate::connections::reach::{advertised, warn_of_loopback};
+use crate::connections::{MAX_IN_RUNS, Surroundings};
 use crate::messaging::broadcasts::{Answerers, Subscriptions};
 use crate::messaging::interception::Interception;
 use crate::messaging::mailboxes::Mailboxes;
+use crate::messaging::reliable::Intake;
 use crate::node::Node;
 use crate::node::claim::Claim;
 use crate::node::event_loop::{EventLoop, Request, Store};
@@ -224,6 +225,7 @@ fn run(
         events,
         me: core.instance().node,
         loop_room,
+        run_room: Arc::new(Semaphore::new(MAX_IN_RUNS)),
         traffic: Arc::clone(&shared.traffic),
         operations: shared.operations.clone(),
         functions: Arc::clone(&shared.functions),
@@ -295,6 +297,7 @@ fn share(
         version: watch::Sender::new(0),
         stopped: watch::Sender::new(false),
         is_over: AtomicBool::new(false),
+        intake: Intake::new(),
         mailboxes: Arc::new(Mailboxes::new(driver, birth)),
         subscriptions: Arc::new(Subscriptions::new(driver)),
         answerers: Arc::new(Answerers::new(driver.answer_deadline)),

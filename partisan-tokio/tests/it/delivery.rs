@@ -84,6 +84,22 @@ async fn one_task_has_many_messages_on_their_way_and_learns_the_end_of_each() {
 }
 
 #[tokio::test]
+async fn a_command_takes_effect_after_the_messages_that_its_task_has_begun() {
+    let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
+    let mut inbox = b.inbox().unwrap();
+    let label = LabelId::of(&label());
+    let nothing = a.causal_past(label).await.unwrap();
+    let causal = |number| SendReliable { label: Some(label), ..message(&b, number) };
+    drop(a.begin_reliable(causal(0)).await.unwrap());
+    assert_ne!(a.causal_past(label).await.unwrap(), nothing);
+    for number in 1..10 {
+        drop(a.begin_reliable(causal(number)).await.unwrap());
+    }
+    a.shutdown().await;
+    assert_eq!(numbers(&mut inbox, 10).await, (0..10).collect::<Vec<_>>());
+}
+
+#[tokio::test]
 async fn a_full_mailbox_delays_reliable_messages_and_loses_none() {
     let small = DriverConfig { mailbox_messages: 2, ..DriverConfig::default() };
     let b = labelled("b@127.0.0.1").driver(small);

@@ -1,37 +1,18 @@
 //! Messages that are sent until they are acknowledged.
 
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+mod intake;
+mod outcome;
+
+pub use outcome::DeliveryHandle;
+
+pub(crate) use intake::{Begun, Intake};
+pub(crate) use outcome::OutcomeSender;
 
 use bytes::Bytes;
 use partisan_proto::{Answer, Command, CommandError, LabelId, SendReliable};
-use tokio::sync::oneshot;
-use tokio::task::coop::unconstrained;
 
 use crate::node::Node;
-use crate::node::event_loop::Request;
 use crate::types::error::{NodeError, SendError};
-
-/// A message on its way, from [`Node::begin_reliable`]. Await it to learn of its end: `Ok` when the
-/// receiving node has the message. Dropping it does not take the message back.
-#[derive(Debug)]
-#[must_use = "only this tells whether the message has arrived"]
-pub struct DeliveryHandle(oneshot::Receiver<Result<Answer, CommandError>>);
-
-impl Future for DeliveryHandle {
-    type Output = Result<(), SendError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // The task has paid from its budget for beginning the message. Paying again would halve the
-        // number of messages in each write.
-        let polled = Pin::new(&mut unconstrained(&mut self.0)).poll(cx);
-        Poll::Ready(match ready!(polled) {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(SendError::Stopped),
-        })
-    }
-}
 
 impl Node {
     /// Sends a message until it is acknowledged. Returns when the receiving node has it. With a
@@ -86,10 +67,7 @@ impl Node {
     /// [`SendError::Stopped`]. The handle tells all other errors, also that too many messages are on their
     /// way (`delivery.max_outstanding`, 65,536 by default).
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
-        let slot = self.requests.reserve().await.map_err(|_| SendError::Stopped)?;
-        let (reply, end) = oneshot::channel();
-        slot.send(Request::SendReliable(send, reply));
-        Ok(DeliveryHandle(end))
+        Ok(self.shared.intake.reserve().await?.add(send))
     }
 
     /// The causal past of everything that this node sends with this label from now on. The

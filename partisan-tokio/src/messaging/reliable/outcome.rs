@@ -1,0 +1,157 @@
+//! How the event loop tells a sender the outcome of an acknowledged message.
+//!
+//! Tens of thousands of messages may be on their way. With a channel for each, every outcome would
+//! cost an allocation and two cache misses. So consecutive messages share one block of memory.
+
+use std::fmt;
+use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use crate::types::error::SendError;
+use crate::types::sync::Mutex;
+
+/// How many messages share a block. It is freed with the last of their handles.
+const BLOCK: usize = 32;
+
+type Block = Mutex<[Outcome; BLOCK]>;
+
+/// A message on its way, from [`Node::begin_reliable`](crate::Node::begin_reliable). Await it to
+/// learn of its end: `Ok` when the receiving node has the message. Dropping it does not take the
+/// message back.
+#[derive(Debug)]
+#[must_use = "only this tells whether the message has arrived"]
+pub struct DeliveryHandle(Place);
+
+impl Future for DeliveryHandle {
+    type Output = Result<(), SendError>;
+
+    // This takes nothing from the budget of the task, which has paid for beginning the message.
+    // Paying again would halve the number of messages in each write.
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Place { block, index } = &self.0;
+        match &mut block.lock()[*index] {
+            Outcome::Open(waker) => {
+                *waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            Outcome::Acknowledged => Poll::Ready(Ok(())),
+            Outcome::Failed(error) => Poll::Ready(Err(SendError::clone(error))),
+        }
+    }
+}
+
+/// The event loop's side of a [`DeliveryHandle`]. Dropping it tells that the node has stopped.
+#[derive(Debug)]
+pub(crate) struct OutcomeSender(Option<Place>);
+
+impl OutcomeSender {
+    pub(crate) fn send(mut self, result: Result<(), SendError>) {
+        if let Some(place) = self.0.take() {
+            place.fill(result);
+        }
+    }
+}
+
+impl Drop for OutcomeSender {
+    fn drop(&mut self) {
+        if let Some(place) = self.0.take() {
+            place.fill(Err(SendError::Stopped));
+        }
+    }
+}
+
+/// Makes the two sides for one message after the other.
+#[derive(Debug, Default)]
+pub(super) struct Outcomes {
+    /// The first unused place, if the last block has one.
+    next: Option<Place>,
+}
+
+impl Outcomes {
+    pub(super) fn open(&mut self) -> (OutcomeSender, DeliveryHandle) {
+        let next = self.next.get_or_insert_with(Place::in_new_block);
+        let (sender, handle) = (OutcomeSender(Some(next.clone())), DeliveryHandle(next.clone()));
+        next.index += 1;
+        self.next.take_if(|next| next.index == BLOCK);
+        (sender, handle)
+    }
+}
+
+#[derive(Debug)]
+enum Outcome {
+    /// The message is on its way. Contains the task that waits for it.
+    Open(Option<Waker>),
+    Acknowledged,
+    Failed(Box<SendError>),
+}
+
+/// Where the outcome of one message stands.
+#[derive(Clone)]
+struct Place {
+    block: Arc<Block>,
+    index: usize,
+}
+
+impl Place {
+    fn in_new_block() -> Self {
+        Self { block: Arc::new(Mutex::new([const { Outcome::Open(None) }; BLOCK])), index: 0 }
+    }
+
+    fn fill(self, result: Result<(), SendError>) {
+        let outcome = match result {
+            Ok(()) => Outcome::Acknowledged,
+            Err(error) => Outcome::Failed(Box::new(error)),
+        };
+        let before = mem::replace(&mut self.block.lock()[self.index], outcome);
+        if let Outcome::Open(Some(waker)) = before {
+            waker.wake();
+        }
+    }
+}
+
+/// Shows only the outcome of its own message.
+impl fmt::Debug for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.block.lock()[self.index].fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use partisan_proto::CommandError;
+
+    use super::*;
+
+    #[test]
+    fn each_handle_tells_the_outcome_of_its_own_message() {
+        let expected = |number: usize| match number % 3 {
+            0 => Ok(()),
+            1 => Err(CommandError::TooManyOutstanding { limit: number }.into()),
+            _ => Err(SendError::Stopped),
+        };
+        let mut outcomes = Outcomes::default();
+        let opened: Vec<_> = (0..3 * BLOCK).map(|_| outcomes.open()).collect();
+        for (number, (sender, mut handle)) in opened.into_iter().enumerate().rev() {
+            assert_eq!((&mut handle).now_or_never(), None, "message {number}");
+            match expected(number) {
+                Err(SendError::Stopped) => drop(sender),
+                result => sender.send(result),
+            }
+            assert_eq!(handle.now_or_never(), Some(expected(number)));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_task_that_waited_last_is_woken() {
+        let (sender, mut handle) = Outcomes::default().open();
+        assert_eq!((&mut handle).now_or_never(), None);
+        let waiting = tokio::spawn(handle);
+        tokio::task::yield_now().await;
+        sender.send(Ok(()));
+        tokio::task::yield_now().await;
+        assert_eq!(waiting.now_or_never().unwrap().unwrap(), Ok(()));
+    }
+}
