@@ -14,9 +14,19 @@ use super::readable;
 /// Values up to this length are collected outside the heap.
 const SHORT: usize = 64;
 
+/// Each byte behind a zero.
+static BEHIND_ZERO: [[u8; 2]; 256] = {
+    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    while byte < pairs.len() {
+        pairs[byte][1] = byte as u8;
+        byte += 1;
+    }
+    pairs
+};
+
 /// Serializes a value behind a prefix.
 ///
-/// A short result takes one allocation of its own size. A growing vector would take at least two, which
+/// A short result takes at most one allocation, of its own size. A growing vector would take at least two, which
 /// counts where a call within a node takes less than a microsecond.
 ///
 /// # Errors
@@ -25,13 +35,26 @@ pub fn write_behind(
     prefix: &[u8],
     value: &(impl Serialize + ?Sized),
 ) -> Result<Bytes, postcard::Error> {
-    write_stored(prefix, value, Bytes::copy_from_slice)
+    write_stored(prefix, value, copy)
+}
+
+/// Copies a short result. The shortest ones need no allocation: a flag, a small number, or a variant
+/// without fields, also behind the zero with which a call begins.
+#[inline]
+fn copy(short: &[u8]) -> Bytes {
+    match *short {
+        [last] | [0, last] => {
+            Bytes::from_static(&BEHIND_ZERO[usize::from(last)][2 - short.len()..])
+        }
+        _ => Bytes::copy_from_slice(short),
+    }
 }
 
 /// As [`write_behind`]; `store` copies a short result to where it will stay.
 ///
 /// # Errors
 /// The value cannot be serialized, or could not be read back.
+#[inline]
 pub fn write_stored(
     prefix: &[u8],
     value: &(impl Serialize + ?Sized),
@@ -97,6 +120,17 @@ impl fmt::Display for NotWritten<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_shortest_results_share_their_memory() {
+        for byte in 0..=u8::MAX {
+            for prefix in [&[][..], &[0], &[1]] {
+                let [one, other] = [(); 2].map(|()| write_behind(prefix, &byte).unwrap());
+                assert_eq!(one, [prefix, &[byte]].concat());
+                assert_eq!(one.as_ptr() == other.as_ptr(), prefix != [1]);
+            }
+        }
+    }
 
     #[test]
     fn values_of_every_length_are_written_as_postcard_writes_them() {

@@ -177,6 +177,7 @@ impl State {
     }
 
     /// As [`State::push`], for an entry with this payload.
+    #[inline]
     fn push_with(&mut self, payload: Bytes, entry: impl FnOnce(Bytes) -> Entry) {
         if !self.closed {
             self.load.add(payload.len());
@@ -219,6 +220,7 @@ impl MailboxQueue {
         }
     }
 
+    #[inline]
     fn has_room(&self, state: &State) -> bool {
         let Load { messages, bytes } = state.load;
         state.closed || (messages < self.most.messages && bytes < self.most.bytes)
@@ -356,6 +358,7 @@ impl MailboxQueue {
     }
 
     /// Adds a call if there is room.
+    #[inline]
     pub(crate) fn push_call(
         self: &Arc<Self>,
         call: &Arc<OpenCall>,
@@ -383,12 +386,14 @@ impl MailboxQueue {
     }
 
     /// Where the answer goes to the call that the process handles next. `None` if the process has ended.
+    #[inline]
     pub(crate) fn next_call(&self) -> Option<ReplyTo> {
         self.taken_calls.lock().as_ref()?.next()
     }
 
     /// The process has handled its next call, which has this address. Returns the call, unless this has
     /// happened before or the process has ended.
+    #[inline]
     pub(crate) fn finish_call(&self, reply_to: &ReplyTo) -> Option<Arc<OpenCall>> {
         self.taken_calls.lock().as_mut()?.finish(reply_to)
     }
@@ -434,6 +439,7 @@ impl MailboxQueue {
     }
 
     /// Wakes the receiver if it waits and there is an entry.
+    #[inline]
     fn wake(&self, mut state: MutexGuard<'_, State>) {
         let receiver = if state.entries.is_empty() { None } else { state.receiver.take() };
         drop(state);
@@ -471,6 +477,7 @@ impl MailboxQueue {
     }
 
     /// Takes what there is. Returns `false` when no more can come.
+    #[inline]
     pub(crate) fn poll_refill(
         &self,
         taken: &mut VecDeque<Entry>,

@@ -214,6 +214,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Handles an input while no handler waits.
+    #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
             return match request {
@@ -250,6 +251,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Handles an input. Keeps it meanwhile for the report of an end.
+    #[inline]
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let is_call = matches!(input, Input::Request { .. });
         self.handling = Some(input);

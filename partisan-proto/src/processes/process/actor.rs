@@ -141,6 +141,7 @@ impl fmt::Debug for ActorContext<'_> {
 impl<'a> ActorContext<'a> {
     /// Creates a context; for drivers. `numbers` counts the monitors, calls, timers and aliases of
     /// this process, and starts at 0. `serials` returns a new process number with each call.
+    #[inline]
     pub fn new(
         now: Instant,
         me: ProcessId,
@@ -168,6 +169,7 @@ impl<'a> ActorContext<'a> {
         *self.numbers
     }
 
+    #[inline]
     fn act(&mut self, act: ProcessAct) {
         self.effects.push(Effect::Act(act));
     }
@@ -319,6 +321,7 @@ impl<'a> ActorContext<'a> {
     }
 
     /// Answers a request (`gen:reply/2`).
+    #[inline]
     pub fn reply(&mut self, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         self.act(ProcessAct::Reply { reply_to, result });
     }

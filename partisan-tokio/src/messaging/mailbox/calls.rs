@@ -65,10 +65,11 @@ pub(super) struct TakenCalls {
 impl TakenCalls {
     /// Takes the calls out of what the process takes.
     pub(super) fn take(&mut self, taken: &mut VecDeque<Entry>) {
-        let calls = taken.iter_mut().filter_map(Entry::take_call);
-        match &self.closed {
-            Some(error) => calls.for_each(|call| call.end(Err(error.clone()))),
-            None => self.next.extend(calls),
+        for call in taken.iter_mut().filter_map(Entry::take_call) {
+            match &self.closed {
+                Some(error) => call.end(Err(error.clone())),
+                None => self.next.push_back(call),
+            }
         }
     }
 

@@ -46,6 +46,7 @@ impl<P: Protocol> ServerHandle<P> {
 
     /// The mailbox of the server, if it runs on this node. A name may pass to another process, so it is
     /// looked up each time.
+    #[inline]
     fn mailbox(&self) -> Option<Cow<'_, Arc<MailboxQueue>>> {
         if let Some(mailbox) = self.mailbox.get() {
             return Some(Cow::Borrowed(mailbox));
@@ -108,13 +109,14 @@ impl<P: Protocol> ServerHandle<P> {
         let options = options.into();
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         match self.call_here(waker, payload, options.timeout) {
-            Ok(request) => decoded(request.answer().await?),
+            Ok(mut request) => decoded(request.answer().await?),
             // On the heap, so that local calls do not copy it with their futures.
             Err(payload) => Box::pin(self.ask(payload, options)).await?.answer().await,
         }
     }
 
     /// Makes a call to a process of this node. Returns the request if it must take another way.
+    #[inline]
     fn call_here(
         &self,
         waker: Waker,

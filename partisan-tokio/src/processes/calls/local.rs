@@ -31,6 +31,7 @@ pub(crate) const fn is_direct(request: RequestId) -> bool {
 
 /// A number that no other call has that the core does not know. Each thread takes many at a time, so that
 /// callers do not hinder each other.
+#[inline]
 fn next_number() -> u64 {
     const BLOCK: u64 = 1 << 16;
     static BLOCKS: AtomicU64 = AtomicU64::new(FIRST);
@@ -48,6 +49,7 @@ fn next_number() -> u64 {
 impl Node {
     /// Whether a message or a call that goes straight to a process could overtake something that the event
     /// loop has not performed yet.
+    #[inline]
     pub(crate) fn is_behind(&self) -> bool {
         self.order.is_behind() || self.shared.operations.has_signals()
     }
@@ -61,6 +63,7 @@ impl Node {
     }
 
     /// The address for the answer to a new call of this process.
+    #[inline]
     pub(super) fn new_reply_to(&self, caller: &ProcessState) -> ReplyTo {
         let ProcessId { node, birth, serial: owner } = caller.id;
         // The number may travel, so in a simulation it must not depend on other runs.
@@ -72,6 +75,7 @@ impl Node {
     /// Sends a call to a process of this node. Returns the request if the process has ended or is the
     /// caller itself: then the core knows what the caller must be told. `waker` wakes the task that waits
     /// for the answer, if it is known.
+    #[inline]
     pub(crate) fn call_here(
         &self,
         (caller, waker): (&ProcessState, Option<Waker>),
@@ -117,31 +121,34 @@ impl OpenRequest {
     }
 
     /// Waits for the outcome of a call that was sent just now with the waker of this task.
-    pub(crate) async fn answer(mut self) -> Outcome {
+    #[inline]
+    pub(crate) fn answer(&mut self) -> impl Future<Output = Outcome> {
         // The first look at the call would only leave the waker there.
         let mut has_waker = !self.call.is_short();
-        poll_fn(|cx| if mem::take(&mut has_waker) { Poll::Pending } else { self.poll(cx) }).await
+        poll_fn(move |cx| if mem::take(&mut has_waker) { Poll::Pending } else { self.poll(cx) })
     }
 
     /// The outcome, which is returned once.
+    #[inline]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
         match self.call.poll(cx) {
             Ok(outcome) => {
                 self.is_over = true;
                 Poll::Ready(outcome)
             }
-            Err(is_due) => {
-                let until = self.call.until().filter(|_| is_due);
-                let Some(until) = until else { return Poll::Pending };
-                // A timer of tokio would wait up to a millisecond longer.
-                if self.call.is_late() {
-                    return Poll::Ready(self.time_out());
-                }
-                let sleep = || Box::pin(tokio::time::sleep_until(until));
-                ready!(self.timer.get_or_insert_with(sleep).as_mut().poll(cx));
-                Poll::Ready(self.time_out())
-            }
+            Err(false) => Poll::Pending,
+            Err(true) => self.poll_time_limit(cx),
         }
+    }
+
+    fn poll_time_limit(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
+        let Some(until) = self.call.until() else { return Poll::Pending };
+        // A timer of tokio would wait up to a millisecond longer.
+        if !self.call.is_late() {
+            let sleep = || Box::pin(tokio::time::sleep_until(until));
+            ready!(self.timer.get_or_insert_with(sleep).as_mut().poll(cx));
+        }
+        Poll::Ready(self.time_out())
     }
 
     /// The outcome, if there is one.

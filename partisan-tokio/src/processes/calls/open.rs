@@ -59,6 +59,7 @@ enum Answer {
 
 impl OpenCall {
     /// A call within this node.
+    #[inline]
     pub(super) fn local(
         reply_to: ReplyTo,
         timeout: Option<Duration>,
@@ -126,11 +127,13 @@ impl OpenCall {
     }
 
     /// Gives the call its answer. Only the first one counts.
+    #[inline]
     pub(crate) fn answer(&self, result: Result<Bytes, Failure>) {
         self.end(result.map_err(|failure| CallError::Failed(failure).into()));
     }
 
     /// Ends the call with this outcome, unless it has ended.
+    #[inline]
     pub(crate) fn end(&self, outcome: Outcome) {
         self.end_by(None, outcome);
     }
@@ -192,6 +195,7 @@ impl OpenCall {
     }
 
     /// Whether the caller watches the time from the beginning.
+    #[inline]
     pub(super) fn is_short(&self) -> bool {
         self.timeout.is_some_and(|timeout| timeout <= SOON)
     }
@@ -229,6 +233,7 @@ impl OpenCall {
     }
 
     /// The outcome; while there is none, whether the caller must watch the time.
+    #[inline]
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Result<Outcome, bool> {
         let mut state = self.state.lock();
         match &mut state.answer {

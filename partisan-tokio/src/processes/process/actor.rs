@@ -152,6 +152,7 @@ fn answer_alone(process: &Process, call: &ReplyTo, effects: &mut Vec<Effect>) ->
 }
 
 /// Answers the call that the actor has just handled. Only the first answer counts.
+#[inline]
 fn answer(process: &Process, call: &ReplyTo, result: Result<Bytes, Failure>) {
     if let Some(call) = process.state().mailbox.finish_call(call) {
         process.answer(&call, result);

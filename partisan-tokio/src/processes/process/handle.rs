@@ -121,6 +121,7 @@ impl Process {
     }
 
     /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.
+    #[inline]
     pub(super) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.has_taken() { Poll::Ready(true) } else { self.poll_refill(cx) }
     }
@@ -134,6 +135,7 @@ impl Process {
     }
 
     /// Answers a call after all that this process did before.
+    #[inline]
     pub(super) fn answer(&self, call: &Arc<OpenCall>, result: Result<Bytes, Failure>) {
         match self.node.is_behind() {
             false => call.answer(result),
@@ -191,6 +193,7 @@ impl Process {
     }
 
     /// Waits for more entries and takes them. Returns `false` when no more can come.
+    #[inline]
     fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut held = Load::default();
         for payload in self.passed.iter().filter_map(Input::payload) {
