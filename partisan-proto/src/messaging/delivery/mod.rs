@@ -84,6 +84,7 @@
 
 mod ascending;
 mod causal;
+mod expiries;
 mod incoming;
 mod monotonic;
 mod newest;

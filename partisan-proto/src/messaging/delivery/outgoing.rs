@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::ascending::AscendingMap;
 use super::causal::Stamp;
+use super::expiries::{Expiries, Expiry};
 use super::newest::Newest;
 use super::reused_numbers::MAX_NUMBER;
 use super::times::Times;
@@ -67,8 +68,7 @@ pub(super) struct Outgoing {
     unsent: OrderedSet<u64>,
     /// The ordered messages, by channel and key.
     ordered: OrderedMap<Lane, OrderedSet<u64>>,
-    /// When each message expires.
-    expiries: Times,
+    expiries: Expiries,
     /// When the last transmission of each message began.
     on_the_way: Times,
     /// How many messages may go through other nodes, and how many are on their way through them.
@@ -126,7 +126,7 @@ impl Outgoing {
     #[inline]
     pub(super) fn add(&mut self, message: Outstanding) -> u64 {
         self.last += 1;
-        self.expiries.insert(message.expires, self.last);
+        self.expiries.add((message.expires, self.last));
         self.relayable += usize::from(message.relay);
         if message.ordered {
             self.ordered.entry(message.lane).or_default().insert(self.last);
@@ -150,7 +150,7 @@ impl Outgoing {
     pub(super) fn remove(&mut self, sequence: u64, last_look: impl FnOnce(&Outstanding)) {
         let Some(message) = self.messages.get(sequence) else { return };
         last_look(message);
-        self.expiries.remove(message.expires, sequence);
+        self.expiries.remove((message.expires, sequence));
         self.relayable -= usize::from(message.relay);
         if message.ordered
             && let Some(order) = self.ordered.get_mut(&message.lane)
@@ -360,7 +360,7 @@ impl Outgoing {
 
     /// When this record needs attention next: a message expires or must be retransmitted.
     pub(super) fn due(&self, config: &DeliveryConfig) -> Option<Instant> {
-        let expires = self.expiries.first();
+        let expires = self.next_expiry().map(|(at, _)| at);
         let patience = self.patience(config);
         let again = self.on_the_way.first().map(|at| at + patience);
         let newest = self.newest.due(patience);
@@ -369,11 +369,20 @@ impl Outgoing {
 
     /// Whether [`Self::due`] may depend on this message.
     pub(super) fn may_be_due_first(&self, sequence: u64) -> bool {
-        self.expiries.may_be_first(sequence) || self.on_the_way.may_be_first(sequence)
+        self.next_expiry().is_some_and(|(_, first)| first == sequence)
+            || self.on_the_way.may_be_first(sequence)
     }
 
     pub(super) fn expired(&self, now: Instant) -> Vec<u64> {
-        self.expiries.due(now, Duration::ZERO)
+        self.expiries.due(now, self.all_expiries())
+    }
+
+    fn next_expiry(&self) -> Option<Expiry> {
+        self.expiries.next(self.all_expiries().next())
+    }
+
+    fn all_expiries(&self) -> impl Iterator<Item = Expiry> {
+        self.messages.iter().map(|(sequence, message)| (message.expires, sequence))
     }
 
     /// Marks messages that were not acknowledged in time as unsent. Returns their numbers in
