@@ -34,6 +34,12 @@ enum How {
 }
 
 impl How {
+    /// How many messages are sent between two looks at the clock. A look takes a quarter of the time of
+    /// a plain message, but nothing beside a round trip.
+    const fn between_looks(self) -> u64 {
+        if matches!(self, Self::Acknowledged | Self::Causal) { 1 } else { 16 }
+    }
+
     fn label(self) -> Option<LabelId> {
         matches!(self, Self::Causal | Self::CausalHandles).then(|| LabelId::of(&label()))
     }
@@ -112,13 +118,14 @@ fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f6
             let payload: Bytes = (0..size).map(|at| b"plain words "[at % 12]).collect();
             running.spawn(async move {
                 let message = SendReliable { label: how.label(), ..SendReliable::new(to, payload) };
-                let mut sent = 0;
+                let mut sent = 0_u64;
                 let mut begun = VecDeque::new();
-                while Instant::now() < until {
+                let window = on_their_way(senders, size);
+                while !sent.is_multiple_of(how.between_looks()) || Instant::now() < until {
                     if let How::Handles | How::CausalHandles = how {
                         let message = message.clone();
                         begun.push_back(client.begin_reliable(message).await.expect("runs"));
-                        if begun.len() == on_their_way(senders, size) {
+                        if begun.len() == window {
                             begun.pop_front().expect("it is full").await.expect("arrives");
                         }
                     } else {
