@@ -150,7 +150,8 @@ impl Process {
             Entry::Call(_, payload) => {
                 let reply_to = self.state.mailbox.next_call()?;
                 self.put_off(&reply_to);
-                Input::Request(Request::new(reply_to, payload, self.operations().clone()))
+                let (operations, sender) = (self.operations(), self.node.order.sender());
+                Input::Request(Request::new(reply_to, payload, operations.clone(), sender.clone()))
             }
             Entry::Other(input) => match *input {
                 Input::Request(request) => {

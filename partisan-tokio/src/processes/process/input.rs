@@ -53,8 +53,13 @@ pub struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(reply_to: ReplyTo, payload: Bytes, operations: OperationSender) -> Self {
-        Self { reply_to, payload, operations, receiver: Sender::default() }
+    pub(crate) const fn new(
+        reply_to: ReplyTo,
+        payload: Bytes,
+        operations: OperationSender,
+        receiver: Sender,
+    ) -> Self {
+        Self { reply_to, payload, operations, receiver }
     }
 
     /// Keeps the answer in order with what this process does next.
@@ -94,5 +99,27 @@ impl Request {
     /// [`RequestError::Stopped`] when the node has stopped.
     pub async fn refuse(self, failure: Failure) -> Result<(), RequestError> {
         self.operations.reply(&self.receiver, self.reply_to, Err(failure)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{CallOptions, LocalCluster, SpawnOptions};
+
+    /// Otherwise another thread could end the wait for the signal, and the message would overtake the answer.
+    #[tokio::test]
+    async fn the_next_message_of_a_process_waits_for_its_answer_that_waits_for_a_signal() {
+        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let node = cluster.node(0);
+        let mut server = node.attach(SpawnOptions::default()).await.unwrap();
+        let asked = node.send_request::<_, ()>(server.id(), &(), CallOptions::default());
+        let asked = asked.await.unwrap();
+        let Some(Input::Request(request)) = server.receive().await else { panic!("no request") };
+        server.monitor(server.id()).await;
+        assert!(!server.node().order.is_behind());
+        request.reply(&()).await.unwrap();
+        assert!(server.node().order.is_behind());
+        asked.answer().await.unwrap();
     }
 }

@@ -18,7 +18,7 @@ use tracing::Instrument;
 
 use super::spawn::Task;
 use super::{
-    Input, Operation, ProcessInfo, ProcessState, QueuedOperation, Spawn, Start, reason_of,
+    Input, Operation, ProcessInfo, ProcessState, QueuedOperation, Sender, Spawn, Start, reason_of,
 };
 use crate::node::event_loop::{EventLoop, Reply};
 use crate::processes::rpc::HeldProcess;
@@ -368,7 +368,8 @@ impl EventLoop {
         let failure = match servant {
             Servant::Process(process) => {
                 let operations = self.shared.operations.clone();
-                let input = Input::Request(super::Request::new(reply_to, payload, operations));
+                let request = super::Request::new(reply_to, payload, operations, Sender::default());
+                let input = Input::Request(request);
                 match self.processes.entries.get(&process) {
                     Some(entry) if entry.state.mailbox.push_request(input) => return,
                     Some(_) => Failure::Overloaded,
