@@ -4,9 +4,9 @@
 //! length:u16  postcard(header)
 //! ```
 //!
-//! Each header writes and reads its fields by hand, since postcard takes several times as long for
-//! them. A property test compares the two. Unlike postcard, the reader refuses a number that is
-//! longer than necessary. No release writes one.
+//! Each header writes and reads its fields by hand, since postcard copies each number through a
+//! buffer, even to count its bytes. A property test compares the two. Unlike postcard, the reader
+//! refuses a number that is longer than necessary. No release writes one.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -34,7 +34,7 @@ enum How {
 }
 
 impl How {
-    /// How many messages are sent between two looks at the clock. A look takes a quarter of the time of
+    /// How many messages are sent between two looks at the clock. A look takes a fifth of the time of
     /// a plain message, but nothing beside a round trip.
     const fn between_looks(self) -> u64 {
         if matches!(self, Self::Acknowledged | Self::Causal) { 1 } else { 16 }
