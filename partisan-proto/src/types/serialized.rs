@@ -26,8 +26,8 @@ static BEHIND_ZERO: [[u8; 2]; 256] = {
 
 /// Serializes a value behind a prefix.
 ///
-/// A short result takes at most one allocation, of its own size. A growing vector would take at least two, which
-/// counts where a call within a node takes less than a microsecond.
+/// A short result takes at most one allocation, of its own size. A growing vector would take at
+/// least two, which counts where a call within a node takes less than a microsecond.
 ///
 /// # Errors
 /// The value cannot be serialized, or could not be read back.

@@ -9,8 +9,8 @@ use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
 
 /// The whole frames of one read, decoded one by one.
 ///
-/// Yields what [`decode`](super::decode) returns for each frame, in the same order. It is much cheaper, since it
-/// takes all frames from the buffer together. It ends after the first error.
+/// Yields what [`decode`](super::decode) returns for each frame, in the same order. It is much
+/// cheaper, since it takes all frames from the buffer together. It ends after the first error.
 #[derive(Clone, Debug, Default)]
 pub struct Frames {
     bytes: Bytes,
@@ -19,8 +19,8 @@ pub struct Frames {
 
 impl Frames {
     /// Takes every whole frame from the front of `buffer` and stops at the first one that is
-    /// incomplete or illegal. Call [`missing`](super::missing) to learn which of the two it is. `limit` is as for
-    /// [`decode`](super::decode).
+    /// incomplete or illegal. Call [`missing`](super::missing) to learn which of the two it is.
+    /// `limit` is as for [`decode`](super::decode).
     #[must_use]
     pub fn take(buffer: &mut BytesMut, limit: u32) -> Self {
         let mut end = 0;

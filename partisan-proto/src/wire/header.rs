@@ -139,6 +139,7 @@ pub(super) fn header_len(header: &impl Header) -> usize {
 pub(super) fn decode_header<T: Header>(body: &[u8]) -> Result<(Box<T>, usize), DecodeError> {
     let end = header_end(body).ok_or(DecodeError::Truncated)?;
     let mut fields = &body[LENGTH..end];
+    // Allocated first, so that the fields are written to their place and not copied there.
     let header = Box::write(Box::new_uninit(), T::read(&mut fields)?);
     if fields.is_empty() { Ok((header, end)) } else { Err(DecodeError::BadHeader) }
 }

@@ -1,8 +1,9 @@
 //! Acknowledged messages that arrive one after the other go to the event loop together. So their
 //! connection asks for room once for many of them.
 //!
-//! The event loop decodes them. Each header then gets the memory of the one before it, and no thread
-//! frees what another one allocated.
+//! The event loop decodes them. Each header then gets the memory of the one before it, and is freed
+//! by the thread that allocated it. Compressed messages, and all while there are interposers, go one
+//! by one.
 
 use std::sync::Arc;
 

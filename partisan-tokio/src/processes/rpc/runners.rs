@@ -1,8 +1,8 @@
 //! The tasks that run functions for callers.
 //!
 //! A task runs one function at a time, so a function that waits delays no other. When the
-//! function has ended, its task waits for the next one: a new task would take a fifth of the instructions
-//! of a short call.
+//! function has ended, its task waits for the next one: a new task would take a fifth of the
+//! instructions of a short call.
 
 use std::mem;
 use std::sync::Arc;
