@@ -54,6 +54,8 @@ pub mod picture;
 pub mod run;
 #[cfg(feature = "services")]
 pub mod services;
+#[doc(hidden)]
+pub mod tier;
 pub mod world;
 
 #[doc(inline)]

@@ -1,0 +1,34 @@
+//! The two tiers of this project's own tests. Not part of the API.
+//!
+//! `cargo test` runs every test in its quick form, with few seeds and small clusters. With
+//! `PARTISAN_TESTS=long`, which `.ci/run` sets, the same tests run in their long form.
+
+use std::env;
+use std::ops::Range;
+
+/// The environment variable that selects the tier.
+const VARIABLE: &str = "PARTISAN_TESTS";
+/// The quick tier runs one of this many seeds.
+const SEED_RATIO: u64 = 10;
+/// The quick tier runs at least this many seeds, if the test has as many.
+const SEEDS_MIN: u64 = 2;
+
+/// Returns the value for the selected tier.
+///
+/// # Panics
+/// If `PARTISAN_TESTS` names no tier, so that a typing error cannot shorten the tests.
+pub fn pick<T>(quick: T, long: T) -> T {
+    match env::var_os(VARIABLE) {
+        None => quick,
+        Some(tier) if tier == "quick" => quick,
+        Some(tier) if tier == "long" => long,
+        Some(tier) => panic!("{VARIABLE} is {tier:?}: set it to `quick` or `long`"),
+    }
+}
+
+/// Returns all of `seeds` in the long tier. In the quick tier, returns the first tenth, but at
+/// least two.
+pub fn seeds(seeds: Range<u64>) -> Range<u64> {
+    let count = (seeds.end.saturating_sub(seeds.start) / SEED_RATIO).max(SEEDS_MIN);
+    pick(seeds.start..seeds.end.min(seeds.start.saturating_add(count)), seeds)
+}
