@@ -10,7 +10,7 @@ use partisan_proto::{
     Config, ConnectionId, ConnectionInfo, Counters, Instance, Instant, Member, NodeId, NodeName,
     NodeSpec, ProcessId, Routes, Serial,
 };
-use tokio::sync::{broadcast, watch};
+use tokio::sync::broadcast;
 
 use crate::connections::Connection;
 use crate::connections::network::protocols::ErlangConnections;
@@ -28,6 +28,7 @@ use crate::processes::rpc::Functions;
 use crate::telemetry::{Company, Traffic};
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
+use crate::types::watch;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -170,6 +171,8 @@ pub(crate) struct Shared {
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
     pub(crate) is_over: AtomicBool,
+    /// True from the first phase of an orderly stop on.
+    pub(crate) is_stopping: AtomicBool,
     pub(crate) mailboxes: Arc<Mailboxes>,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) answerers: Arc<Answerers>,
@@ -249,6 +252,10 @@ impl Shared {
     pub(crate) fn clock_at(&self, at: tokio::time::Instant) -> Option<Instant> {
         let nanos = at.saturating_duration_since(self.started).as_nanos();
         u64::try_from(nanos).ok().map(Instant::from_nanos)
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_stopped(&self) -> bool {

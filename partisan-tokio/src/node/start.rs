@@ -294,9 +294,10 @@ fn share(
     let started = tokio::time::Instant::now();
     Shared {
         published: ArcSwap::from_pointee(Published::new(View::new(core, None), HashMap::default())),
-        version: watch::Sender::new(0),
-        stopped: watch::Sender::new(false),
+        version: crate::types::watch::Sender::new(0),
+        stopped: crate::types::watch::Sender::new(false),
         is_over: AtomicBool::new(false),
+        is_stopping: AtomicBool::new(false),
         intake: Intake::new(),
         mailboxes: Arc::new(Mailboxes::new(driver, birth)),
         subscriptions: Arc::new(Subscriptions::new(driver)),

@@ -5,3 +5,4 @@ pub(crate) mod id_hasher;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;
 pub(crate) mod sync;
+pub(crate) mod watch;

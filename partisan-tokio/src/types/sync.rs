@@ -20,6 +20,12 @@ impl<T> Mutex<T> {
     }
 }
 
+impl<T> RwLock<T> {
+    pub(crate) const fn new(value: T) -> Self {
+        Self(parking_lot::RwLock::new(value))
+    }
+}
+
 impl<T> Deref for Mutex<T> {
     type Target = parking_lot::Mutex<T>;
 

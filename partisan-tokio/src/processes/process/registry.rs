@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_proto::interface::{Alias, Request, Servant};
@@ -183,7 +184,7 @@ impl EventLoop {
     }
 
     fn spawning(&mut self, spawn: Box<Spawn>) -> Option<Event> {
-        if self.processes.stopping.is_some() {
+        if self.shared.is_stopping() {
             self.refuse(spawn.start, CommandError::Stopping.into());
             return None;
         }
@@ -404,6 +405,7 @@ impl EventLoop {
         if let Some(stopping) = &mut self.processes.stopping {
             return stopping.replies.push(reply);
         }
+        self.shared.is_stopping.store(true, Ordering::Release);
         let until = Instant::now() + self.around.config.process_grace;
         self.processes.stopping = Some(Stopping { until, replies: vec![reply] });
         let all: Vec<Serial> = self.processes.entries.keys().copied().collect();

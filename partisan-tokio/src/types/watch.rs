@@ -1,0 +1,141 @@
+//! A value whose changes tasks can await, as with tokio's `watch`.
+//!
+//! tokio's spreads the waiting tasks over several lists at random, so the order in which they wake
+//! differs between two runs of one seed. Here they wake in the order in which they began to wait.
+
+use std::sync::Arc;
+
+use parking_lot::{MappedRwLockReadGuard, RwLockReadGuard};
+use tokio::sync::Notify;
+
+use super::sync::RwLock;
+
+/// The present value. It blocks the sender, so do not keep it.
+pub(crate) type Ref<'a, T> = MappedRwLockReadGuard<'a, T>;
+
+/// Changes the value. Dropping it ends all waits.
+#[derive(Debug)]
+pub(crate) struct Sender<T>(Arc<Shared<T>>);
+
+/// Reads the value and awaits its changes.
+#[derive(Debug)]
+pub(crate) struct Receiver<T> {
+    shared: Arc<Shared<T>>,
+    /// The last version that this receiver has seen.
+    seen: u64,
+}
+
+/// The sender was dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Closed;
+
+#[derive(Debug)]
+struct Shared<T> {
+    state: RwLock<State<T>>,
+    changed: Notify,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    value: T,
+    version: u64,
+    is_closed: bool,
+}
+
+impl<T> Sender<T> {
+    pub(crate) fn new(value: T) -> Self {
+        let state = RwLock::new(State { value, version: 0, is_closed: false });
+        Self(Arc::new(Shared { state, changed: Notify::new() }))
+    }
+
+    /// Returns a receiver that has seen the present value.
+    pub(crate) fn subscribe(&self) -> Receiver<T> {
+        Receiver { shared: Arc::clone(&self.0), seen: self.0.state.read().version }
+    }
+
+    pub(crate) fn send_replace(&self, value: T) {
+        self.send_modify(|old| *old = value);
+    }
+
+    pub(crate) fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+        let mut state = self.0.state.write();
+        modify(&mut state.value);
+        state.version += 1;
+        drop(state);
+        self.0.changed.notify_waiters();
+    }
+}
+
+impl<T> Drop for Sender<T> {
+    fn drop(&mut self) {
+        self.0.state.write().is_closed = true;
+        self.0.changed.notify_waiters();
+    }
+}
+
+impl<T> Receiver<T> {
+    /// Waits for a value that this receiver has not seen. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
+        let seen = self.seen;
+        self.wait(|state| state.version != seen).await.map(drop)
+    }
+
+    /// Waits until the condition holds for the value. Cancel safe.
+    pub(crate) async fn wait_for(
+        &mut self,
+        mut condition: impl FnMut(&T) -> bool,
+    ) -> Result<Ref<'_, T>, Closed> {
+        self.wait(|state| condition(&state.value)).await
+    }
+
+    async fn wait(
+        &mut self,
+        mut condition: impl FnMut(&State<T>) -> bool,
+    ) -> Result<Ref<'_, T>, Closed> {
+        loop {
+            // Created before the check, so that it notices a change after the check.
+            let changed = self.shared.changed.notified();
+            {
+                let state = self.shared.state.read();
+                self.seen = state.version;
+                if condition(&state) {
+                    return Ok(RwLockReadGuard::map(state, |state| &state.value));
+                }
+                if state.is_closed {
+                    return Err(Closed);
+                }
+            }
+            changed.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tasks_wake_in_the_order_in_which_they_began_to_wait() {
+        let value = Sender::new(false);
+        let (woke, mut order) = tokio::sync::mpsc::unbounded_channel();
+        for number in 0..32 {
+            let (mut value, woke) = (value.subscribe(), woke.clone());
+            tokio::spawn(async move { woke.send((number, value.changed().await)) });
+        }
+        tokio::task::yield_now().await;
+        value.send_replace(true);
+        for number in 0..32 {
+            assert_eq!(order.recv().await, Some((number, Ok(()))));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_receiver_sees_the_last_change_and_then_the_end() {
+        let value = Sender::new(0);
+        let mut receiver = value.subscribe();
+        value.send_replace(1);
+        drop(value);
+        assert_eq!(receiver.changed().await, Ok(()));
+        assert_eq!(receiver.changed().await, Err(Closed));
+    }
+}
