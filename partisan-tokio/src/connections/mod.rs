@@ -20,11 +20,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
-use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::config::driver::DriverConfig;
 use crate::telemetry::Amount;
 use crate::types::sync::Mutex;
+use crate::types::watch;
 use queue::Queue;
 
 /// What the task of a connection has to do.

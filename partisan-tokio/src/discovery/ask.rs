@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use partisan_proto::{Address, Contact};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Discover, DiscoveryError, Found, MAX_FOUND};
 use crate::node::events::NodeEvent;
 use crate::node::shared::Shared;
+use crate::types::watch;
 
 /// How long a provider may take for an answer.
 const PATIENCE: Duration = Duration::from_secs(30);

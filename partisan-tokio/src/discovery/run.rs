@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::{Answer, Command, CommandError, Contact, Incarnation, NodeId, Notification};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -19,6 +19,7 @@ use crate::node::event_loop::Request;
 use crate::node::events::{EventStream, NodeEvent};
 use crate::node::shared::Shared;
 use crate::types::error::{NodeError, StartError};
+use crate::types::watch;
 
 /// How long to try to join one contact.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -115,6 +116,7 @@ async fn run(joiner: Joiner, provider: Box<dyn Discover>, events: EventStream, s
     let (answers, found) = watch::channel(Vec::new());
     let shared = Arc::clone(&joiner.shared);
     tokio::select! {
+        biased;
         () = ask(provider, &shared, answers) => {}
         () = join_found(joiner, found, events, seeking) => {}
     }

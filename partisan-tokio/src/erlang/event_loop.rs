@@ -15,7 +15,7 @@ use partisan_proto::erlang::{
 };
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
+use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use super::connection::{Link, Sent, Surroundings};
@@ -23,6 +23,7 @@ use super::error::NodeError;
 use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
+use crate::types::watch;
 
 /// How long a sender waits at most before it tries again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -137,6 +138,7 @@ impl EventLoop {
             let wake_at = self.outbox.wake_at.unwrap_or(Instant::FAR_FUTURE);
             let wait = wake_at.since(self.now());
             let input = tokio::select! {
+                biased;
                 input = inputs.recv() => input,
                 // Longer waits than a day are as good as one.
                 () = tokio::time::sleep(wait.min(Duration::from_secs(86_400))) => None,

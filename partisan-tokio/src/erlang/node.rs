@@ -12,11 +12,12 @@ use partisan_proto::types::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
 use super::mailbox::Mailbox;
+use crate::types::watch;
 
 /// A running member of an Erlang cluster. This handle is cheap to clone.
 ///

@@ -132,12 +132,13 @@ async fn serve<I: Value, P: Protocol>(
             }
         };
         tokio::select! {
+            biased;
+            Some(_) = calls.join_next() => {}
+            reason = ended => break reason,
             received = mailbox.recv() => match received {
                 Some(received) => pass::<I, P>(received.content, &server, &mut calls).await,
                 None => return,
             },
-            reason = ended => break reason,
-            Some(_) = calls.join_next() => {}
         }
     };
     // The server may have sent its last answers just before its end.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use partisan_proto::erlang::{self, NodeSpec, Outbox};
 use partisan_proto::types::{Host, Instant};
 use tokio::net::TcpListener;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 
 use super::connection::{Surroundings, deliver_all};
 use super::error::StartError;
@@ -14,6 +14,7 @@ use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared
 use super::node::{Node, Running, View};
 use super::settings::Settings;
 use crate::security;
+use crate::types::watch;
 
 /// How many requests may wait for the event loop.
 const INPUTS: usize = 1024;

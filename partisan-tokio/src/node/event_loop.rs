@@ -15,7 +15,7 @@ use partisan_proto::{
     ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
     Response, Ticket, Views,
 };
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use crate::connections::network::stream::Stream;
@@ -30,6 +30,7 @@ use crate::security::secret::NewSecrets;
 use crate::telemetry::Status;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::scheduling::pass;
+use crate::types::watch;
 
 /// How many events are handled in one turn at most.
 const EVENTS_A_TURN: usize = 256;

@@ -14,14 +14,14 @@ use partisan_proto::{
     Address, Config, ConfigError, Counters, Incarnation, Instance, Instant, Manager, NodeOptions,
     NodeSpec, Outbox, ProcessId, Serial,
 };
-use tokio::sync::{Semaphore, broadcast, mpsc, watch};
+use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
 use crate::connections::network::listener::{accept, bind};
-use crate::connections::network::simulated::SimulatedNetwork;
+use crate::connections::network::simulated::{TaskKind, pausable};
 use crate::connections::network::stream::Listener;
 use crate::connections::reach::{advertised, warn_of_loopback};
 use crate::connections::{MAX_IN_RUNS, Surroundings};
@@ -31,7 +31,7 @@ use crate::messaging::mailboxes::Mailboxes;
 use crate::messaging::reliable::Intake;
 use crate::node::Node;
 use crate::node::claim::Claim;
-use crate::node::event_loop::{EventLoop, Request, Store};
+use crate::node::event_loop::{EventLoop, Store};
 use crate::node::events::NodeEvent;
 use crate::node::names::Names;
 use crate::node::shared::{DriverCounters, Published, Shared, View};
@@ -42,6 +42,7 @@ use crate::security::{self, Security};
 use crate::telemetry::Company;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
+use crate::types::watch;
 
 /// How many events of connections may wait for the event loop.
 const EVENT_QUEUE: usize = 1024;
@@ -118,7 +119,7 @@ impl Node {
         let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
         let mut birth = NodeOptions {
             spec,
-            incarnation: incarnation(&settings.driver, stored),
+            incarnation: incarnation(&settings, stored),
             seed: random_seed(&settings.driver).map_err(StartError::Random)?,
             snapshot,
             manager: None,
@@ -173,13 +174,13 @@ pub(crate) fn random_seed(driver: &DriverConfig) -> Result<Seed, getrandom::Erro
 }
 
 /// An incarnation greater than every earlier one of this node, even when the clock was set back.
-fn incarnation(driver: &DriverConfig, stored: Incarnation) -> Incarnation {
-    let millis = driver.network.as_ref().map_or_else(
+fn incarnation(settings: &Settings, stored: Incarnation) -> Incarnation {
+    let millis = settings.driver.network.as_ref().map_or_else(
         || {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
             since.map_or(1, |since| u64::try_from(since.as_millis()).unwrap_or(1))
         },
-        SimulatedNetwork::millis,
+        |network| network.millis(settings.name.id()),
     );
     let now = Incarnation(millis.max(1));
     now.max(stored.next())
@@ -237,25 +238,16 @@ fn run(
     if let Some(tls) = &around.tls {
         helpers.spawn(security::renew(Arc::clone(tls)).in_current_span());
     }
-    if let Some(network) = &around.config.network {
-        let requests = requests.downgrade();
-        network.on_crash(around.me, move || abort(requests.clone()));
-    }
     let weak = requests.downgrade();
     let (id, order) = (core.instance().node, Order::default());
     let (shared_here, around_here) = (Arc::clone(&shared), Arc::clone(&around));
     let node = Node { id, shared: shared_here, requests, around: around_here, order };
     let event_loop = EventLoop::new(core, out, shared, around, helpers, store, weak);
     let running = event_loop.run(events_received, requests_received, told_by_processes);
-    tokio::spawn(running.in_current_span());
+    let network = node.around.config.network.as_ref();
+    network.inspect(|network| network.on_start(&node));
+    tokio::spawn(pausable(network, id, TaskKind::Node, running.in_current_span()));
     Ok(node)
-}
-
-/// Ends a node without waiting for its end.
-fn abort(requests: mpsc::WeakSender<Request>) {
-    if let Some(requests) = requests.upgrade() {
-        tokio::spawn(async move { requests.send(Request::Abort).await });
-    }
 }
 
 /// Starts the task that stores the membership.
@@ -294,8 +286,8 @@ fn share(
     let started = tokio::time::Instant::now();
     Shared {
         published: ArcSwap::from_pointee(Published::new(View::new(core, None), HashMap::default())),
-        version: crate::types::watch::Sender::new(0),
-        stopped: crate::types::watch::Sender::new(false),
+        version: watch::Sender::new(0),
+        stopped: watch::Sender::new(false),
         is_over: AtomicBool::new(false),
         is_stopping: AtomicBool::new(false),
         intake: Intake::new(),

@@ -11,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::types::SnapshotError;
 use partisan_proto::{Incarnation, NodeId, Snapshot};
-use tokio::sync::{Mutex, broadcast, watch};
+use tokio::sync::{Mutex, broadcast};
 
 use crate::node::claim::Claim;
 use crate::node::disk::Disk;
 use crate::node::events::NodeEvent;
 use crate::types::error::StartError;
+use crate::types::watch;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
@@ -247,7 +248,7 @@ mod tests {
         );
         let writer = tokio::spawn(writer);
         for text in ["one", "two", "three"] {
-            latest.send(Bytes::from_static(text.as_bytes())).unwrap();
+            latest.send_replace(Bytes::from_static(text.as_bytes()));
         }
         drop(latest);
         writer.await.unwrap();
@@ -272,7 +273,7 @@ mod tests {
         );
         let writer = tokio::spawn(writer);
         let new = file.with_extension("new");
-        latest.send(Bytes::from(vec![1; 32 << 20])).unwrap();
+        latest.send_replace(Bytes::from(vec![1; 32 << 20]));
         while !new.exists() && !file.exists() {
             tokio::task::yield_now().await;
         }
@@ -302,7 +303,7 @@ mod tests {
             events.downgrade(),
         );
         let writer = tokio::spawn(writer);
-        latest.send(Bytes::from_static(b"x")).unwrap();
+        latest.send_replace(Bytes::from_static(b"x"));
         let event = told.recv().await.unwrap();
         assert!(matches!(event, NodeEvent::PersistFailed { .. }));
         assert!(failures.count.load(Ordering::Relaxed) >= 1);

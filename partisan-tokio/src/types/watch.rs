@@ -42,6 +42,19 @@ struct State<T> {
     is_closed: bool,
 }
 
+/// Returns a sender, and a receiver that has seen this value.
+pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
+    let sender = Sender::new(value);
+    let receiver = sender.subscribe();
+    (sender, receiver)
+}
+
+impl<T> Shared<T> {
+    fn value(&self) -> Ref<'_, T> {
+        RwLockReadGuard::map(self.state.read(), |state| &state.value)
+    }
+}
+
 impl<T> Sender<T> {
     pub(crate) fn new(value: T) -> Self {
         let state = RwLock::new(State { value, version: 0, is_closed: false });
@@ -58,11 +71,26 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+        self.send_if_modified(|value| {
+            modify(value);
+            true
+        });
+    }
+
+    /// Tells the receivers only if `modify` returns true. Returns the same.
+    pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let mut state = self.0.state.write();
-        modify(&mut state.value);
+        if !modify(&mut state.value) {
+            return false;
+        }
         state.version += 1;
         drop(state);
         self.0.changed.notify_waiters();
+        true
+    }
+
+    pub(crate) fn borrow(&self) -> Ref<'_, T> {
+        self.0.value()
     }
 }
 
@@ -73,7 +101,24 @@ impl<T> Drop for Sender<T> {
     }
 }
 
+impl<T> Clone for Receiver<T> {
+    fn clone(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), seen: self.seen }
+    }
+}
+
 impl<T> Receiver<T> {
+    pub(crate) fn borrow(&self) -> Ref<'_, T> {
+        self.shared.value()
+    }
+
+    /// Returns the value, and marks it as seen.
+    pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
+        let state = self.shared.state.read();
+        self.seen = state.version;
+        RwLockReadGuard::map(state, |state| &state.value)
+    }
+
     /// Waits for a value that this receiver has not seen. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
         let seen = self.seen;

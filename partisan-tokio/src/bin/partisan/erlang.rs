@@ -55,11 +55,13 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
         }
     }
     tokio::select! {
+        biased;
         () = obey(&node, &console, lines) => {}
         () = signals.stop() => {}
     }
     console.print("leaving; a second signal stops at once");
     tokio::select! {
+        biased;
         () = async {
             // Otherwise all members would dial this node for ever.
             let _ = node.leave().await;

@@ -21,6 +21,7 @@ use super::spawn::Task;
 use super::{
     Input, Operation, ProcessInfo, ProcessState, QueuedOperation, Sender, Spawn, Start, reason_of,
 };
+use crate::connections::network::simulated::{TaskKind, pausable};
 use crate::node::event_loop::{EventLoop, Reply};
 use crate::processes::rpc::HeldProcess;
 use crate::types::error::NodeError;
@@ -324,7 +325,9 @@ impl EventLoop {
     }
 
     pub(crate) fn run_process(&mut self, serial: Serial, task: Task) {
-        let task = self.processes.tasks.spawn(task.in_current_span());
+        let (network, kind) = (self.around.config.network.as_ref(), TaskKind::Process(serial));
+        let task = pausable(network, self.around.me, kind, task.in_current_span());
+        let task = self.processes.tasks.spawn(task);
         if let Some(entry) = self.processes.entries.get_mut(&serial) {
             entry.task = Some(task);
         }

@@ -9,12 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
-use partisan_proto::{ExitReason, ProcessName};
+use partisan_proto::{ExitReason, NodeId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::runners::{Job, Runners};
+use crate::connections::network::simulated::SimulatedNetwork;
 use crate::processes::process::{IntoExitReason, OperationSender, Process, reason_of};
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
@@ -53,6 +54,11 @@ impl Functions {
             places: Arc::new(Semaphore::new(places)),
             runners: Runners::default(),
         }
+    }
+
+    /// Lets the functions pause with the simulated machine of their node.
+    pub(crate) fn simulate(&self, network: &SimulatedNetwork, node: NodeId) {
+        self.runners.machine.get_or_init(|| (network.clone(), node));
     }
 
     pub(crate) fn add(&self, name: &str, function: Function) -> Result<(), NodeError> {

@@ -5,17 +5,18 @@
 //! instructions of a short call.
 
 use std::mem;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{ExitReason, ProcessName};
+use partisan_proto::{ExitReason, NodeId, ProcessName};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::functions::Function;
+use crate::connections::network::simulated::{SimulatedNetwork, TaskKind, pausable};
 use crate::processes::process::{OperationSender, Sender, catch_panic, end_tasks};
 use crate::types::sync::Mutex;
 
@@ -40,6 +41,8 @@ type Idle = Mutex<Vec<oneshot::Sender<Job>>>;
 pub(super) struct Runners {
     idle: Arc<Idle>,
     tasks: Mutex<JoinSet<()>>,
+    /// The simulated machine with which the tasks pause.
+    pub(super) machine: OnceLock<(SimulatedNetwork, NodeId)>,
 }
 
 impl Runners {
@@ -53,7 +56,13 @@ impl Runners {
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
-            tasks.spawn(run_jobs(job, Arc::clone(&self.idle)).in_current_span());
+            let task = run_jobs(job, Arc::clone(&self.idle)).in_current_span();
+            match self.machine.get() {
+                Some((network, node)) => {
+                    tasks.spawn(pausable(Some(network), *node, TaskKind::Node, task))
+                }
+                None => tasks.spawn(task),
+            };
         }
     }
 
@@ -103,6 +112,7 @@ impl Job {
 mod tests {
     use std::time::Duration;
 
+    use partisan_proto::NodeId;
     use tokio::runtime::Handle;
     use tokio::sync::Barrier;
 

@@ -148,6 +148,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
     loop {
         let is_full = connections.len() >= MAX_CONNECTIONS;
         tokio::select! {
+            biased;
             () = site.node.stopped() => return,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             accepted = listener.accept(), if !is_full => match accepted {

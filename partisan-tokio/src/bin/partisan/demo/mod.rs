@@ -31,6 +31,7 @@ impl<E: std::error::Error> From<E> for DemoError {
 pub(crate) async fn run(arguments: DemoArguments) -> Result<(), Failure> {
     let mut report = DemoReport::new(arguments.fast);
     let played = tokio::select! {
+        biased;
         played = play(&mut report, usize::from(arguments.nodes)) => played,
         _ = tokio::signal::ctrl_c() => Err(DemoError("interrupted".into())),
     };

@@ -59,6 +59,7 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     settings.driver.discovery = DiscoveryConfig::default();
     let log = Log::start(settings.name.clone(), plan.log_format, plan.log_level);
     let node = tokio::select! {
+        biased;
         node = Node::start(settings) => node.map_err(start_failure)?,
         () = signals.stop() => return Ok(()),
     };
@@ -96,6 +97,7 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     manager.stopping();
     console.print("stopping; a second signal stops at once");
     tokio::select! {
+        biased;
         () = async { host.ends.end_all(&node).await; node.shutdown().await } => {}
         () = signals.stop() => node.abort().await,
     }
@@ -148,6 +150,7 @@ async fn obey(
     let mut more = true;
     loop {
         tokio::select! {
+            biased;
             signal = signals.next() => match signal {
                 SignalAction::Stop => return,
                 SignalAction::Reload => console.tell(&reload(host).await),
@@ -160,6 +163,7 @@ async fn obey(
                     Ok(Entered::Nothing) => {}
                     Ok(Entered::Help) => console.print(prompt::HELP.trim_end()),
                     Ok(Entered::Request(request)) => tokio::select! {
+                        biased;
                         () = answer(host, console, request) => {}
                         () = signals.stop() => return,
                     },

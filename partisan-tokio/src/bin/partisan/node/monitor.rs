@@ -34,6 +34,7 @@ pub(crate) async fn monitor(
         Ok(())
     };
     tokio::select! {
+        biased;
         ended = watching => ended,
         // The client sends nothing more. So this ends when the client does.
         _ = reader.read_u8() => Ok(()),

@@ -65,6 +65,7 @@ pub(super) async fn inject(
         let (node, ends) = (node.clone(), ends.clone());
         tokio::spawn(async move {
             tokio::select! {
+                biased;
                 () = tokio::time::sleep_until(end.into()) => {}
                 () = node.stopped() => return,
             }
@@ -91,6 +92,7 @@ pub(super) async fn resolve(node: &Node, ends: &Ends, id: &str) -> Result<String
 pub(super) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl Fn(&str)) {
     loop {
         tokio::select! {
+            biased;
             () = tokio::time::sleep(every) => {}
             () = node.stopped() => return,
         }

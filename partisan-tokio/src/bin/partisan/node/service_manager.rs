@@ -48,6 +48,7 @@ impl ServiceManager {
             let wait = 3 * PATIENCE.as_micros();
             manager.tell(&format!("STATUS=not ready: {error}\nEXTEND_TIMEOUT_USEC={wait}"));
             tokio::select! {
+                biased;
                 event = events.next() => if event.is_none() { return },
                 () = tokio::time::sleep(PATIENCE) => {}
             }

@@ -43,6 +43,7 @@ impl Signals {
     #[cfg(unix)]
     pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
+            biased;
             _ = self.interrupt.recv() => SignalAction::Stop,
             _ = self.terminate.recv() => SignalAction::Stop,
             _ = self.hang_up.recv() => SignalAction::Reload,

@@ -1,5 +1,7 @@
 //! A network within one process, for tests in virtual time.
 
+mod pause;
+mod running;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -15,6 +17,9 @@ use partisan_proto::{Address, Host, NodeId, NodeName};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use self::pause::Pauses;
+pub(crate) use self::pause::{TaskKind, pausable};
+use self::running::Running;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
 use crate::node::disk::{Disk, SimulatedDisk};
@@ -27,8 +32,6 @@ const FIRST_ADDRESS: u32 = 0x0a00_0001;
 const FIRST_PORT: u16 = 49_152;
 /// The time between two attempts to reach a node through a cut.
 const REPEAT: Duration = Duration::from_secs(1);
-/// The wall-clock time at which every simulated network begins, in milliseconds.
-const BEGIN: u64 = 1_700_000_000_000;
 
 /// A network within one process. Nodes that are started with it run as they do on TCP, with the
 /// same code, but no byte leaves the process, and all randomness follows from one seed. On a tokio
@@ -93,21 +96,15 @@ struct SimulatedHost {
     node: NodeId,
     /// Unknown until the node starts.
     name: Option<NodeName>,
-    /// Ends the running node as a loss of power does.
-    end: Option<End>,
+    running: Option<Running>,
+    pauses: Arc<Mutex<Pauses>>,
+    /// How many milliseconds its wall clock is ahead.
+    clock_offset: i64,
     is_off: bool,
     disk: SimulatedDisk,
 }
 
-struct End(Box<dyn Fn() + Send>);
-
 struct Observer(Box<dyn FnMut(Duration, NetworkEvent<'_>) + Send>);
-
-impl fmt::Debug for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("End")
-    }
-}
 
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -272,14 +269,16 @@ impl SimulatedNetwork {
         state.listeners.retain(|at, _| at.ip() != address);
         let host = state.host(node);
         host.disk.end_programs();
-        let (end, name) = (host.end.take(), host.name.clone());
+        let (running, name) = (host.running.take(), host.name.clone());
         if let Some(name) = &name {
             state.tell(NetworkEvent::Stopped(name));
         }
         drop(state);
-        if let Some(End(end)) = end {
-            end();
+        if let Some(running) = running {
+            running.abort();
         }
+        // The event loop must run to end.
+        self.change_pauses(node, |pauses| (pauses.of_machine, pauses.of_receivers) = (0, 0));
     }
 
     /// The files of a node's machine. What is returned works until the node is killed or crashes.
@@ -323,6 +322,10 @@ impl SimulatedNetwork {
 
     fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
         self.0.lock().cuts.contains(&(from, to))
+    }
+
+    fn is_paused(&self, machine: IpAddr) -> bool {
+        self.0.lock().host_at(machine).is_some_and(|host| host.pauses.lock().of_machine > 0)
     }
 
     /// Whether a machine gets an answer from another one, if only a refusal.
@@ -372,13 +375,6 @@ impl SimulatedNetwork {
         seed
     }
 
-    /// The wall-clock time in milliseconds. It is greater at each start of a node.
-    pub(crate) fn millis(&self) -> u64 {
-        let mut state = self.0.lock();
-        state.starts += 1;
-        BEGIN + state.began.elapsed().as_millis() as u64 + state.starts
-    }
-
     /// Starts the machine of a node, which listens at the ports of these addresses.
     pub(crate) fn bind(
         &self,
@@ -414,11 +410,6 @@ impl SimulatedNetwork {
             }
         }
         Ok(listeners)
-    }
-
-    /// Sets what ends a running node when its machine crashes.
-    pub(crate) fn on_crash(&self, node: NodeId, end: impl Fn() + Send + 'static) {
-        self.0.lock().host(node).end = Some(End(Box::new(end)));
     }
 
     /// Where a host name leads: to the node with this host that listens at the port.
@@ -472,7 +463,15 @@ impl State {
             let mut seed = self.seed;
             seed[8..16].copy_from_slice(&node.as_u64().to_le_bytes());
             let disk = SimulatedDisk::new(&seed);
-            self.hosts.push(SimulatedHost { node, name: None, end: None, is_off: false, disk });
+            self.hosts.push(SimulatedHost {
+                node,
+                name: None,
+                running: None,
+                pauses: Arc::default(),
+                clock_offset: 0,
+                is_off: false,
+                disk,
+            });
             self.hosts.len() - 1
         })
     }

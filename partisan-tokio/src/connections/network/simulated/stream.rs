@@ -128,7 +128,7 @@ impl SimulatedStream {
             return Ok(Err(ErrorKind::ConnectionReset.into()));
         }
         pipe.reader = Some(cx.waker().clone());
-        if self.network.is_cut(pipe.from, pipe.to) {
+        if self.network.is_cut(pipe.from, pipe.to) || self.network.is_paused(pipe.to) {
             return Err(None);
         }
         let has_ended = pipe.is_shut && !pipe.is_lost;
@@ -185,7 +185,7 @@ impl AsyncWrite for SimulatedStream {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
         let fits = data.len().min(CAPACITY - pipe.bytes);
-        if fits == 0 && !data.is_empty() {
+        if (fits == 0 && !data.is_empty()) || self.network.is_paused(pipe.from) {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }

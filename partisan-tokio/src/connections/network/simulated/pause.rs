@@ -1,0 +1,136 @@
+//! Tasks that do not run while their simulated machine is paused.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use futures_util::future::Either;
+use partisan_proto::{NodeId, Serial};
+
+use super::SimulatedNetwork;
+use crate::types::sync::Mutex;
+
+/// What a task runs. This decides which pauses apply to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TaskKind {
+    /// The event loop of the node, or a registered function.
+    Node,
+    /// A process of the node.
+    Process(Serial),
+    /// A task of the application that is not a process.
+    Application,
+}
+
+/// The pauses of one machine.
+#[derive(Debug, Default)]
+pub(super) struct Pauses {
+    /// How many pauses of the whole machine overlap.
+    pub(super) of_machine: usize,
+    /// How many pauses of the receivers overlap.
+    pub(super) of_receivers: usize,
+    /// The processes that count as receivers.
+    pub(super) receivers: Vec<Serial>,
+    /// The tasks that were woken during a pause.
+    pub(super) waiting: Vec<Waker>,
+}
+
+impl Pauses {
+    fn holds(&self, kind: TaskKind) -> bool {
+        let is_receiver = match kind {
+            TaskKind::Node => false,
+            TaskKind::Process(serial) => self.receivers.contains(&serial),
+            TaskKind::Application => true,
+        };
+        self.of_machine > 0 || (self.of_receivers > 0 && is_receiver)
+    }
+}
+
+/// A future that is not polled during a pause.
+pub(crate) struct Pausable<F> {
+    pauses: Arc<Mutex<Pauses>>,
+    kind: TaskKind,
+    task: Pin<Box<F>>,
+}
+
+impl<F: Future> Future for Pausable<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let mut pauses = self.pauses.lock();
+        if !pauses.holds(self.kind) {
+            drop(pauses);
+            return self.task.as_mut().poll(cx);
+        }
+        pauses.waiting.push(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Makes a task of a node subject to the pauses of its machine, if the network is simulated.
+pub(crate) fn pausable<F: Future>(
+    network: Option<&SimulatedNetwork>,
+    node: NodeId,
+    kind: TaskKind,
+    task: F,
+) -> Either<F, Pausable<F>> {
+    let Some(network) = network else { return Either::Left(task) };
+    let pauses = Arc::clone(&network.0.lock().host(node).pauses);
+    Either::Right(Pausable { pauses, kind, task: Box::pin(task) })
+}
+
+impl SimulatedNetwork {
+    /// Pauses a node as `SIGSTOP` does, until [`SimulatedNetwork::resume`]. Its processes and
+    /// functions do not run, and its connections stay open and silent. Time goes on.
+    pub fn pause(&self, node: NodeId) {
+        self.change_pauses(node, |pauses| pauses.of_machine += 1);
+    }
+
+    /// Ends one pause of a node. Its tasks go on in an order that follows from the seed.
+    pub fn resume(&self, node: NodeId) {
+        self.change_pauses(node, |pauses| pauses.of_machine = pauses.of_machine.saturating_sub(1));
+        self.wake();
+    }
+
+    /// Pauses the receivers of a node until [`SimulatedNetwork::resume_receivers`], so that their
+    /// mailboxes fill. Receivers are the application's processes that have a name now, and the
+    /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
+    pub fn pause_receivers(&self, node: NodeId) {
+        let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
+        let own = named.iter().filter(|(name, _)| !name.as_str().starts_with("partisan."));
+        self.change_pauses(node, |pauses| {
+            pauses.of_receivers += 1;
+            pauses.receivers = own.map(|(_, process)| process.serial).collect();
+        });
+    }
+
+    /// Ends one pause of the receivers of a node.
+    pub fn resume_receivers(&self, node: NodeId) {
+        self.change_pauses(node, |pauses| {
+            pauses.of_receivers = pauses.of_receivers.saturating_sub(1);
+        });
+    }
+
+    /// Makes a future of the application pause with a node, and with its receivers. Use it for what
+    /// the application gives to `tokio::spawn`.
+    pub fn pausable<F: Future>(
+        &self,
+        node: NodeId,
+        task: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        pausable(Some(self), node, TaskKind::Application, task)
+    }
+
+    /// Changes the pauses of a machine, and lets its waiting tasks look again.
+    pub(super) fn change_pauses(&self, node: NodeId, change: impl FnOnce(&mut Pauses)) {
+        let mut state = self.0.lock();
+        let pauses = Arc::clone(&state.host(node).pauses);
+        let mut pauses = pauses.lock();
+        change(&mut pauses);
+        let mut waiting = std::mem::take(&mut pauses.waiting);
+        for last in (1..waiting.len()).rev() {
+            waiting.swap(last, state.random.below(last + 1));
+        }
+        drop((pauses, state));
+        waiting.into_iter().for_each(Waker::wake);
+    }
+}
