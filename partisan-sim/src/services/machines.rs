@@ -3,15 +3,23 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use partisan_tokio::{Address, NodeId, NodeName, Settings};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
 
 use super::{FailureKind, Simulation};
 
 /// The port at which the nodes of programs listen.
 const PORT: u16 = 9_000;
+/// How long a program may run after the orderly stop of its node.
+const LAST_STEPS: Duration = Duration::from_secs(1);
+/// How long a rolling restart waits for a node to be ready.
+const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How often a rolling restart asks whether a node is ready.
+const PROBE: Duration = Duration::from_millis(250);
 
 type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
@@ -21,6 +29,8 @@ struct Machine {
     program: Box<dyn Fn(Settings) -> Running + Send>,
     /// Ends the program. `None` while the machine is down.
     running: Option<AbortHandle>,
+    /// Its node is in an orderly stop.
+    is_stopping: bool,
 }
 
 /// The machines of a simulation.
@@ -43,6 +53,18 @@ impl Machines {
 
     fn all(&self) -> MutexGuard<'_, Vec<Machine>> {
         self.all.lock().unwrap_or_else(|lock| lock.into_inner())
+    }
+
+    fn with<T>(&self, node: NodeId, act: impl FnOnce(&mut Machine) -> T) -> Option<T> {
+        self.all().iter_mut().find(|machine| machine.settings.name.id() == node).map(act)
+    }
+
+    /// Marks a machine that is up as stopping. Returns its program.
+    fn begin_stop(&self, node: NodeId) -> Option<AbortHandle> {
+        self.with(node, |machine| {
+            machine.is_stopping = machine.running.is_some();
+            machine.running.clone()
+        })?
     }
 
     /// The nodes of the machines.
@@ -76,7 +98,13 @@ impl Simulation {
             let running = program(settings);
             Box::pin(async { running.await.map_err(|error| error.to_string()) })
         };
-        self.0.machines.all().push(Machine { settings, program: Box::new(program), running: None });
+        let program = Box::new(program);
+        self.0.machines.all().push(Machine {
+            settings,
+            program,
+            running: None,
+            is_stopping: false,
+        });
         self.restart(id);
     }
 
@@ -94,10 +122,57 @@ impl Simulation {
         self.end_program(node);
     }
 
+    /// Stops the node of a machine with [`Node::shutdown`](partisan_tokio::Node::shutdown). The
+    /// program then has a second to return, and is killed after that.
+    pub async fn stop(&self, node: NodeId) {
+        let Some(program) = self.0.machines.begin_stop(node) else { return };
+        if let Some(running) = self.0.network.node(node) {
+            running.shutdown().await;
+        }
+        let deadline = Instant::now() + LAST_STEPS;
+        while !program.is_finished() && Instant::now() < deadline {
+            sleep(LAST_STEPS / 100).await;
+        }
+        // The machine may have crashed and started again meanwhile.
+        if self.0.machines.with(node, |machine| machine.is_stopping) == Some(true) {
+            self.kill(node);
+        }
+    }
+
+    /// Stops and starts all machines, one at a time. Each waits until the node before it is
+    /// [ready](partisan_tokio::Node::ready), but for at most a minute.
+    pub async fn restart_in_turn(&self) {
+        for name in self.0.machines.nodes() {
+            if !self.is_running(name.id()) {
+                continue;
+            }
+            self.stop(name.id()).await;
+            self.restart(name.id());
+            let deadline = Instant::now() + READY_WITHIN;
+            while Instant::now() < deadline {
+                sleep(PROBE).await;
+                if let Some(node) = self.0.network.node(name.id())
+                    && node.ready().await.is_ok()
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Whether a machine of [`Simulation::start`] is up, and not in an orderly stop.
+    #[must_use]
+    pub fn is_running(&self, node: NodeId) -> bool {
+        let runs = |machine: &mut Machine| machine.running.is_some() && !machine.is_stopping;
+        self.0.machines.with(node, runs) == Some(true)
+    }
+
     fn end_program(&self, node: NodeId) {
-        let mut machines = self.0.machines.all();
-        let machine = machines.iter_mut().find(|machine| machine.settings.name.id() == node);
-        if let Some(running) = machine.and_then(|machine| machine.running.take()) {
+        let end = |machine: &mut Machine| {
+            machine.is_stopping = false;
+            machine.running.take()
+        };
+        if let Some(running) = self.0.machines.with(node, end).flatten() {
             running.abort();
         }
     }
@@ -109,7 +184,10 @@ impl Simulation {
             machine.settings.name.id() == node && machine.running.is_none()
         };
         let Some(machine) = machines.iter_mut().find(is_down) else { return };
-        let running = tokio::spawn((machine.program)(machine.settings.clone()));
+        let running = (machine.program)(machine.settings.clone());
+        // Wrapped in its task: machines get their addresses in the order of their first mention.
+        let network = self.0.network.clone();
+        let running = tokio::spawn(async move { network.pausable(node, running).await });
         machine.running = Some(running.abort_handle());
         let (name, failed) = (machine.settings.name.clone(), self.0.machines.failed.clone());
         tokio::spawn(async move {

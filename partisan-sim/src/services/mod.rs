@@ -27,9 +27,11 @@
 mod machines;
 mod panics;
 mod recording;
+mod service_faults;
 mod sweep;
 mod trouble;
 
+pub use service_faults::ServiceFault;
 pub use sweep::{Failure, FailureKind, Sweep};
 
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,6 +30,18 @@ pub(super) struct Recording {
     /// How many older messages were dropped.
     dropped: usize,
     directions: BTreeMap<u64, Direction>,
+    /// Every frame, those of the protocol too. `None` unless runs are compared.
+    frames: Option<Vec<SentFrame>>,
+}
+
+/// A frame, with enough of it to tell it from any other.
+#[derive(Debug, PartialEq)]
+struct SentFrame {
+    from: NodeId,
+    to: NodeId,
+    sent: Duration,
+    text: String,
+    hash: u64,
 }
 
 #[derive(Debug)]
@@ -53,9 +66,10 @@ struct Direction {
 }
 
 impl Recording {
-    /// Begins to record.
-    pub(super) fn of(network: &SimulatedNetwork) -> Arc<Mutex<Self>> {
-        let recording = Arc::<Mutex<Self>>::default();
+    /// Begins to record. With `compares`, it keeps every frame for [`Recording::first_difference`].
+    pub(super) fn of(network: &SimulatedNetwork, compares: bool) -> Arc<Mutex<Self>> {
+        let frames = compares.then(Vec::new);
+        let recording = Arc::new(Mutex::new(Self { frames, ..Self::default() }));
         let record = Arc::clone(&recording);
         network.observe(move |at, event| {
             record.lock().unwrap_or_else(|lock| lock.into_inner()).note(at, event);
@@ -109,10 +123,16 @@ impl Recording {
                     return;
                 }
             };
+            let (from, to) = ends;
+            if let Some(frames) = &mut self.frames {
+                let text = describe(&frame).unwrap_or_else(|| frame_name(&frame));
+                let hash =
+                    BuildHasherDefault::<DefaultHasher>::default().hash_one(format!("{frame:?}"));
+                frames.push(SentFrame { from, to, sent: at, text, hash });
+            }
             let Some(text) = describe(&frame) else { continue };
             let end = direction.sent - direction.unread.len();
             direction.under_way.push_back((end, self.dropped + self.messages.len()));
-            let (from, to) = ends;
             self.messages.push_back(Said { from, to, sent: at, arrived: None, text });
             if self.messages.len() > MESSAGES {
                 self.messages.pop_front();
@@ -150,6 +170,24 @@ impl Recording {
             let _ = writeln!(text, "{sent:>9.3}  {from} -> {to}: {what} ({end})");
         }
         text
+    }
+
+    /// When this run and another one first send different frames, and these frames in two lines.
+    pub(super) fn first_difference(&self, other: &Self) -> Option<(Duration, String)> {
+        let (own, others) = (self.frames.as_ref()?, other.frames.as_ref()?);
+        let same = own.iter().zip(others).take_while(|(own, other)| own == other).count();
+        let frames = [own.get(same), others.get(same)];
+        let at = frames.iter().flatten().map(|frame| frame.sent).min()?;
+        let [one, other] = [(self, frames[0]), (other, frames[1])].map(|(run, frame)| {
+            let Some(SentFrame { from, to, sent, text, .. }) = frame else {
+                return "nothing".into();
+            };
+            let labels = run.labels();
+            let label = |node| labels.get(run.number(node)).map_or("?", |label| label);
+            format!("{:.3}  {} -> {}: {text}", sent.as_secs_f64(), label(*from), label(*to))
+        });
+        let content = if one == other { ", with other content" } else { "" };
+        Some((at, format!("  one run sends:   {one}\n  the other sends: {other}{content}")))
     }
 
     /// A space-time diagram.

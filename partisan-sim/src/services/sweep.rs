@@ -23,15 +23,23 @@ const SEED: &str = "PARTISAN_SIM_SEED";
 const PICTURE: &str = "PARTISAN_SIM_PICTURE";
 /// How many lines of the conversation are printed with a failure: the last ones.
 const LINES: usize = 20;
+/// How often a run is repeated for its report, if its seed does not always give the same run.
+const ATTEMPTS: usize = 8;
+/// What a report says about two runs that differ.
+const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, randomness or an order \
+                          from outside the simulation (see \"What makes runs differ\" in \
+                          docs/testing-services.md)";
 
 /// Runs an async test with many seeds, on all cores, in virtual time.
 ///
 /// Each seed runs twice. If the two runs differ, the test or the service takes time, randomness or
-/// an order from elsewhere than the simulation, and the sweep reports that.
+/// an order from elsewhere than the simulation. The sweep then shows the first message that
+/// differs. It reports any other failure first, of whichever run and seed.
 #[derive(Clone, Debug)]
 pub struct Sweep {
     seeds: Range<u64>,
     deadline: Duration,
+    compares: bool,
 }
 
 /// A run that failed.
@@ -76,6 +84,21 @@ struct Verdict {
     explanation: String,
 }
 
+/// What is wrong with a seed.
+struct Finding {
+    seed: u64,
+    verdict: Verdict,
+    /// Whether its two runs differed.
+    differs: bool,
+}
+
+impl Finding {
+    /// A sweep reports the finding with the lowest rank.
+    fn rank(&self) -> (bool, u64) {
+        (self.verdict.kind == FailureKind::Difference, self.seed)
+    }
+}
+
 /// A run that is over.
 struct Run {
     simulation: Simulation,
@@ -91,6 +114,8 @@ struct Mode {
     /// The numbers of the planned faults that strike. `None`: all.
     only: Option<Vec<usize>>,
     records: bool,
+    /// Whether every frame is recorded, to compare two runs.
+    compares: bool,
 }
 
 /// A test, and all that it is run with except the seed.
@@ -103,7 +128,15 @@ impl Sweep {
     /// A sweep through these seeds. A run may take ten minutes of virtual time.
     #[must_use]
     pub const fn new(seeds: Range<u64>) -> Self {
-        Self { seeds, deadline: Duration::from_secs(600) }
+        Self { seeds, deadline: Duration::from_secs(600), compares: true }
+    }
+
+    /// Runs each seed once. This halves the time of a long sweep, which then finds no
+    /// [`FailureKind::Difference`].
+    #[must_use]
+    pub const fn once(mut self) -> Self {
+        self.compares = false;
+        self
     }
 
     /// Sets how much virtual time a run may take.
@@ -143,6 +176,7 @@ impl Sweep {
     }
 
     /// Runs the test with each seed until one fails. Returns the failure with the smallest seed.
+    /// Returns a [`FailureKind::Difference`] only if no seed fails in another way.
     pub fn first_failure<F, T, E>(&self, test: F) -> Option<Failure>
     where
         F: Fn(Simulation) -> T + Sync,
@@ -151,10 +185,11 @@ impl Sweep {
     {
         let runner = Runner { test: &test, deadline: self.deadline };
         let next = AtomicU64::new(self.seeds.start);
-        let first: Mutex<Option<(u64, Verdict)>> = Mutex::new(None);
+        let first: Mutex<Option<Finding>> = Mutex::new(None);
         let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
         let is_wanted = |seed| {
-            self.seeds.contains(&seed) && first().as_ref().is_none_or(|(first, _)| seed < *first)
+            self.seeds.contains(&seed)
+                && first().as_ref().is_none_or(|first| (false, seed) < first.rank())
         };
         let work = || {
             loop {
@@ -162,10 +197,10 @@ impl Sweep {
                 if !is_wanted(seed) {
                     return;
                 }
-                if let Some(verdict) = runner.run_twice(seed) {
+                if let Some(finding) = runner.examine(seed, self.compares) {
                     let mut first = first();
-                    if first.as_ref().is_none_or(|(first, _)| seed < *first) {
-                        *first = Some((seed, verdict));
+                    if first.as_ref().is_none_or(|first| finding.rank() < first.rank()) {
+                        *first = Some(finding);
                     }
                 }
             }
@@ -175,8 +210,8 @@ impl Sweep {
                 scope.spawn(work);
             }
         });
-        let (seed, verdict) = first().take()?;
-        Some(runner.explain(seed, verdict))
+        let finding = first().take()?;
+        Some(runner.explain(finding))
     }
 }
 
@@ -186,47 +221,76 @@ where
     T: Future<Output = Result<(), E>>,
     E: fmt::Display,
 {
-    fn run_twice(&self, seed: u64) -> Option<Verdict> {
-        let [one, other] = [(), ()].map(|()| self.run_once(seed, Mode::default()));
-        let kind = FailureKind::Difference;
-        let (network, again) = (one.simulation.network(), other.simulation.network());
-        if let Some(at) = network.first_difference(again) {
-            let explanation = "two runs with this seed differ from here on; take time, randomness \
-                               and orders from the simulation alone";
-            return Some(Verdict { kind, at, explanation: explanation.into() });
+    /// Runs a seed, and with `compares` a second time.
+    fn examine(&self, seed: u64, compares: bool) -> Option<Finding> {
+        let one = self.run_once(seed, Mode::default());
+        if !compares {
+            return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
-        if one.verdict == other.verdict {
-            return one.verdict;
-        }
-        let verdicts = [one.verdict, other.verdict];
-        let at = verdicts.iter().flatten().map(|verdict| verdict.at).min()?;
-        let [one, other] = verdicts
-            .map(|verdict| verdict.map_or_else(|| "success".into(), |verdict| verdict.explanation));
-        let explanation = format!("two runs with this seed end differently: {one}; {other}");
-        Some(Verdict { kind, at, explanation })
+        let other = self.run_once(seed, Mode::default());
+        let since = one.simulation.network().first_difference(other.simulation.network());
+        let differs = since.is_some() || one.verdict != other.verdict;
+        let (kind, explanation) = (FailureKind::Difference, String::new());
+        let difference = since.map(|at| Verdict { kind, at, explanation });
+        let verdict = one.verdict.or(other.verdict).or(difference)?;
+        Some(Finding { seed, verdict, differs })
     }
 
-    /// Finds the few faults that matter, and repeats the run with them alone.
-    fn explain(&self, seed: u64, mut verdict: Verdict) -> Failure {
-        let mut run = self.run_once(seed, Mode { only: None, records: true });
-        if verdict.kind != FailureKind::Difference {
-            let fails = |kept: &[usize]| {
-                let mode = Mode { only: Some(kept.to_vec()), records: false };
-                let other = self.run_once(seed, mode).verdict;
-                other.is_some_and(|other| other.kind == verdict.kind)
-            };
-            let all = (0..run.simulation.0.faults.planned()).collect();
-            let needed = minimize(all, fails);
-            let last = self.run_once(seed, Mode { only: Some(needed), records: true });
-            if let Some(of_last) = &last.verdict {
-                verdict = of_last.clone();
-                run = last;
-            }
-        }
+    fn explain(&self, Finding { seed, mut verdict, differs }: Finding) -> Failure {
+        let run = match differs {
+            true => self.compare(seed, &mut verdict),
+            false => self.shrink(seed, &mut verdict),
+        };
         let Verdict { kind, at, explanation } = verdict;
         let faults = run.simulation.0.faults.struck();
         let (conversation, picture) = (run.recording.conversation(), run.recording.picture());
         Failure { seed, kind, at, explanation, faults, conversation, picture }
+    }
+
+    /// Finds the few faults that matter, and repeats the run with them alone.
+    fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
+        let recorded = |only| self.run_once(seed, Mode { only, records: true, compares: false });
+        let whole = recorded(None);
+        let fails = |kept: &[usize]| {
+            let mode = Mode { only: Some(kept.to_vec()), ..Mode::default() };
+            self.run_once(seed, mode).verdict.is_some_and(|other| other.kind == verdict.kind)
+        };
+        let all = (0..whole.simulation.0.faults.planned()).collect();
+        let last = recorded(Some(minimize(all, fails)));
+        let Some(of_last) = &last.verdict else { return whole };
+        *verdict = of_last.clone();
+        last
+    }
+
+    /// Repeats a seed whose runs differ, and adds the first frame that differs to the verdict.
+    /// Returns a run that failed as the verdict says, if one of the repetitions does.
+    fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
+        let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
+        let is_failure = verdict.kind != FailureKind::Difference;
+        let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|own| own.kind == verdict.kind);
+        let (mut kept, mut difference) = (recorded(), None);
+        for _ in 0..ATTEMPTS {
+            let other = recorded();
+            difference = difference.or_else(|| kept.recording.first_difference(&other.recording));
+            if !repeats(&kept) && repeats(&other) {
+                kept = other;
+            }
+            if difference.is_some() && (!is_failure || repeats(&kept)) {
+                break;
+            }
+        }
+        if let Some(own) = kept.verdict.as_ref().filter(|_| repeats(&kept)) {
+            *verdict = own.clone();
+        }
+        if is_failure {
+            verdict.explanation += "\nThe failure may not repeat, because ";
+        }
+        verdict.explanation += DIFFERENCE;
+        if let Some((at, frames)) = difference {
+            verdict.explanation += &format!("\n{frames}");
+            verdict.at = if is_failure { verdict.at } else { at };
+        }
+        kept
     }
 
     fn run_once(&self, seed: u64, mode: Mode) -> Run {
@@ -235,7 +299,7 @@ where
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
         let (tell, failed) = mpsc::unbounded_channel();
         let simulation = runtime.block_on(async { Simulation::new(seed, mode.only, tell) });
-        let recording = mode.records.then(|| Recording::of(simulation.network()));
+        let recording = mode.records.then(|| Recording::of(simulation.network(), mode.compares));
         let ((outcome, at), mut panics) = panics::listen(|| {
             let run = Box::pin(self.outcome(simulation.clone(), failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));

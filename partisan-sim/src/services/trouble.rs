@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use partisan_proto::Instant as SimulatedInstant;
 use partisan_tokio::{NodeId, NodeName};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::Simulation;
+use super::service_faults::{Planned, draw_service_faults};
+use super::{ServiceFault, Simulation};
 use crate::draw::mix;
 use crate::network::Death;
 use crate::run::fault::{Fault, FaultClass, draw_faults};
@@ -35,6 +37,8 @@ type Cure = Box<dyn FnOnce(&Simulation) + Send>;
 
 enum Step {
     Strike(Fault),
+    /// A fault that heals itself.
+    Run(Planned),
     Cure(Cure),
 }
 
@@ -53,18 +57,21 @@ impl Faults {
         seed: u64,
         nodes: usize,
         span: Duration,
-        classes: &[FaultClass],
+        (classes, more): (&[FaultClass], &[ServiceFault]),
     ) -> BTreeMap<(Duration, usize), Step> {
         let known = |class: &FaultClass| Simulation::FAULTS.contains(class);
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
         let mut record = self.record();
         let first = record.planned;
-        let plan = draw_faults(mix(seed ^ first as u64), nodes, span, &classes);
+        let seed = mix(seed ^ first as u64);
+        let plan = draw_faults(seed, nodes, span, &classes).into_iter();
+        let plan = plan.map(|(at, fault)| (at.since(SimulatedInstant::ZERO), Step::Strike(fault)));
+        let more = draw_service_faults(seed, nodes, span, more).into_iter();
+        let plan: Vec<_> = plan.chain(more.map(|(at, fault)| (at, Step::Run(fault)))).collect();
         record.planned += plan.len();
         let may_strike = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
         let numbered = (first..).zip(plan).filter(|(number, _)| may_strike(*number));
-        let since = |at: SimulatedInstant| at.since(SimulatedInstant::ZERO);
-        numbered.map(|(number, (at, fault))| ((since(at), number), Step::Strike(fault))).collect()
+        numbered.map(|(number, (at, step))| ((at, number), step)).collect()
     }
 
     /// How many faults were planned.
@@ -96,24 +103,42 @@ impl Simulation {
     /// are slow, and the machines of [`Simulation::start`] crash and start again. Other classes
     /// than those of [`Simulation::FAULTS`] are ignored.
     pub async fn trouble(&self, span: Duration, classes: &[FaultClass]) {
+        self.trouble_with(span, classes, &[]).await;
+    }
+
+    /// As [`Simulation::trouble`], with faults of services as well. An orderly stop or a rolling
+    /// restart that has begun runs to its end, so this may return after `span`.
+    pub async fn trouble_with(
+        &self,
+        span: Duration,
+        classes: &[FaultClass],
+        more: &[ServiceFault],
+    ) {
         let (began, mut nodes) = (Instant::now(), self.0.machines.nodes());
         // Nodes of the test itself. The machines may not have started theirs yet.
         let others = self.network().nodes().into_iter();
         nodes.extend(others.filter(|node| !nodes.contains(node)).collect::<Vec<_>>());
-        let mut steps = self.0.faults.draw(self.seed(), nodes.len(), span, classes);
+        let mut steps = self.0.faults.draw(self.seed(), nodes.len(), span, (classes, more));
+        let mut running = JoinSet::new();
         while let Some(((at, number), step)) = steps.pop_first() {
             sleep_until(began + at.min(span)).await;
             match step {
                 Step::Cure(cure) => cure(self),
+                Step::Run(fault) => drop(running.spawn(fault.run(self.clone(), nodes.clone()))),
                 Step::Strike(fault) => {
                     let Some((text, lasts, cure)) = self.strike(fault, &nodes) else { continue };
-                    let when = self.elapsed();
-                    self.0.faults.record().struck.push(format!("{when:?}: {text}"));
+                    self.note_fault(&text);
                     steps.insert((at + lasts, number), Step::Cure(cure));
                 }
             }
         }
         sleep_until(began + span).await;
+        running.join_all().await;
+    }
+
+    /// Notes for the report that a fault strikes now.
+    pub(super) fn note_fault(&self, text: &str) {
+        self.0.faults.record().struck.push(format!("{:?}: {text}", self.elapsed()));
     }
 
     /// Lets a fault strike. Returns what it is, how long it lasts, and what ends it.
@@ -194,6 +219,6 @@ impl Simulation {
     }
 }
 
-fn for_how_long(span: Duration) -> String {
+pub(super) fn for_how_long(span: Duration) -> String {
     if span == FOREVER { String::new() } else { format!(" for {span:.1?}") }
 }

@@ -4,6 +4,8 @@ mod calls;
 mod faults;
 mod machines;
 mod runner;
+mod service_faults;
+mod whole_api;
 
 use std::error::Error;
 use std::time::Duration;

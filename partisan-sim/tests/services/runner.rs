@@ -87,6 +87,24 @@ fn a_program_whose_runs_differ_is_told_from_when_on() {
     let found = Sweep::new(0..1).first_failure(differs).unwrap();
     assert_eq!(found.kind, FailureKind::Difference);
     assert!(found.at > MINUTE && found.at < MINUTE + Duration::from_secs(2), "{found}");
+    let shown = found.explanation.lines().filter(|line| line.contains("n1 -> n2: Message ["));
+    assert_eq!(shown.count(), 2, "{found}");
+}
+
+#[test]
+fn a_difference_hides_no_failure_of_its_own_seed_or_a_later_one() {
+    let differs = async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 2).await?;
+        let numbers: Vec<u64> = (0..100).collect::<HashSet<_>>().into_iter().collect();
+        cluster.node(0).send(cluster.node(1).id(), &numbers, &SendOptions::default()).await?;
+        pass(Duration::from_secs(1)).await;
+        if simulation.seed() == 2 { Err("wrong".into()) } else { Ok::<_, Box<dyn Error>>(()) }
+    };
+    let found = Sweep::new(0..4).first_failure(differs).unwrap();
+    assert_eq!((found.seed, found.kind), (2, FailureKind::Error));
+    assert!(found.explanation.starts_with("wrong\nThe failure may not repeat"), "{found}");
+    assert!(found.explanation.contains("one run sends"), "{found}");
+    assert!(Sweep::new(0..2).once().first_failure(differs).is_none());
 }
 
 /// Many tasks wait for messages or answers when their node ends. Each then sends a message.

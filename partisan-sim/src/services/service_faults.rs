@@ -1,0 +1,179 @@
+//! Faults of running services: pauses, orderly stops, clocks that jump, and load.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_tokio::{NodeId, NodeName, SendOptions};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::Simulation;
+use super::trouble::for_how_long;
+use crate::draw::{Label, Stream};
+
+/// Separates the random streams of these classes from those of `FaultClass`.
+const FIRST_STREAM: u64 = 1 << 32;
+/// The most links that one fault fills.
+const MAX_LINKS: usize = 4;
+/// The length of one message of bulk data.
+const BULK_MESSAGE: usize = 16 << 10;
+/// The mailbox that takes bulk data and drops it.
+const BULK_SINK: &str = "simulation.bulk";
+
+/// A class of faults for [`Simulation::trouble_with`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ServiceFault {
+    /// A node and its program do not run for a while, as after `SIGSTOP`.
+    Pause,
+    /// A machine stops in order, and starts again later: see [`Simulation::stop`].
+    Stop,
+    /// All machines stop and start in turn: see [`Simulation::restart_in_turn`].
+    RollingRestart,
+    /// The wall clock of a machine jumps by up to a day, forward or back.
+    ClockJump,
+    /// Bulk data fills the default channel from one node to some others: see [`Simulation::flood`].
+    Bulk,
+    /// The program of a machine and its named processes do not run, so their mailboxes fill.
+    Receiver,
+}
+
+impl ServiceFault {
+    /// All classes. A later release may add some, which changes the runs of tests that use this.
+    pub const ALL: &'static [Self] = &[
+        Self::Pause,
+        Self::Stop,
+        Self::RollingRestart,
+        Self::ClockJump,
+        Self::Bulk,
+        Self::Receiver,
+    ];
+}
+
+/// One fault of a run.
+pub(super) struct Planned {
+    class: ServiceFault,
+    node: usize,
+    lasts: Duration,
+    /// Draws the details.
+    random: Stream,
+}
+
+/// Draws faults and their times, as [`draw_faults`](crate::run::fault::draw_faults) does.
+pub(super) fn draw_service_faults(
+    seed: u64,
+    nodes: usize,
+    span: Duration,
+    classes: &[ServiceFault],
+) -> Vec<(Duration, Planned)> {
+    let mut plan = Vec::new();
+    for &class in classes {
+        let mut stream = Stream::new(seed, Label::Faults, FIRST_STREAM + class as u64);
+        if nodes == 0 || stream.one_in(2) {
+            continue;
+        }
+        let strikes = match class {
+            ServiceFault::RollingRestart => 1,
+            _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
+        };
+        for _ in 0..strikes {
+            let (at, node) = (stream.span(Duration::ZERO, span), stream.below(nodes));
+            let lasts = stream.span(Duration::from_millis(10), Duration::from_secs(20));
+            let random = Stream::new(stream.next_u64(), Label::Faults, 0);
+            plan.push((at, Planned { class, node, lasts: lasts.min(span - at), random }));
+        }
+    }
+    plan
+}
+
+impl Planned {
+    /// Lets the fault strike, and heals it. The machines are the first of `nodes`.
+    pub(super) async fn run(mut self, simulation: Simulation, nodes: Vec<NodeName>) {
+        let (name, lasts, network) = (&nodes[self.node], self.lasts, simulation.network());
+        let id = name.id();
+        let note =
+            |what: &str| simulation.note_fault(&format!("{name} {what}{}", for_how_long(lasts)));
+        match self.class {
+            ServiceFault::Pause => {
+                note("pauses");
+                network.pause(id);
+                sleep(lasts).await;
+                network.resume(id);
+            }
+            ServiceFault::Receiver => {
+                note("does not read its mailboxes");
+                network.pause_receivers(id);
+                sleep(lasts).await;
+                network.resume_receivers(id);
+            }
+            ServiceFault::Stop if simulation.is_running(id) => {
+                note("stops in order");
+                simulation.stop(id).await;
+                sleep(lasts).await;
+                simulation.restart(id);
+            }
+            ServiceFault::Stop => {}
+            ServiceFault::RollingRestart => {
+                simulation.note_fault("all machines restart in turn");
+                simulation.restart_in_turn().await;
+            }
+            ServiceFault::ClockJump => {
+                let by = self.random.span(Duration::from_millis(1), Duration::from_secs(86_400));
+                let now = network.wall_clock(id);
+                let (time, how) = match self.random.one_in(3) {
+                    true => (now + by, "forward"),
+                    false => (now - by, "back"),
+                };
+                simulation.note_fault(&format!("the clock of {name} jumps {how} by {by:.1?}"));
+                network.set_wall_clock(id, time);
+            }
+            ServiceFault::Bulk => {
+                let mut others: Vec<_> = nodes.iter().filter(|other| *other != name).collect();
+                let count = 1 + self.random.below(MAX_LINKS);
+                while others.len() > count {
+                    others.remove(self.random.below(others.len()));
+                }
+                let speed = 64_000 << self.random.below(3);
+                let names: Vec<_> = others.iter().map(|other| other.as_str()).collect();
+                note(&format!("fills links of {speed} bytes/s to {}", names.join(", ")));
+                let others: Vec<_> = others.iter().map(|other| other.id()).collect();
+                simulation.flood(id, &others, speed, lasts).await;
+            }
+        }
+    }
+}
+
+impl Simulation {
+    /// Limits the links from a node to some others to this speed, and keeps the queues of their
+    /// default channels full of bulk data for this time. The receivers drop the data.
+    pub async fn flood(&self, from: NodeId, to: &[NodeId], bytes_per_second: u64, span: Duration) {
+        let mut tasks = JoinSet::new();
+        for &to in to {
+            self.network().slow(from, to, Some(bytes_per_second));
+            tasks.spawn(timeout(span, self.clone().send_bulk(from, to)));
+        }
+        tasks.join_all().await;
+        to.iter().for_each(|to| self.network().slow(from, *to, None));
+    }
+
+    /// Sends bulk data until it is canceled. It goes on after restarts of both nodes.
+    async fn send_bulk(self, from: NodeId, to: NodeId) {
+        let Ok(options) = SendOptions::default().destination(BULK_SINK) else { return };
+        let data = Bytes::from(vec![0; BULK_MESSAGE]);
+        loop {
+            // This fails if the node has the mailbox already.
+            if let Some(Ok(mut sink)) = self.network().node(to).map(|to| to.register(BULK_SINK)) {
+                tokio::spawn(async move { while sink.recv().await.is_some() {} });
+            }
+            // Twice the queue of a connection. Another fault may have ended the limit of the link.
+            if let Some(node) = self.network().node(from) {
+                for _ in 0..(2 << 20) / BULK_MESSAGE {
+                    if node.send_bytes(to, data.clone(), &options).await.is_err() {
+                        break;
+                    }
+                }
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+}
