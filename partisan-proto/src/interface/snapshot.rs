@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::types::{Incarnation, NodeName, SnapshotError, read_whole};
+use crate::types::{Incarnation, NodeName, SnapshotError, read_flat};
 use crate::wire::Entry;
 
 const MAGIC: [u8; 8] = *b"partisan";
@@ -69,7 +69,7 @@ impl Snapshot {
         if stored != checksum(found, content) {
             return Err(SnapshotError::Checksum);
         }
-        let snapshot = read_whole(content).ok().filter(Self::is_sound);
+        let snapshot = read_flat(content).ok().filter(Self::is_sound);
         snapshot.ok_or(SnapshotError::Content)
     }
 

@@ -3,9 +3,11 @@
 mod bounded;
 mod channels;
 pub(crate) mod compact;
+mod depth;
 mod error;
 mod exit_reason;
 mod id;
+pub(crate) mod limited;
 pub(crate) mod ordered;
 #[doc(hidden)]
 pub mod planted;
@@ -42,4 +44,5 @@ pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,
 };
 pub use time::{Duration, Instant};
+pub(crate) use whole::read_flat;
 pub use whole::read_whole;

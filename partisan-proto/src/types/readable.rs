@@ -11,6 +11,8 @@ use postcard::Error;
 use postcard::ser_flavors::Flavor;
 use serde::{Serialize, Serializer, ser};
 
+use super::depth::Depth;
+
 /// Types that read whatever the data says, by the names that the compiler gives them.
 const UNTYPED: [&str; 4] = [
     "serde_json::value::Value",
@@ -25,11 +27,14 @@ const UNTYPED: [&str; 4] = [
 /// - structs with a field that is left out (`#[serde(skip_serializing_if)]`)
 /// - values that begin with a field for the name of their type or variant (`#[serde(tag)]`)
 /// - dynamically typed values such as those of JSON
-pub(super) struct Readable<'a, F: Flavor>(pub &'a mut postcard::Serializer<F>);
+///
+/// It returns [`Error::SerdeSerCustom`] for values beyond the bound on their [`Depth`].
+pub(super) struct Readable<'a, F: Flavor>(&'a mut postcard::Serializer<F>, Depth);
 
 /// The elements or fields of a value.
 pub(super) struct Elements<'a, F: Flavor> {
     to: &'a mut postcard::Serializer<F>,
+    depth: Depth,
     /// Whether the next element is the first field of a struct.
     is_first_field: bool,
 }
@@ -38,26 +43,34 @@ pub(super) struct Elements<'a, F: Flavor> {
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized, F: Flavor>(
     to: &mut postcard::Serializer<F>,
+    depth: Depth,
     value: &T,
 ) -> Result<(), Error> {
     if UNTYPED.contains(&type_name::<T>()) {
         return Err(Error::WontImplement);
     }
-    value.serialize(Readable(to))
+    value.serialize(Readable(to, depth))
+}
+
+#[inline]
+fn below(depth: Depth) -> Result<Depth, Error> {
+    depth.descend().ok_or(Error::SerdeSerCustom)
 }
 
 impl<'a, F: Flavor> Elements<'a, F> {
-    const fn new(to: &'a mut postcard::Serializer<F>) -> Self {
-        Self { to, is_first_field: false }
+    #[inline]
+    fn new(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
+        Ok(Self { to, depth: below(above)?, is_first_field: false })
     }
 
-    const fn fields(to: &'a mut postcard::Serializer<F>) -> Self {
-        Self { to, is_first_field: true }
+    #[inline]
+    fn fields(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
+        Ok(Self { to, depth: below(above)?, is_first_field: true })
     }
 
     #[inline]
     fn write<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        write(self.to, value)
+        write(self.to, self.depth, value)
     }
 
     /// Writes a field of a struct.
@@ -123,7 +136,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
         // Postcard writes this byte, and then the value.
         self.0.serialize_u8(1)?;
-        write(self.0, value)
+        write(self.0, below(self.1)?, value)
     }
 
     #[inline]
@@ -147,7 +160,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         _: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        write(self.0, value)
+        write(self.0, below(self.1)?, value)
     }
 
     #[inline]
@@ -159,17 +172,17 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         value: &T,
     ) -> Result<(), Error> {
         self.0.serialize_unit_variant(name, index, variant)?;
-        write(self.0, value)
+        write(self.0, below(self.1)?, value)
     }
 
     #[inline]
     fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_seq(len).map(Elements::new)
+        Elements::new(self.0.serialize_seq(len)?, self.1)
     }
 
     #[inline]
     fn serialize_tuple(self, len: usize) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_tuple(len).map(Elements::new)
+        Elements::new(self.0.serialize_tuple(len)?, self.1)
     }
 
     #[inline]
@@ -178,7 +191,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         name: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_tuple_struct(name, len).map(Elements::new)
+        Elements::new(self.0.serialize_tuple_struct(name, len)?, self.1)
     }
 
     #[inline]
@@ -189,17 +202,17 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         variant: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_tuple_variant(name, index, variant, len).map(Elements::new)
+        Elements::new(self.0.serialize_tuple_variant(name, index, variant, len)?, self.1)
     }
 
     #[inline]
     fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_map(len).map(Elements::new)
+        Elements::new(self.0.serialize_map(len)?, self.1)
     }
 
     #[inline]
     fn serialize_struct(self, name: &'static str, len: usize) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_struct(name, len).map(Elements::fields)
+        Elements::fields(self.0.serialize_struct(name, len)?, self.1)
     }
 
     #[inline]
@@ -210,7 +223,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         variant: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
-        self.0.serialize_struct_variant(name, index, variant, len).map(Elements::new)
+        Elements::new(self.0.serialize_struct_variant(name, index, variant, len)?, self.1)
     }
 
     #[inline]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use postcard::ser_flavors::{ExtendFlavor, Flavor, Slice};
 use serde::Serialize;
 
+use super::depth::Depth;
 use super::readable;
 
 /// Values up to this length are collected outside the heap.
@@ -64,7 +65,7 @@ pub fn write_stored(
     if let Some((start, rest)) = short.split_at_mut_checked(prefix.len()) {
         start.copy_from_slice(prefix);
         let mut serializer = postcard::Serializer { output: Slice::new(rest) };
-        match readable::write(&mut serializer, value) {
+        match readable::write(&mut serializer, Depth::default(), value) {
             Ok(()) => {
                 let len = prefix.len() + serializer.output.finalize()?.len();
                 return Ok(store(&short[..len]));
@@ -95,7 +96,7 @@ pub fn append(
     value: &(impl Serialize + ?Sized),
 ) -> Result<Vec<u8>, postcard::Error> {
     let mut serializer = postcard::Serializer { output: ExtendFlavor::new(buffer) };
-    readable::write(&mut serializer, value)?;
+    readable::write(&mut serializer, Depth::default(), value)?;
     serializer.output.finalize()
 }
 
@@ -112,6 +113,10 @@ impl fmt::Display for NotWritten<'_> {
                      `flatten` or `tag`, or is a value like those of JSON; send it as \
                      `SelfDescribing(value)`",
                 ),
+            postcard::Error::SerdeSerCustom => f.write_str(
+                "it is nested too deeply, or its `Serialize` failed; a value can have 512 levels, \
+                 a `SelfDescribing` one 127",
+            ),
             other => write!(f, "{other}"),
         }
     }

@@ -2,14 +2,28 @@
 
 use serde::Deserialize;
 
+use super::limited::{Format, Limited};
+
 /// Decodes a value in the postcard format that takes all of the bytes.
 ///
 /// The format contains no type names. So a value that was written as another type of the same shape
 /// decodes too.
 ///
 /// # Errors
-/// The bytes have another shape, or bytes remain after the value.
+/// The bytes have another shape, or bytes remain after the value. A value with more than 512 levels,
+/// or one that would take more than 1 MiB of stack, is [`postcard::Error::SerdeDeCustom`].
 pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
+    let mut from = postcard::Deserializer::from_bytes(bytes);
+    let value = T::deserialize(Limited::new(&mut from, Format::Unchanged))?;
+    match from.finalize()? {
+        [] => Ok(value),
+        _ => Err(postcard::Error::DeserializeBadEncoding),
+    }
+}
+
+/// As [`read_whole`], for the protocol's own types. None of them is recursive, so they need no bound
+/// on the depth, and compile faster without it.
+pub(crate) fn read_flat<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     match postcard::take_from_bytes(bytes)? {
         (value, []) => Ok(value),
         (_, _) => Err(postcard::Error::DeserializeBadEncoding),

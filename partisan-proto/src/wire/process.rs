@@ -4,7 +4,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DecodeError, read_whole};
+use super::DecodeError;
+use crate::types::read_flat;
 use crate::types::{
     ChannelName, ExitReason, Incarnation, MonitorId, ProcessName, RequestId, Serial,
 };
@@ -133,7 +134,7 @@ impl ProcessMessage {
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, DecodeError> {
-        read_whole(body).map_err(|_| DecodeError::BadControl)
+        read_flat(body).map_err(|_| DecodeError::BadControl)
     }
 }
 

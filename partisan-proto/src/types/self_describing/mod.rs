@@ -1,10 +1,13 @@
 //! Messages that say themselves what they contain, so that their types may change.
 
+mod forms;
 mod name;
+mod nesting;
 #[cfg(test)]
 mod tests;
 
 use alloc::string::{String, ToString};
+use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
@@ -13,12 +16,16 @@ use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::depth::TOO_DEEP;
+use super::limited::{Format, Limited};
 use name::{name_of_type, name_of_value};
+use nesting::check_nesting;
 
 /// The mark that begins self-described CBOR (RFC 8949, section 3.4.6). No UTF-8 text begins with it.
 const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
 
-/// How deep values may be nested. A peer could otherwise overflow the stack of the reader.
+/// The most levels of arrays and maps in a message, including the array around the name and the
+/// value. A peer could otherwise overflow the stack of the reader.
 const MAX_DEPTH: usize = 128;
 
 /// A message that travels with the names of its fields, as CBOR.
@@ -53,7 +60,9 @@ const MAX_DEPTH: usize = 128;
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// `Some(())` and `Some(None)` are read as `None`, as in other formats with names.
+/// `Some(())` and `Some(None)` are read as `None`, as in other formats with names. serde cannot read
+/// `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with more than 127
+/// levels of structs, sequences, maps and variants is not sent.
 ///
 /// A message also holds the name of its struct or enum. It is not read as another one, even if all
 /// fields of that one are optional. If you rename the type, keep the name for serde:
@@ -99,12 +108,13 @@ impl<T: Serialize> Serialize for SelfDescribing<T> {
             return self.0.serialize(serializer); // Text formats hold the names themselves.
         }
         let mut bytes = Vec::from(MARK);
-        ciborium::into_writer(&(name_of_value(&self.0), &self.0), &mut bytes).map_err(|error| {
-            match error {
+        forms::write(&(name_of_value(&self.0), &self.0), &mut bytes).map_err(
+            |error| match error {
                 ciborium::ser::Error::Value(text) => S::Error::custom(text),
-                ciborium::ser::Error::Io(_) => S::Error::custom("out of memory"),
-            }
-        })?;
+                ciborium::ser::Error::Io(never) => match never {},
+            },
+        )?;
+        check_nesting(&bytes[MARK.len()..]).map_err(S::Error::custom)?;
         serializer.serialize_bytes(&bytes)
     }
 }
@@ -134,20 +144,43 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
 
 /// Reads the bytes that follow the length of a message.
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, SelfDescribingError> {
+    let bytes = bytes.strip_prefix(&MARK).ok_or(SelfDescribingError::NotSelfDescribing)?;
+    let Some(readable) = forms::readable(bytes) else { return read_cbor::<T, false>(bytes) };
+    // Some types can read only their compact form from CBOR.
+    read_cbor::<T, true>(&readable).or_else(|error| read_cbor::<T, false>(bytes).map_err(|_| error))
+}
+
+fn read_cbor<T: DeserializeOwned, const READABLE: bool>(
+    mut rest: &[u8],
+) -> Result<T, SelfDescribingError> {
     use ciborium::de::Error;
 
-    let mut rest = bytes.strip_prefix(&MARK).ok_or(SelfDescribingError::NotSelfDescribing)?;
-    let read = ciborium::de::from_reader_with_recursion_limit(&mut rest, MAX_DEPTH);
-    let (_, value): (NameOf<T>, T) = read.map_err(|error| match error {
-        Error::Semantic(_, text) => SelfDescribingError::Content(text),
-        Error::RecursionLimitExceeded => SelfDescribingError::TooDeep,
-        Error::Io(_) | Error::Syntax(_) => {
-            SelfDescribingError::Content("it is cut or damaged".into())
-        }
+    check_nesting(rest)?;
+    // The reader refuses texts and bytes that are longer than its buffer.
+    let mut buffer = vec![0; rest.len()];
+    let read = ciborium::de::from_reader_with_buffer(&mut rest, &mut buffer);
+    let (_, Root(value)): (NameOf<T>, Root<T, READABLE>) = read.map_err(|error| match error {
+        Error::Semantic(_, text) if text != TOO_DEEP => SelfDescribingError::Content(text),
+        Error::Semantic(..) | Error::RecursionLimitExceeded => SelfDescribingError::TooDeep,
+        Error::Io(_) | Error::Syntax(_) => damaged(),
     })?;
     match rest {
         [] => Ok(value),
         _ => Err(SelfDescribingError::Content("bytes follow it".to_string())),
+    }
+}
+
+fn damaged() -> SelfDescribingError {
+    SelfDescribingError::Content("it is cut or damaged".into())
+}
+
+/// The value of a message, in its compact or its human-readable form.
+struct Root<T, const READABLE: bool>(T);
+
+impl<'de, T: Deserialize<'de>, const READABLE: bool> Deserialize<'de> for Root<T, READABLE> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let format = if READABLE { Format::ReadableCbor } else { Format::Cbor };
+        T::deserialize(Limited::new(deserializer, format)).map(Self)
     }
 }
 

@@ -1,9 +1,11 @@
 //! Messages of two releases, features of serde, the bytes of the format, and bad payloads.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
 use core::fmt::Debug;
+use core::net::{Ipv4Addr, SocketAddr};
 
 use ciborium::{Value, cbor};
 
@@ -162,4 +164,144 @@ fn bad_payloads_are_errors() {
         |depth: usize| [&b"\xd9\xd9\xf7\x82\xf6"[..], &vec![0x81; depth], &[0x80]].concat();
     assert!(read(&nested(MAX_DEPTH - 3)).is_ok());
     assert_eq!(read(&nested(100_000)), Err(SelfDescribingError::TooDeep));
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Plain<T> {
+    to: T,
+}
+
+/// Checks that `to` is read back alone, in a struct, and under each attribute for which serde
+/// buffers values.
+fn is_read_everywhere<T: Serialize + DeserializeOwned + Clone + Debug + PartialEq>(to: T) {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Tagged<T> {
+        Struct { to: T },
+        Inner(Plain<T>),
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat<T> {
+        direct: T,
+        #[serde(flatten)]
+        inner: Plain<T>,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged<T> {
+        Bare(T),
+    }
+    fn back<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
+        assert_eq!(pass::<T>(&value), Ok(value));
+    }
+
+    let plain = Plain { to: to.clone() };
+    back(to.clone());
+    back(plain.clone());
+    back(Tagged::Struct { to: to.clone() });
+    back(Tagged::Inner(plain.clone()));
+    back(Flat { direct: to.clone(), inner: plain });
+    back(Untagged::Bare(to));
+}
+
+#[test]
+fn values_with_two_forms_are_read_under_every_attribute() {
+    let socket: SocketAddr = "[2001:db8::1]:9".parse().unwrap();
+    is_read_everywhere(socket.ip());
+    is_read_everywhere((7, vec![Some(socket), None, "10.0.0.1:9".parse().ok()], "end".to_string()));
+    is_read_everywhere(SelfDescribing(Plain { to: socket }));
+}
+
+#[test]
+fn units_and_keys_that_are_no_texts_are_read_under_every_attribute() {
+    is_read_everywhere(());
+    is_read_everywhere((None::<u8>, BTreeMap::from([(1_u32, ())])));
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        numbers: BTreeMap<u32, u8>,
+    }
+    let flat = || Flat { numbers: BTreeMap::from([(0, 1), (7, 8)]) };
+    assert_eq!(pass(flat()), Ok(flat()));
+}
+
+#[test]
+fn long_texts_and_bytes_are_read() {
+    /// Borrows its text while it is read, as URLs and versions do.
+    #[derive(Clone, Debug, PartialEq, Serialize)]
+    struct Text(String);
+    impl<'de> Deserialize<'de> for Text {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            struct Borrow;
+            impl Visitor<'_> for Borrow {
+                type Value = Text;
+                fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                    f.write_str("a text")
+                }
+                fn visit_str<E>(self, text: &str) -> Result<Text, E> {
+                    Ok(Text(text.into()))
+                }
+            }
+            from.deserialize_str(Borrow)
+        }
+    }
+
+    let long = "é".repeat(5_000);
+    is_read_everywhere(Text(long.clone()));
+    is_read_everywhere(SelfDescribing(long.clone()));
+    assert_eq!(pass(BTreeMap::from([(&*long, 1), ("to", 2)])), Ok(Plain { to: 2 }));
+}
+
+/// Older nodes write and read messages with ciborium alone.
+#[test]
+fn older_nodes_and_present_ones_read_each_others_compact_forms() {
+    let value = Plain { to: "10.0.0.1:9".parse::<SocketAddr>().unwrap() };
+    let payload = write_whole(&SelfDescribing(&value)).unwrap();
+    let mut rest = read_whole::<&[u8]>(&payload).unwrap().strip_prefix(&MARK).unwrap();
+    let read: (Option<String>, Plain<SocketAddr>) = ciborium::from_reader(&mut rest).unwrap();
+    assert_eq!((read.0.as_deref(), &read.1, rest), (Some("Plain"), &value, &[][..]));
+
+    let mut older = Vec::from(MARK);
+    ciborium::into_writer(&read, &mut older).unwrap();
+    assert_eq!(SelfDescribing::read(&write_whole(&older).unwrap()), Ok(SelfDescribing(value)));
+}
+
+#[test]
+fn the_human_readable_forms_precede_the_value_in_tags() {
+    let payload = write_whole(&SelfDescribing(Ipv4Addr::new(10, 0, 0, 1))).unwrap();
+    let tags = b"\xdbP\x01\x02\x07\x09\x6810\xdbP.0.0.1\x00";
+    assert_eq!(payload, [b"\x1c\xd9\xd9\xf7", &tags[..], b"\x82\xf6\x84\x0a\0\0\x01"].concat());
+    for (at, byte) in (4..payload.len()).flat_map(|at| [0, 1, 0x7f, 0xff].map(|byte| (at, byte))) {
+        let mut damaged = payload.to_vec();
+        damaged[at] = byte;
+        // The compact form can stand in for a damaged list, and the list for a damaged compact form.
+        if let Ok(SelfDescribing(read)) = SelfDescribing::<Ipv4Addr>::read(&damaged) {
+            assert_eq!(read, Ipv4Addr::new(10, 0, 0, 1), "{byte} at {at}");
+        }
+    }
+}
+
+#[test]
+fn a_value_that_is_too_deep_to_be_read_is_not_sent() {
+    let nested = |levels| (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+    assert!(pass::<Value>(nested(MAX_DEPTH - 1)) == Ok(nested(MAX_DEPTH - 1)));
+    assert!(write_whole(&SelfDescribing(nested(MAX_DEPTH))).is_err());
+}
+
+#[test]
+fn recursion_that_arrays_and_maps_do_not_show_is_bounded() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Chain(Option<Box<Self>>);
+    assert_eq!(pass::<Chain>(7), Err(SelfDescribingError::TooDeep));
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Onion(Box<SelfDescribing<Self>>);
+    let mut message = Vec::new();
+    for _ in 0..2_000 {
+        let len = u16::try_from(message.len()).unwrap().to_be_bytes();
+        message = [&MARK[..], b"\x82\xf6\x59", &len, &message].concat();
+    }
+    let read = SelfDescribing::<Onion>::read(&write_whole(&message).unwrap());
+    assert_eq!(read, Err(SelfDescribingError::TooDeep));
 }
