@@ -1,15 +1,19 @@
-//! The examples in the documentation of the first release, which must still compile and run.
+//! The examples in the documentation of the releases, which must still compile and run.
 //!
 //! The files never change. An example that fails here means that a user's program breaks.
 
-/// The examples of the README.
+/// The examples of the README of 99b6adc.
 #[doc = include_str!("../released/README.md")]
 pub struct Readme;
 
-/// The examples of the guide for newcomers.
+/// The examples of its guide for newcomers.
 #[doc = include_str!("../released/newcomers.md")]
 pub struct Newcomers;
 
-/// The examples in the reference documentation of all three crates.
+/// The examples in its reference documentation of all three crates.
 #[doc = include_str!("../released/reference.md")]
 pub struct Reference;
+
+/// The examples in all documentation of 6578cbd, if they differ from those above.
+#[doc = include_str!("../released/6578cbd/snippets.md")]
+pub struct Second;

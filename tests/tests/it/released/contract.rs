@@ -2,13 +2,49 @@
 //!
 //! The API check allows all enums to gain variants and all structs to gain fields, because this is
 //! right for events, commands, notifications, wire messages and settings with defaults. This
-//! program uses the other types as a program for the first release may: it matches the enums
-//! exhaustively, and constructs the structs with all fields. It only has to compile.
+//! program uses the other types as a program for a release may: it matches the enums and structs
+//! exhaustively. It only has to compile. If it does not, put the new variant or field in a new type.
+//!
+//! The modules list every such type of 6578cbd. The functions below use those of 99b6adc with
+//! the types of their fields.
+
+/// Matches each enum with these variants and no others, and each struct with these fields and no
+/// others. `S` and `M` stand for a server and a state machine.
+macro_rules! frozen {
+    ($($($module:ident)::+ {
+        $($kind:ident $name:ident $(<$($argument:tt),+>)? { $($part:tt)* })+
+    })+) => {
+        $(const _: () = {
+            use $($module)::+ as module;
+            $(const _: () = {
+                fn whole<S: super::GenServer, M: super::GenStatem>(
+                    value: module::$name $(<$($argument),+>)?,
+                ) {
+                    whole!(value, $kind module::$name { $($part)* });
+                }
+            };)+
+        };)+
+    };
+}
+
+macro_rules! whole {
+    ($value:ident, enum $module:ident::$name:ident { $($variant:ident)* }) => {
+        match $value { $($module::$name::$variant { .. } => {})* }
+    };
+    ($value:ident, struct $module:ident::$name:ident { $($field:tt)* }) => {
+        let $module::$name { $($field: _),* } = $value;
+    };
+}
+
+mod proto;
+mod sim;
+mod tokio;
 
 use bytes::Bytes;
 use partisan_proto::config::StaticPeer;
 use partisan_proto::interface::{Call, Lane, Server, SpawnOptions};
 use partisan_proto::processes::Input;
+use partisan_proto::processes::behaviour::gen_server::GenServer;
 use partisan_proto::processes::behaviour::gen_statem::{self, GenStatem, Timeout};
 use partisan_proto::processes::behaviour::{Info, StoreQuestion};
 use partisan_proto::types::{MonitorId, ReplyTo, RequestId, TimerId};

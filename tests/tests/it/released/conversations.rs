@@ -1,4 +1,4 @@
-//! Nodes of the first release and present nodes form one cluster. The tests replay what a released
+//! Nodes of the releases and present nodes form one cluster. The tests replay what a released
 //! node sent when it met another one, and the present node answers.
 //!
 //! A recording has a line for each connection, which names the node that dialed it. Below it are
@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -18,7 +19,7 @@ use partisan_proto::{
 };
 use sha2::Sha256;
 
-use super::folder;
+use super::{first, second};
 use crate::vectors::unhex;
 
 /// One connection of the recording.
@@ -50,8 +51,8 @@ impl Line {
     }
 }
 
-fn recording(name: &str) -> Vec<Line> {
-    let text = fs::read_to_string(folder().join("conversations").join(name)).unwrap();
+fn recording(release: &Path, name: &str) -> Vec<Line> {
+    let text = fs::read_to_string(release.join("conversations").join(name)).unwrap();
     let mut lines: Vec<Line> = Vec::new();
     for line in text.lines() {
         if let Some(dialer) = line.strip_prefix("dialed by ") {
@@ -125,9 +126,9 @@ impl Present {
 
 /// Replays a recording. The two nodes must become members of one cluster, and the message must
 /// arrive.
-fn replay(kind: &str, manager: ManagerConfig, present_joins: bool) {
+fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: bool) {
     let joiner = if present_joins { "present" } else { "released" };
-    let mut lines = recording(&format!("{kind}_{joiner}_joins.txt"));
+    let mut lines = recording(release, &format!("{kind}_{joiner}_joins.txt"));
     let mut present = Present::start(Config { manager, ..Config::default() });
     if present_joins {
         let command = Command::Join(Contact::at("127.0.0.1:1".parse().unwrap()));
@@ -154,14 +155,18 @@ fn replay(kind: &str, manager: ManagerConfig, present_joins: bool) {
 
 #[test]
 fn a_released_node_joins_a_present_one() {
-    replay("pluggable", ManagerConfig::default(), false);
-    replay("hyparview", HyParViewConfig::default().into(), false);
+    for release in [first(), second()] {
+        replay(&release, "pluggable", ManagerConfig::default(), false);
+        replay(&release, "hyparview", HyParViewConfig::default().into(), false);
+    }
 }
 
 #[test]
 fn a_present_node_joins_a_released_one() {
-    replay("pluggable", ManagerConfig::default(), true);
-    replay("hyparview", HyParViewConfig::default().into(), true);
+    for release in [first(), second()] {
+        replay(&release, "pluggable", ManagerConfig::default(), true);
+        replay(&release, "hyparview", HyParViewConfig::default().into(), true);
+    }
 }
 
 /// The HMAC-SHA-256 of the transcript under the secret.
@@ -191,7 +196,7 @@ fn both_releases_prove_the_secret_in_the_same_way() {
         });
         sent.collect::<Vec<Frame>>()
     };
-    let frames = recording("pluggable_released_joins.txt").remove(0).frames;
+    let frames = recording(&first(), "pluggable_released_joins.txt").remove(0).frames;
     let [Frame::Hello(theirs), Frame::Control(ControlMessage::Confirm(confirm)), ..] = &frames[..]
     else {
         panic!("the recording has no handshake")

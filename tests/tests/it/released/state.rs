@@ -1,4 +1,4 @@
-//! State files from nodes of the first release: for every manager, the files of a cluster of three.
+//! State files from nodes of the releases: for every manager, the files of a cluster of three.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use partisan_proto::{
 };
 use partisan_tokio::{NodeName, Settings};
 
-use super::folder;
+use super::{first, second};
 
 /// The managers and, for each of the nodes n1 to n3, the nodes that it knew.
 fn clusters() -> Vec<(&'static str, ManagerConfig, [&'static [usize]; 3])> {
@@ -67,36 +67,59 @@ fn known_after_restart(manager: ManagerConfig, number: usize, state: &[u8]) -> B
 
 #[test]
 fn a_node_of_every_manager_finds_its_cluster_again() {
-    for (kind, manager, known) in clusters() {
+    let releases = [first(), second()];
+    let all = releases.iter().flat_map(|release| clusters().into_iter().map(move |c| (release, c)));
+    for (release, (kind, manager, known)) in all {
         for (number, expected) in (1..).zip(known) {
             let file = format!("state/{kind}/membership-{}.state", name(number).id());
-            let state = fs::read(folder().join(file)).unwrap();
+            let state = fs::read(release.join(file)).unwrap();
+            assert_eq!(Snapshot::decode(&state).unwrap().encode(), state, "it is written as then");
             let known = known_after_restart(manager.clone(), number, &state);
             let expected = expected.iter().map(|number| name(*number).id()).collect();
-            assert_eq!(known, expected, "{kind}, node {number}");
+            assert_eq!(known, expected, "{release:?}, {kind}, node {number}");
         }
     }
 }
 
 /// This node knew no other node, so it dials none.
 #[tokio::test]
-async fn the_driver_reads_files_with_the_name_of_the_first_release() {
-    let stored = folder().join("state/static");
-    let file = format!("membership-{}.state", name(1).id());
-    let directory = tempfile::tempdir().unwrap();
-    fs::copy(stored.join(&file), directory.path().join(&file)).unwrap();
-    let before = read(&directory.path().join(&file));
+async fn the_driver_reads_files_with_the_names_of_the_releases() {
+    for release in [first(), second()] {
+        let directory = tempfile::tempdir().unwrap();
+        for entry in fs::read_dir(release.join("state/static")).unwrap().map(Result::unwrap) {
+            fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
+        }
+        let file = directory.path().join(format!("membership-{}.state", name(1).id()));
+        let before = read(&file);
+        start_and_stop(ManagerConfig::Static(StaticConfig::default()), directory.path()).await;
+        let after = read(&file);
+        assert!(after.incarnation > before.incarnation);
+        assert_eq!(after.joined, before.joined, "its membership continues");
+    }
+}
 
-    let config =
-        Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
-    let settings = Settings::new(name(1)).state_dir(directory.path()).config(config);
+/// With another name for its manager, a node would set its stored state aside.
+#[tokio::test]
+async fn the_driver_names_every_manager_as_the_second_release_does() {
+    for (kind, manager, _) in clusters() {
+        let directory = tempfile::tempdir().unwrap();
+        start_and_stop(manager, directory.path()).await;
+        let file = format!("membership-{}.manager", name(1).id());
+        let named = |folder: &Path| {
+            let text = fs::read_to_string(folder.join(&file)).unwrap();
+            text.split_whitespace().next().unwrap().to_owned()
+        };
+        assert_eq!(named(directory.path()), named(&second().join("state").join(kind)));
+    }
+}
+
+async fn start_and_stop(manager: ManagerConfig, directory: &Path) {
+    let config = Config { manager, ..Config::default() };
+    let mut settings = Settings::new(name(1)).state_dir(directory).config(config);
+    settings.tags = vec![Tag::new("server").unwrap()];
     let node = partisan_tokio::Node::start(settings).await.unwrap();
     assert_eq!(node.recovered(), None);
     node.shutdown().await;
-
-    let after = read(&directory.path().join(&file));
-    assert!(after.incarnation > before.incarnation);
-    assert_eq!(after.joined, before.joined, "its membership continues");
 }
 
 fn read(file: &Path) -> Snapshot {
