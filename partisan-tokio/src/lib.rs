@@ -96,7 +96,7 @@ pub use processes::calls::{
     CallOptions, MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
 };
 pub use processes::groups::{Group, GroupError};
-pub use processes::leases::{LeaseError, Leases};
+pub use processes::leases::{Lease, LeaseError, Leases};
 pub use processes::process::{
     Down, Input, IntoExitReason, Monitor, NodeChange, NodeMonitor, Process, Request, SpawnOptions,
 };
@@ -112,7 +112,7 @@ pub use partisan_proto;
 pub use partisan_proto::interface::{Alias, AliasUntil, Lane, MonitorOptions, NodeFilter, Server};
 pub use partisan_proto::messaging::interposition;
 pub use partisan_proto::processes::behaviour::ServerRef;
-pub use partisan_proto::processes::leases::LeaseOptions;
+pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
 pub use partisan_proto::types::{CallError, Compression, Failure, ReplyTo};
 pub use partisan_proto::wire::{Destination, PartitionId};
 pub use partisan_proto::{

@@ -30,7 +30,8 @@ use crate::config::Config;
 use crate::interface::Me;
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
-    FEATURE_FLOW, FEATURE_LZ4, FEATURE_ORDER, FEATURE_TLS, Hello, Nonce, Proof, Role, VersionRange,
+    FEATURE_FLOW, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ORDER, FEATURE_TLS, Hello, Nonce, Proof,
+    Role, VersionRange,
 };
 
 /// The present step of a handshake.
@@ -70,7 +71,11 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
     let channel = channels.name(of.channel).or_else(|| channels.name(ChannelId::MEMBERSHIP));
     Hello {
         versions: VersionRange::OURS,
-        features: FEATURE_LZ4 | FEATURE_FLOW | FEATURE_ORDER | if of.tls { FEATURE_TLS } else { 0 },
+        features: FEATURE_LZ4
+            | FEATURE_FLOW
+            | FEATURE_ORDER
+            | FEATURE_LEASES
+            | if of.tls { FEATURE_TLS } else { 0 },
         max_frame: config.connections.max_frame,
         role,
         incarnation: me.instance.incarnation,

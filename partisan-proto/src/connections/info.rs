@@ -85,6 +85,8 @@ pub struct Counters {
     pub relay: RelayCounters,
     /// Injected partitions that this node did not join because it was part of too many.
     pub partitions_refused: u64,
+    /// Processes that this node killed because they lost a lease.
+    pub leases_lost: u64,
     /// Counters of broadcasts.
     pub broadcast: BroadcastCounters,
     /// Counters of calls.

@@ -87,6 +87,9 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 }
                 f.write_str("; stop or rename this one")
             }
+            Notification::LeaseLost { name, holder, reason } => {
+                write!(f, "{holder} was killed because it lost the lease `{name}`: {reason}")
+            }
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

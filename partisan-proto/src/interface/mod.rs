@@ -27,7 +27,7 @@ pub use command::{Broadcast, Command, Contact, ExchangeSelector, Send, SendRelia
 pub use context::{Context, Me};
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
-pub use notification::{DialError, ExchangeOutcome, Notification};
+pub use notification::{DialError, ExchangeOutcome, LeaseLoss, Notification};
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,

@@ -3,10 +3,12 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::interface::ExchangeId;
 use crate::types::{
     ChannelId, CloseReason, Duration, Epoch, HandlerId, Incarnation, Instance, JoinError,
-    Misbehaviour, NodeId, NodeSpec, OpenError, Refusal, TlsError,
+    Misbehaviour, NodeId, NodeSpec, OpenError, ProcessId, ProcessName, Refusal, TlsError,
 };
 use crate::wire::{PartitionId, RelayFailure};
 
@@ -185,6 +187,34 @@ pub enum Notification {
     },
     /// The node has stopped. Every connection is closed or sends its last frames.
     Stopped,
+    /// The node killed one of its processes, because the process lost a
+    /// [lease](crate::processes::leases).
+    LeaseLost {
+        /// The name of the lease.
+        name: ProcessName,
+        /// The process that held it.
+        holder: ProcessId,
+        /// Why the lease was lost.
+        reason: LeaseLoss,
+    },
+}
+
+/// Why a process lost its lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseLoss {
+    /// The lease was not renewed in time.
+    #[error(
+        "too few voters renewed it in time; more than half of them must be connected, and have run \
+         for the length of a lease"
+    )]
+    NotRenewed,
+    /// The voters have given the lease to this process, while the clock of the holder stood still.
+    #[error("{0} has it now; the machine of this node was probably suspended")]
+    Taken(ProcessId),
+    /// The lease server of the node has ended.
+    #[error("the lease server of this node has ended")]
+    ServerEnded,
 }
 
 /// The result of an exchange.

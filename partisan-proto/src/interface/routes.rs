@@ -16,7 +16,7 @@ use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
     NodeId,
 };
-use crate::wire::{Destination, FEATURE_FLOW, FEATURE_ORDER, Frame, ReceiverId};
+use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Frame, ReceiverId};
 
 /// The lanes to every peer. Cloning copies one pointer per peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,8 +37,9 @@ enum Route {
     Lost,
     /// There is a session. `anchor` is a copy of [`PeerRoutes::anchor`], because every control
     /// message needs it. `flow` is `true` if the peer supports flow control: it waits when a
-    /// receiver asks for that. `order` is `true` if it accepts signals on lanes.
-    Up { flow: bool, order: bool, anchor: ConnectionId, routes: Arc<PeerRoutes> },
+    /// receiver asks for that. `order` is `true` if it accepts signals on lanes, and `leases` if it
+    /// accepts the messages of lease servers.
+    Up { flow: bool, order: bool, leases: bool, anchor: ConnectionId, routes: Arc<PeerRoutes> },
 }
 
 const _: () = assert!(size_of::<(NodeId, Route)>() <= 32);
@@ -357,8 +358,8 @@ impl Routes {
         let (node, anchor) = (routes.instance.node, routes.anchor);
         self.held.forget(node);
         let has = |feature| features & feature != 0;
-        let (flow, order) = (has(FEATURE_FLOW), has(FEATURE_ORDER));
-        self.set(node, Route::Up { flow, order, anchor, routes: Arc::new(routes) });
+        let (flow, order, leases) = (has(FEATURE_FLOW), has(FEATURE_ORDER), has(FEATURE_LEASES));
+        self.set(node, Route::Up { flow, order, leases, anchor, routes: Arc::new(routes) });
     }
 
     pub(crate) fn down(&mut self, node: NodeId) {
@@ -385,6 +386,11 @@ impl Routes {
     #[must_use]
     pub fn orders_signals(&self, node: NodeId) -> bool {
         matches!(self.peers.get(node), Some(Route::Up { order: true, .. }))
+    }
+
+    /// Whether this peer has announced [`FEATURE_LEASES`].
+    pub(crate) fn takes_lease_messages(&self, node: NodeId) -> bool {
+        matches!(self.peers.get(node), Some(Route::Up { leases: true, .. }))
     }
 
     /// Whether the receiver for this destination asked its senders to wait.

@@ -61,6 +61,8 @@ pub enum Timer {
     Causal,
     /// Deliver ordered messages of a node that have waited too long for earlier ones.
     Ordered(NodeId),
+    /// Kill the processes whose leases were not renewed in time.
+    Lease,
 }
 
 /// The timers for broadcasts.

@@ -278,8 +278,16 @@ impl Node {
             calls: services.map(|parts| parts.calls.counters()).unwrap_or_default(),
             delivery: services.map(|parts| parts.deliveries.counters()).unwrap_or_default(),
             partitions_refused: services.map_or(0, |parts| parts.partitions.refused()),
+            leases_lost: services.map_or(0, |parts| parts.processes.leases_lost()),
             ..self.connections.counters()
         }
+    }
+
+    /// The time from which this node votes on [leases](crate::processes::leases). A driver reports the node
+    /// as not ready before it. `None` if the node is no voter, or runs no lease server.
+    #[must_use]
+    pub fn votes_from(&self) -> Option<Instant> {
+        self.services.get()?.processes.votes_from()
     }
 
     /// The links of this node in the tree that broadcasts of `root` take at present

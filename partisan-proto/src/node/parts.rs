@@ -145,7 +145,11 @@ impl Parts<'_> {
                 ProcessMessage::Abandon { birth, request } => {
                     services.calls(cx).abandoned(peer, birth, request);
                 }
-                signal if cx.routes.orders_signals(peer.node) => {
+                // After its goodbye a peer has no routes, and its last signals still arrive.
+                signal
+                    if cx.routes.orders_signals(peer.node)
+                        || cx.routes.peer(peer.node).is_none() =>
+                {
                     let by = (peer, connection);
                     services.processes(cx).receive_in_order(cx, transport, by, signal);
                 }
@@ -167,6 +171,9 @@ impl Parts<'_> {
             }
             ControlMessage::Process(message) => {
                 self.services.processes(cx).receive(cx, transport, from, *message);
+            }
+            ControlMessage::Lease(message) => {
+                self.services.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
             ControlMessage::Flow(message) => {
@@ -340,6 +347,7 @@ impl Parts<'_> {
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
                 self.services.deliveries(cx).fire(cx, &mut self.transport, timer);
             }
+            Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
             Timer::Request(request) => {
                 self.services.calls(cx).fire(cx, &mut self.transport, request);
             }

@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acknowledgement, Bounded, DecodeError, FlowMessage, HyParViewMessage, PartitionMessage,
-    PlumtreeMessage, ProcessMessage, RelayMessage, ScampMessage, StarMessage, read_whole,
+    Acknowledgement, Bounded, DecodeError, FlowMessage, HyParViewMessage, LeaseMessage,
+    PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage, ScampMessage, StarMessage,
+    read_whole,
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
 
@@ -79,6 +80,9 @@ pub enum ControlMessage {
         /// The proof of the previous secret.
         previous: Box<Proof>,
     },
+    /// A message between lease servers. Sent only to peers with
+    /// [`FEATURE_LEASES`](super::FEATURE_LEASES).
+    Lease(Box<LeaseMessage>),
 }
 
 /// See [`ControlMessage::Confirm`].

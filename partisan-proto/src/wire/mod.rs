@@ -37,6 +37,7 @@ mod hash;
 mod header;
 mod hello;
 mod hyparview;
+mod lease;
 mod partition;
 mod plumtree;
 mod process;
@@ -84,6 +85,7 @@ pub use hyparview::{
     MAX_PATH, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority,
     Replace, Round, Shuffle, ShuffleReply, Switch, Verdict, Walk,
 };
+pub use lease::{FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
 pub use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,

@@ -447,6 +447,10 @@ fn control() -> BoxedStrategy<ControlMessage> {
             relay_message().prop_map(ControlMessage::Relay),
             partition_message().prop_map(ControlMessage::Partition),
             flow_message().prop_map(ControlMessage::Flow),
+            any::<(u64, bool, Vec<u8>)>().prop_map(|(round, is_answer, content)| {
+                let content = Bounded::from_first(content);
+                ControlMessage::Lease(Box::new(LeaseMessage { round, is_answer, content }))
+            }),
             any::<u64>().prop_map(|id| ControlMessage::Silent { node: NodeId::from_u64(id) }),
             (proof(), any::<Box<Proof>>()).prop_map(|(proof, previous)| {
                 let confirm = Box::new(Confirm { proof, spec: None, known: None });

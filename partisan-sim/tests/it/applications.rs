@@ -21,7 +21,7 @@ use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 
 /// Runs a few seeds with all faults, each twice, and compares the hashes.
 fn sweep(load: Load) {
-    for seed in 0..6 {
+    for seed in partisan_sim::tier::seeds(0..6) {
         let scenario = Scenario {
             seed,
             nodes: 3 + seed as usize % 3,
@@ -337,8 +337,7 @@ mod byte_streams {
 }
 
 mod the_leases {
-    use partisan_proto::processes::leases::LeaseReply;
-    use partisan_proto::types::write_whole;
+    use partisan_proto::wire::{Bounded, ControlMessage, LeaseMessage};
 
     use super::*;
 
@@ -351,10 +350,10 @@ mod the_leases {
     fn votes_that_are_given_twice_are_reported() {
         assert_eq!(found(leases::Trial::default(), clean), []);
         // Every answer to a request for a vote says yes.
-        let yes = write_whole(&LeaseReply::Done).unwrap();
         let agrees = move |flying: &InFlight<'_>| match flying.frame {
-            Frame::Reply { header, .. } => {
-                let frame = Frame::Reply { header: header.clone(), payload: yes.clone() };
+            Frame::Control(ControlMessage::Lease(answer)) if answer.is_answer => {
+                let yes = LeaseMessage { content: Bounded::from_first([3, 0, 0, 0]), ..**answer };
+                let frame = Frame::Control(ControlMessage::Lease(Box::new(yes)));
                 Verdict::Rewrite(Box::new(frame))
             }
             _ => Verdict::Pass,

@@ -144,7 +144,9 @@ impl EventLoop {
         }
         let told = notification.describe(|node| self.shared.name_of(node));
         match notification {
-            Notification::DuplicateName { .. } => tracing::error!(target: CLUSTER, "{told}"),
+            Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
+                tracing::error!(target: CLUSTER, "{told}")
+            }
             Notification::Removed { .. }
             | Notification::BroadcastsMissed { .. }
             | Notification::EncryptionFailed { .. }

@@ -50,6 +50,8 @@ pub(crate) fn all(all: &NodeCounters) -> Vec<Counter> {
     counters.extend(relays(&all.protocol));
     counters.extend(reliable(&all.protocol));
     counters.extend(calls(&all.protocol));
+    let killed = all.protocol.leases_lost;
+    counters.push(("leases_lost", "Processes killed because they lost a lease.", killed));
     counters
 }
 

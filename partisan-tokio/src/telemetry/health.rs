@@ -1,6 +1,7 @@
 //! Whether a node does its work.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::{CloseReason, Config, Incarnation, NodeOptions, Notification};
@@ -14,7 +15,7 @@ use crate::node::Node;
 #[non_exhaustive]
 pub enum HealthError {
     /// The node has stopped or is stopping.
-    #[error("the node has stopped")]
+    #[error("the node has stopped or is stopping")]
     Stopped,
     /// The event loop of the node has not answered within a second.
     #[error("the node has not answered within a second; its machine or its runtime is overloaded")]
@@ -30,6 +31,13 @@ pub enum HealthError {
     NotStored {
         /// The error of the operating system.
         error: String,
+    },
+    /// The node is a voter of leases and has just started. While it cannot vote, the stop of another voter
+    /// could end the majority and kill all holders.
+    #[error("the node votes on leases only in {left:.1?}; stop no other voter before that")]
+    NotVoting {
+        /// The time until it votes.
+        left: Duration,
     },
 }
 
@@ -48,7 +56,8 @@ impl Node {
 
     /// Whether the node is ready for the traffic of its application: it answers, and it was connected
     /// to its cluster at least once since its start, if it has one. A node that was ready stays so
-    /// when it loses its cluster.
+    /// when it loses its cluster. A voter of [leases](Node::leases) is not ready until it votes, and no
+    /// node is ready once it has begun to stop.
     ///
     /// # Errors
     /// [`HealthError`].
@@ -71,8 +80,19 @@ impl Sample {
 
     pub(crate) fn ready(&self) -> Result<(), HealthError> {
         self.answers()?;
+        if self.is_stopping {
+            return Err(HealthError::Stopped);
+        }
         let was_connected = self.counters.protocol.sessions > 0;
-        if self.is_alone() && !was_connected { Err(HealthError::Alone) } else { Ok(()) }
+        if self.is_alone() && !was_connected {
+            return Err(HealthError::Alone);
+        }
+        match self.status.as_ref().and_then(|status| status.votes_from) {
+            Some(from) if from > self.uptime => {
+                Err(HealthError::NotVoting { left: from - self.uptime })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn answers(&self) -> Result<(), HealthError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use partisan_proto::{ChannelId, ChannelName, Config, NodeId, PeerInfo};
+use partisan_proto::{ChannelId, ChannelName, Config, Instant, NodeId, PeerInfo};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -35,6 +35,7 @@ pub(crate) struct Sample {
     /// `None` if the event loop did not answer.
     pub(crate) status: Option<Status>,
     pub(crate) stopped: bool,
+    pub(crate) is_stopping: bool,
     /// Why the membership cannot be stored.
     pub(crate) not_stored: Option<String>,
     pub(crate) lost_company: bool,
@@ -71,6 +72,8 @@ pub(crate) struct Status {
     pub(crate) joins: usize,
     /// Calls of this node that wait for an answer, and requests that it has to answer.
     pub(crate) calls: (usize, usize),
+    /// The uptime from which the node votes on leases, if it is a voter.
+    pub(crate) votes_from: Option<Duration>,
 }
 
 impl Status {
@@ -80,7 +83,8 @@ impl Status {
         peers: Vec<NodeId>,
     ) -> Self {
         let peers = peers.into_iter().filter_map(|id| Some((id, core.peer(id)?)));
-        Self { peers: peers.collect(), joins: core.joins().len(), calls }
+        let votes_from = core.votes_from().map(|at| at.since(Instant::ZERO));
+        Self { peers: peers.collect(), joins: core.joins().len(), calls, votes_from }
     }
 }
 
@@ -112,6 +116,7 @@ impl Sample {
             mailboxes: shared.mailboxes.waiting(),
             status,
             stopped,
+            is_stopping: shared.is_stopping(),
             not_stored: shared.counters.persist_failures.last.lock().clone(),
             lost_company: shared.company.is_lost(view.instance.incarnation, &config),
             is_seeking: shared.seeking.load(Ordering::Relaxed) > 0,

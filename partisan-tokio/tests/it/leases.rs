@@ -2,15 +2,21 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use futures_util::future::join_all;
+use partisan_proto::processes::leases::{LEASE_SERVER, LeaseServer, MAX_LEASES};
+use partisan_sim::tier;
 use partisan_tokio::{
-    DriverConfig, ExitReason, LeaseError, LeaseOptions, Leases, LocalCluster, Node, NodeName,
-    ProcessId, SimulatedNetwork,
+    DriverConfig, ExitReason, HealthError, LeaseError, LeaseLoss, LeaseOptions, Leases,
+    LocalCluster, Node, NodeName, Notification, ProcessId, ProcessName, SendOptions,
+    SimulatedNetwork,
 };
 
-use crate::support::{DEADLINE, pass, soon};
+use crate::support::{DEADLINE, notified, pass, soon};
 
 /// The time between two attempts.
 const MOMENT: Duration = Duration::from_millis(50);
+const LENGTH: Duration = Duration::from_secs(3);
 
 async fn worker(node: &Node) -> ProcessId {
     let wait = |mut process: partisan_tokio::Process| async move {
@@ -85,4 +91,181 @@ async fn nodes_with_other_options_are_named() {
     node.leases(options.clone()).await.unwrap();
     let longer = options.length(Duration::from_secs(60));
     assert_eq!(node.leases(longer).await.unwrap_err(), LeaseError::OtherOptions(node.id()));
+}
+
+/// Nodes in a simulated network, all of which vote.
+struct Voters {
+    network: SimulatedNetwork,
+    cluster: LocalCluster,
+    options: LeaseOptions,
+    leases: Vec<Leases>,
+}
+
+impl Voters {
+    async fn start(seed: u64, count: usize) -> Self {
+        let network = SimulatedNetwork::new(seed);
+        let driver = DriverConfig { network: Some(network.clone()), ..DriverConfig::default() };
+        let cluster = LocalCluster::builder(count).driver(driver).start().await.unwrap();
+        cluster.join_all(DEADLINE).await.unwrap();
+        let names: Vec<NodeName> = cluster.nodes().iter().map(Node::name).collect();
+        let (options, mut leases) = (LeaseOptions::new(&names).length(LENGTH), Vec::new());
+        for node in cluster.nodes() {
+            leases.push(node.leases(options.clone()).await.unwrap());
+        }
+        pass(LENGTH).await;
+        Self { network, cluster, options, leases }
+    }
+
+    /// Starts a process on the first node that holds the lease `writer`.
+    async fn holder(&self) -> ProcessId {
+        let holder = worker(self.cluster.node(0)).await;
+        self.leases[0].acquire("writer", holder).await.unwrap();
+        holder
+    }
+
+    fn lives(&self, holder: ProcessId) -> bool {
+        self.cluster.node(0).processes().contains(&holder)
+    }
+
+    /// Lets the first node send to each other one as much as it can.
+    fn flood(&self) {
+        for other in &self.cluster.nodes()[1..] {
+            let (node, to) = (self.cluster.node(0).clone(), other.id());
+            let mut inbox = other.inbox().unwrap();
+            tokio::spawn(async move { while inbox.recv().await.is_some() {} });
+            self.network.slow(node.id(), to, Some(200_000));
+            let (bulk, options) = (Bytes::from(vec![7; 64 << 10]), SendOptions::default());
+            tokio::spawn(async move {
+                while node.send_bytes(to, bulk.clone(), &options).await.is_ok() {}
+            });
+        }
+    }
+
+    /// Waits until a process of the last node has the lease. The holder must have ended by then.
+    async fn take_over_from(&self, holder: ProcessId) {
+        let next = worker(self.cluster.nodes().last().unwrap()).await;
+        let leases = self.leases.last().unwrap();
+        soon(async {
+            while leases.acquire("writer", next).await.is_err() {
+                pass(MOMENT).await;
+            }
+        })
+        .await;
+        assert!(!self.lives(holder), "two processes hold the lease");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
+    let voters = Voters::start(1, 3).await;
+    let (node, holder) = (voters.cluster.node(0), voters.holder().await);
+    let mut events = node.events();
+    voters.flood();
+    pass(LENGTH * 3).await;
+    assert!(voters.lives(holder));
+
+    voters.cluster.nodes()[1..].iter().for_each(|other| voters.network.cut(node.id(), other.id()));
+    voters.take_over_from(holder).await;
+    let (name, reason) = (ProcessName::new("writer").unwrap(), LeaseLoss::NotRenewed);
+    let lost = Notification::LeaseLost { name, holder, reason };
+    notified(&mut events, |notification| *notification == lost).await;
+    assert_eq!(node.counters().named()["leases_lost"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_ends_without_the_help_of_its_lease_server() {
+    for reason in [LeaseLoss::NotRenewed, LeaseLoss::ServerEnded] {
+        let voters = Voters::start(2, 3).await;
+        let (node, holder) = (voters.cluster.node(0), voters.holder().await);
+        let mut events = node.events();
+        let server = (node.id(), ProcessName::new(LEASE_SERVER).unwrap());
+        match reason {
+            LeaseLoss::NotRenewed => node.server::<LeaseServer>(server).suspend().await.unwrap(),
+            _ => node.exit(server, ExitReason::Kill).await.unwrap(),
+        }
+        voters.take_over_from(holder).await;
+        let lost = Notification::LeaseLost { name: "writer".parse().unwrap(), holder, reason };
+        notified(&mut events, |notification| *notification == lost).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_simultaneous_candidates_one_wins_and_the_others_learn_which() {
+    for (count, silent) in [(2, 0), (3, 0), (5, 0), (3, 1), (5, 2)] {
+        let voters = Voters::start(3, count).await;
+        let (live, gone) = voters.cluster.nodes().split_at(count - silent);
+        gone.iter().for_each(|node| voters.network.crash(node.id()));
+        for round in 0..tier::pick(10, 100) {
+            let name = format!("job-{round}");
+            // Two candidates on each node.
+            let candidates = join_all(live.iter().chain(live).map(worker)).await;
+            let leases = voters.leases[..live.len()].iter().cycle();
+            let asking = leases.zip(&candidates).map(|(leases, it)| leases.acquire(&name, *it));
+            let results = join_all(asking).await;
+            let winner = results.iter().position(Result::is_ok).expect("one wins");
+            let taken = Err(LeaseError::Taken(candidates[winner]));
+            let losers = results.iter().filter(|result| **result == taken).count();
+            assert_eq!(losers, candidates.len() - 1, "{count} voters: {results:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_restart_that_waits_for_readiness_kills_no_holder() {
+    let mut voters = Voters::start(4, 3).await;
+    let holder = voters.holder().await;
+    for number in [1, 2] {
+        voters.cluster.node(number).shutdown().await;
+        voters.cluster.restart(number).await.unwrap();
+        let node = voters.cluster.node(number);
+        node.leases(voters.options.clone()).await.unwrap();
+        node.sync_join(voters.cluster.contact(0), DEADLINE).await.unwrap();
+        assert!(matches!(node.ready().await, Err(HealthError::NotVoting { .. })));
+        soon(async {
+            while node.ready().await.is_err() {
+                pass(MOMENT).await;
+            }
+        })
+        .await;
+    }
+    pass(LENGTH).await;
+    assert!(voters.lives(holder));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_check_of_a_holder_follows_virtual_time() {
+    let voters = Voters::start(5, 3).await;
+    let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
+    let mut lease = voters.leases[0].hold("writer", holder).await.unwrap();
+    assert!(lease.is_valid() && lease.remaining() < LENGTH);
+    pass(LENGTH).await;
+    assert!(!lease.is_valid());
+    assert_eq!(lease.check().await, Ok(()), "it was renewed meanwhile");
+
+    voters.cluster.nodes()[1..].iter().for_each(|other| voters.network.cut(node.id(), other.id()));
+    voters.take_over_from(holder).await;
+    assert_eq!(lease.check().await, Err(LeaseError::Ended(holder)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_leases_are_kept_and_given_back_together() {
+    let voters = Voters::start(6, 3).await;
+    let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
+    let names: Vec<String> =
+        (0..tier::pick(3000, MAX_LEASES)).map(|it| format!("user-{it}")).collect();
+    for names in names.chunks(1000) {
+        let results =
+            join_all(names.iter().map(|name| voters.leases[0].acquire(name, holder))).await;
+        assert_eq!(results.into_iter().find_map(Result::err), None);
+    }
+    let calls = node.counters().protocol.calls.asked;
+    pass(LENGTH).await;
+    assert!(voters.lives(holder));
+    assert_eq!(node.counters().protocol.calls.asked, calls, "renewals need no call each");
+
+    node.exit(holder, ExitReason::Kill).await.unwrap();
+    pass(LENGTH / 4).await;
+    for name in [&names[0], names.last().unwrap()] {
+        assert_eq!(voters.leases[1].holder(name).await, Ok(None));
+    }
 }

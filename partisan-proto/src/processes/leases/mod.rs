@@ -24,22 +24,39 @@
 //! **Promised**, whatever happens to nodes and connections:
 //! 1. At any time at most one process holds a lease. A holder that cannot renew its lease is killed
 //!    before another process can get it. This needs clocks that run at the same speed, within an eighth.
+//!    The node itself keeps the time of the kill, and tells of it with
+//!    [`Notification::LeaseLost`](crate::Notification::LeaseLost).
 //! 2. While more than half of the voters are live and connected to a node, its processes can get every
 //!    lease that is free. The lease of a process that ends is free at once; that of a node that dies,
 //!    after [`LeaseOptions::length`].
+//! 3. Of candidates that ask for a free lease at the same time, one gets it. [`LeaseReply::Taken`] names a
+//!    process that more than half of the voters have elected.
+//! 4. Votes travel on the membership connection, so the messages of the application do not delay them.
 //!
 //! **Not promised.** A process that does not return to its driver, or a machine that stops for a while,
 //! can go on with what it was doing after its lease has ended. So compare the time with that of
-//! [`LeaseReply::Held`] in each step that must not happen twice. Voters keep their votes in memory, so they give none for
+//! [`LeaseReply::Held`] in each step that must not happen twice; the clock of a node may stand still while
+//! its machine is suspended, so a driver must also compare it with the time of day. Voters keep their votes in memory, so they give none for
 //! the length of a lease after their start. Votes are not relayed: in overlays in which not all nodes are
-//! connected, choose voters to which all users are connected.
+//! connected, choose voters to which all users are connected. A node without
+//! [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel, and these promises do not
+//! cover its holders.
+//!
+//! **How it works.** A server asks all voters about many leases in one message, so the cost of keeping
+//! leases is linear in their number. If candidates split the votes, the one with the smallest identifier
+//! keeps its votes and asks again. The others give back theirs and ask again later.
 
+mod rounds;
 mod server;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod votes;
 
 pub use server::LeaseServer;
+pub use votes::MAX_VOTES;
+
+pub use crate::interface::LeaseLoss;
 
 use alloc::vec::Vec;
 
@@ -83,6 +100,28 @@ impl LeaseOptions {
     #[must_use]
     pub fn voters(&self) -> &[NodeId] {
         &self.voters
+    }
+
+    /// Returns how long a holder may work after it asked for the votes that it got. The rest of the length
+    /// makes up for clocks of other speeds.
+    #[must_use]
+    pub fn working_time(&self) -> Duration {
+        self.length * 7 / 8
+    }
+
+    fn kill_after(&self) -> Duration {
+        self.length * 3 / 4
+    }
+
+    /// The time at which a holder is killed whose last round began at `renewed`.
+    fn kill_at(&self, renewed: Instant) -> Instant {
+        renewed + self.kill_after()
+    }
+
+    /// Rounds a time down, so that renewals that are due at about the same time share a message.
+    fn slot(&self, at: Instant) -> Instant {
+        let width = u64::try_from((self.length / 32).as_nanos()).unwrap_or(u64::MAX).max(1);
+        Instant::from_nanos(at.as_nanos() / width * width)
     }
 }
 
@@ -129,13 +168,13 @@ pub enum LeaseReply {
     Taken(ProcessId),
     /// No process holds the lease, or the vote is free.
     Free,
-    /// Not enough voters answer.
+    /// Not enough voters can vote. A voter cannot while it has given [`MAX_VOTES`] votes.
     Unavailable,
     /// The process runs on another node: ask the server there.
     NotHere,
     /// A voter has other [`LeaseOptions`].
     OtherOptions(NodeId),
-    /// The processes of this node hold [`MAX_LEASES`] leases.
+    /// The processes of this node hold [`MAX_LEASES`] leases, or as many requests wait.
     Full,
 }
 

@@ -1,117 +1,77 @@
 //! The server of a node for leases.
 
+use alloc::collections::VecDeque;
+use alloc::vec;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 
-use super::votes::{Refused, Votes};
+use super::rounds::{Decision, Item, Kind, Rounds, Subject};
+use super::tally::Outcome;
+use super::votes::{Owner, Verdict};
 use super::{
     LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES, VoteRequest,
 };
-use crate::interface::Signal;
-use crate::processes::ActorContext;
+use crate::interface::{LeaseLoss, Signal};
 use crate::processes::behaviour::{
-    CallResult, Caller, GenServer, Info, Init, Next, PendingCalls, Protocol, ServerRef,
+    CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
-use crate::types::ordered::OrderedMap;
-use crate::types::{ExitReason, Instant, NodeId, ProcessId, ProcessName};
+use crate::processes::{ActorContext, Order};
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial};
+
+/// How long a candidate tries again while the votes are split, at most.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The shortest pause between two tries.
+const MIN_PAUSE: Duration = Duration::from_millis(2);
 
 /// Votes for processes of all nodes, and holds the leases of those of its own. See the
 /// [module](super).
 #[derive(Debug)]
 pub struct LeaseServer {
-    options: LeaseOptions,
-    votes: Votes,
-    held: OrderedMap<ProcessName, Lease>,
-    polls: OrderedMap<u64, Poll>,
-    last_poll: u64,
-    /// The questions to other voters, each with the number of its poll.
-    asked: PendingCalls<LeaseReply, (u64, NodeId)>,
-    /// The timer until the leases are looked at again. There is none while no lease is held.
-    timer: Option<u64>,
+    rounds: Rounds,
+    /// At most one process of this node asks for the votes of a name. So the end of one request never
+    /// gives back the votes of another.
+    claims: OrderedMap<ProcessName, Claim>,
+    monitors: OrderedMap<u64, ProcessName>,
+    /// What waits for a round of each kind, by the time at which it is due.
+    to_give_back: OrderedSet<(Instant, Subject)>,
+    to_renew: OrderedSet<(Instant, ProcessName)>,
+    to_acquire: OrderedSet<(Instant, ProcessName)>,
+    to_find: VecDeque<Item>,
+    /// The number of callers in all claims.
+    callers: usize,
+    /// The times of the timers that are set.
+    timers: OrderedSet<Instant>,
 }
 
-/// A lease of a process of this node.
+/// A lease that a process of this node holds or wants.
 #[derive(Debug)]
-struct Lease {
-    holder: ProcessId,
+struct Claim {
+    process: ProcessId,
     monitor: u64,
-    /// The start of the last poll that won. Votes are given after it, so they count for at least the length
-    /// of a lease from here on.
-    renewed: Instant,
-    /// The last poll that asked for votes.
-    attempt: u64,
+    /// Rounds up to this one do not count: their votes may have been given back.
+    after: u64,
+    /// The time of its entry in `to_renew` or `to_acquire`.
+    due: Instant,
+    state: State,
 }
 
-/// A question to all voters.
 #[derive(Debug)]
-struct Poll {
-    name: ProcessName,
-    purpose: Purpose,
-    began: Instant,
-    /// How many voters have not answered.
-    open: usize,
-    /// The votes that were given, or for [`Purpose::Find`], how many voters have given theirs to nobody.
-    granted: usize,
-    /// The processes that have votes of others.
-    holders: Vec<ProcessId>,
-    /// A voter that has other options.
-    differs: Option<NodeId>,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Purpose {
-    Acquire(ProcessId, Caller<LeaseReply>),
-    Renew(ProcessId),
-    Find(Caller<LeaseReply>),
-}
-
-impl Purpose {
-    /// The process for which votes are asked.
-    const fn candidate(&self) -> Option<ProcessId> {
-        match self {
-            Self::Acquire(process, _) | Self::Renew(process) => Some(*process),
-            Self::Find(_) => None,
-        }
-    }
-}
-
-/// The result of a poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    /// Enough votes were given or are free.
-    Won,
-    /// Another process has enough votes.
-    Taken(ProcessId),
-    Undecided,
-    /// Nobody can get enough votes any more.
-    Failed,
-}
-
-impl Poll {
-    fn count(&mut self, voter: NodeId, reply: LeaseReply) {
-        match reply {
-            LeaseReply::Done | LeaseReply::Free => self.granted += 1,
-            LeaseReply::Taken(holder) => self.holders.push(holder),
-            LeaseReply::OtherOptions(_) => self.differs = Some(voter),
-            _ => {}
-        }
-    }
-
-    fn outcome(&self, voters: usize) -> Outcome {
-        let needed = voters / 2 + 1;
-        let votes = |one: &ProcessId| self.holders.iter().filter(|other| *other == one).count();
-        let first = self.holders.iter().map(|holder| (votes(holder), *holder)).max();
-        match first {
-            _ if self.granted >= needed => Outcome::Won,
-            Some((votes, holder)) if votes >= needed => Outcome::Taken(holder),
-            first => {
-                let most = first.map_or(0, |(votes, _)| votes).max(self.granted);
-                let open = self.open > 0 && most + self.open >= needed;
-                if open { Outcome::Undecided } else { Outcome::Failed }
-            }
-        }
-    }
+enum State {
+    Candidate {
+        since: Instant,
+        tries: u32,
+        /// The requests for this name, each with its process.
+        callers: Vec<(ProcessId, Caller<LeaseReply>)>,
+    },
+    Holder {
+        /// The start of the last round that won.
+        renewed: Instant,
+    },
+    /// The voters gave the lease to another process, and the holder is being killed.
+    Lost,
 }
 
 impl LeaseServer {
@@ -119,13 +79,15 @@ impl LeaseServer {
     #[must_use]
     pub fn new(options: LeaseOptions) -> Self {
         Self {
-            options,
-            votes: Votes::default(),
-            held: OrderedMap::new(),
-            polls: OrderedMap::new(),
-            last_poll: 0,
-            asked: PendingCalls::new(),
-            timer: None,
+            rounds: Rounds::new(options),
+            claims: OrderedMap::new(),
+            monitors: OrderedMap::new(),
+            to_give_back: OrderedSet::new(),
+            to_renew: OrderedSet::new(),
+            to_acquire: OrderedSet::new(),
+            to_find: VecDeque::new(),
+            callers: 0,
+            timers: OrderedSet::new(),
         }
     }
 
@@ -135,249 +97,317 @@ impl LeaseServer {
         ServerRef::named(node, ProcessName::new(LEASE_SERVER).expect("the constant name is valid"))
     }
 
-    /// Asks all voters. Their answers end the poll.
-    fn poll(&mut self, cx: &mut ActorContext<'_>, name: ProcessName, purpose: Purpose) -> u64 {
-        self.last_poll += 1;
-        let (number, began, me) = (self.last_poll, cx.now(), cx.me().node);
-        let question = match purpose.candidate() {
-            Some(holder) => LeaseCall::Vote(VoteRequest {
-                name: name.clone(),
-                holder,
-                attempt: number,
-                options: self.options.clone(),
-            }),
-            None => LeaseCall::Voted(name.clone()),
-        };
-        let mut poll =
-            Poll { name, purpose, began, open: 0, granted: 0, holders: Vec::new(), differs: None };
-        for voter in self.options.voters.clone() {
-            if voter == me {
-                let reply = self.answer(cx, &question);
-                poll.count(voter, reply);
-            } else if let Ok(pending) =
-                Self::on(voter).call(cx, &question, Some(self.options.length / 4))
-            {
-                self.asked.push(pending, (number, voter));
-                poll.open += 1;
-            }
-        }
-        self.polls.insert(number, poll);
-        self.conclude(cx, number);
-        number
-    }
-
-    /// The answer of this node as a voter.
-    fn answer(&mut self, cx: &ActorContext<'_>, question: &LeaseCall) -> LeaseReply {
-        let now = cx.now();
-        match question {
-            LeaseCall::Compare(options) | LeaseCall::Vote(VoteRequest { options, .. })
-                if *options != self.options =>
-            {
-                LeaseReply::OtherOptions(cx.me().node)
-            }
-            LeaseCall::Compare(_) => LeaseReply::Done,
-            LeaseCall::Vote(VoteRequest { name, holder, attempt, options }) => {
-                match self.votes.ask(now, options.length, (name, *holder, *attempt)) {
-                    Ok(()) => LeaseReply::Done,
-                    Err(Refused::Taken(other)) => LeaseReply::Taken(other),
-                    Err(Refused::Young) => LeaseReply::Unavailable,
-                }
-            }
-            LeaseCall::Voted(name) => {
-                self.votes.holder(now, name).map_or(LeaseReply::Free, LeaseReply::Taken)
-            }
-            _ => LeaseReply::Unavailable,
-        }
-    }
-
-    /// Ends a poll if its result is certain.
-    fn conclude(&mut self, cx: &mut ActorContext<'_>, number: u64) {
-        let Some(poll) = self.polls.get(&number) else { return };
-        let outcome = poll.outcome(self.options.voters.len());
-        if outcome == Outcome::Undecided {
-            return;
-        }
-        let Some(poll) = self.polls.remove(&number) else { return };
-        self.asked.retain(cx, |(other, _)| *other != number);
-        match poll.purpose {
-            Purpose::Acquire(holder, caller) => {
-                let reply = match outcome {
-                    Outcome::Won => self.hold(cx, &poll, holder, number),
-                    _ => self.give_up(cx, &poll, holder, number),
-                };
-                caller.reply(cx, &reply);
-            }
-            Purpose::Renew(holder) => {
-                let lease = self.held.get_mut(&poll.name).filter(|lease| lease.holder == holder);
-                if let Some(lease) = lease.filter(|_| outcome == Outcome::Won) {
-                    lease.renewed = lease.renewed.max(poll.began);
-                }
-            }
-            Purpose::Find(caller) => {
-                let reply = match outcome {
-                    Outcome::Taken(holder) => LeaseReply::Taken(holder),
-                    Outcome::Won => LeaseReply::Free,
-                    Outcome::Undecided | Outcome::Failed => LeaseReply::Unavailable,
-                };
-                caller.reply(cx, &reply);
-            }
-        }
-    }
-
-    /// Holds a lease for which there are enough votes.
-    fn hold(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        poll: &Poll,
-        holder: ProcessId,
-        attempt: u64,
-    ) -> LeaseReply {
-        if self.is_late(cx, poll.began) {
-            return self.give_up(cx, poll, holder, attempt);
-        }
-        match self.held.get_mut(&poll.name) {
-            // The process asked twice.
-            Some(lease) if lease.holder == holder => {
-                lease.renewed = lease.renewed.max(poll.began);
-                lease.attempt = lease.attempt.max(attempt);
-                return self.reply_to_holder(cx, &poll.name);
-            }
-            // The holder before has not ended yet.
-            Some(_) => return self.give_up(cx, poll, holder, attempt),
-            None => {}
-        }
-        let monitor = cx.monitor(holder);
-        self.held
-            .insert(poll.name.clone(), Lease { holder, monitor, renewed: poll.began, attempt });
-        self.watch(cx);
-        self.reply_to_holder(cx, &poll.name)
-    }
-
-    /// Tells a holder until when it may work.
-    fn reply_to_holder(&self, cx: &ActorContext<'_>, name: &ProcessName) -> LeaseReply {
-        match self.held.get(name) {
-            // The rest of the time makes up for clocks of other speeds.
-            Some(lease) if !self.is_late(cx, lease.renewed) => {
-                LeaseReply::Held(lease.renewed + self.options.length * 7 / 8)
-            }
-            _ => LeaseReply::Unavailable,
-        }
-    }
-
-    /// Gives back the votes of an attempt that got too few. Otherwise two processes, each with half of the
-    /// votes, could block each other.
-    fn give_up(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        poll: &Poll,
-        holder: ProcessId,
-        attempt: u64,
-    ) -> LeaseReply {
-        self.give_back(cx, &poll.name, holder, attempt);
-        match (poll.differs, poll.holders.first()) {
-            (Some(voter), _) => LeaseReply::OtherOptions(voter),
-            (None, Some(other)) => LeaseReply::Taken(*other),
-            (None, None) => LeaseReply::Unavailable,
-        }
-    }
-
-    fn give_back(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        name: &ProcessName,
-        holder: ProcessId,
-        attempt: u64,
-    ) {
-        let news = LeaseCast::GiveBack(name.clone(), holder, attempt);
-        for voter in &self.options.voters {
-            if *voter == cx.me().node {
-                self.votes.give_back(name, holder, attempt);
-            } else {
-                // If the message is lost, the vote expires. Encoding it cannot fail.
-                _ = Self::on(*voter).cast(cx, &news);
-            }
-        }
-    }
-
-    /// Whether a lease that was renewed then ends so soon that its holder must be killed.
-    fn is_late(&self, cx: &ActorContext<'_>, renewed: Instant) -> bool {
-        cx.now() >= renewed + self.options.length * 3 / 4
-    }
-
-    fn watch(&mut self, cx: &mut ActorContext<'_>) {
-        if self.timer.is_none() && !self.held.is_empty() {
-            self.timer = Some(cx.send_after(self.options.length / 8, cx.me(), Bytes::new()));
-        }
-    }
-
-    /// Renews the leases, and kills holders whose leases end.
-    fn look(&mut self, cx: &mut ActorContext<'_>) {
-        let (now, length) = (cx.now(), self.options.length);
-        let mut renewed = Vec::new();
-        for (name, lease) in self.held.iter() {
-            if self.is_late(cx, lease.renewed) {
-                cx.exit(lease.holder, ExitReason::Kill);
-            } else if now >= lease.renewed + length / 4 {
-                renewed.push((name.clone(), lease.holder));
-            }
-        }
-        for (name, holder) in renewed {
-            let attempt = self.poll(cx, name.clone(), Purpose::Renew(holder));
-            if let Some(lease) = self.held.get_mut(&name) {
-                lease.attempt = attempt;
-            }
-        }
-        self.watch(cx);
-    }
-
-    /// Frees the lease of a process that has ended or does not need it.
-    fn free(&mut self, cx: &mut ActorContext<'_>, name: &ProcessName) {
-        if let Some(Lease { holder, monitor, attempt, .. }) = self.held.remove(name) {
-            cx.demonitor(monitor);
-            self.give_back(cx, name, holder, attempt);
-        }
-    }
-
+    /// Returns the reply, unless the caller has to wait for it.
     fn acquire(
         &mut self,
         cx: &mut ActorContext<'_>,
         (name, process): (ProcessName, ProcessId),
         caller: Caller<LeaseReply>,
-    ) -> CallResult<Self> {
+    ) -> Option<LeaseReply> {
         if (process.node, process.birth) != (cx.me().node, cx.me().birth) {
-            return CallResult::reply(LeaseReply::NotHere);
+            return Some(LeaseReply::NotHere);
         }
-        match self.held.get(&name).map(|lease| lease.holder) {
-            Some(holder) if holder == process => {
-                return CallResult::reply(self.reply_to_holder(cx, &name));
+        let (now, is_full) = (cx.now(), self.claims.len() >= MAX_LEASES);
+        match self.claims.get_mut(&name) {
+            Some(Claim { state: State::Holder { .. } | State::Lost, .. }) => {
+                return self.reply_about(now, &name, Some(process));
             }
-            Some(other) => return CallResult::reply(LeaseReply::Taken(other)),
-            None if self.held.len() + self.polls.len() >= MAX_LEASES => {
-                return CallResult::reply(LeaseReply::Full);
+            _ if self.callers >= MAX_LEASES => return Some(LeaseReply::Full),
+            Some(Claim { state: State::Candidate { callers, .. }, .. }) => {
+                callers.push((process, caller));
             }
-            None => {}
+            None if is_full => return Some(LeaseReply::Full),
+            None => {
+                let (monitor, after) = (cx.monitor(process), self.rounds.last());
+                let state =
+                    State::Candidate { since: now, tries: 0, callers: vec![(process, caller)] };
+                self.monitors.insert(monitor, name.clone());
+                self.to_acquire.insert((now, name.clone()));
+                self.claims.insert(name, Claim { process, monitor, after, due: now, state });
+            }
         }
-        self.poll(cx, name, Purpose::Acquire(process, caller));
-        CallResult::later()
+        self.callers += 1;
+        None
     }
 
-    fn holder(
+    /// What a process is told about a lease that is held on this node. `None` if it is not.
+    fn reply_about(
+        &self,
+        now: Instant,
+        name: &ProcessName,
+        asking: Option<ProcessId>,
+    ) -> Option<LeaseReply> {
+        let (claim, options) = (self.claims.get(name)?, &self.rounds.options);
+        Some(match claim.state {
+            State::Candidate { .. } => return None,
+            State::Holder { renewed } if now < options.kill_at(renewed) => {
+                match asking == Some(claim.process) {
+                    true => LeaseReply::Held(renewed + options.working_time()),
+                    false => LeaseReply::Taken(claim.process),
+                }
+            }
+            State::Holder { .. } | State::Lost => LeaseReply::Unavailable,
+        })
+    }
+
+    fn find(
         &mut self,
-        cx: &mut ActorContext<'_>,
+        now: Instant,
         name: ProcessName,
         caller: Caller<LeaseReply>,
-    ) -> CallResult<Self> {
-        if let Some(lease) = self.held.get(&name) {
-            return CallResult::reply(match self.is_late(cx, lease.renewed) {
-                true => LeaseReply::Unavailable,
-                false => LeaseReply::Taken(lease.holder),
-            });
+    ) -> Option<LeaseReply> {
+        let reply = self.reply_about(now, &name, None);
+        let reply = reply.or((self.to_find.len() >= MAX_LEASES).then_some(LeaseReply::Full));
+        if reply.is_none() {
+            self.to_find
+                .push_back((Subject { name, process: Serial::NODE, attempt: 0 }, Some(caller)));
         }
-        if self.polls.len() >= MAX_LEASES {
-            return CallResult::reply(LeaseReply::Full);
+        reply
+    }
+
+    fn release(&mut self, cx: &mut ActorContext<'_>, name: ProcessName, process: ProcessId) {
+        if let Some(claim) = self.claims.get(&name).filter(|claim| claim.process == process) {
+            cx.demonitor(claim.monitor);
+            self.withdraw(cx, &name);
         }
-        self.poll(cx, name, Purpose::Find(caller));
-        CallResult::later()
+        if (process.node, process.birth) == (cx.me().node, cx.me().birth) {
+            Order::Release(process.serial, name).give(cx);
+        }
+    }
+
+    /// Ends the claim of a process that has ended or does not need the lease. The next process that waits
+    /// for the name takes its place.
+    fn withdraw(&mut self, cx: &mut ActorContext<'_>, name: &ProcessName) {
+        let owner = self.claims.get(name).map(|claim| claim.process);
+        for (process, caller) in self.remove(cx.now(), name) {
+            let reply = match Some(process) == owner {
+                true => Some(LeaseReply::Unavailable),
+                false => self.acquire(cx, (name.clone(), process), caller),
+            };
+            if let Some(reply) = reply {
+                caller.reply(cx, &reply);
+            }
+        }
+    }
+
+    /// Removes a claim and gives back its votes. Returns the requests that wait for it.
+    fn remove(&mut self, now: Instant, name: &ProcessName) -> Vec<(ProcessId, Caller<LeaseReply>)> {
+        let Some(claim) = self.claims.remove(name) else { return Vec::new() };
+        self.monitors.remove(&claim.monitor);
+        self.to_renew.remove(&(claim.due, name.clone()));
+        self.to_acquire.remove(&(claim.due, name.clone()));
+        let options = &self.rounds.options;
+        let (at, callers) = match claim.state {
+            State::Candidate { callers, .. } => (now, callers),
+            // A killed task may finish its step, and was told that it may work until then.
+            State::Holder { renewed } if now >= options.kill_at(renewed) => {
+                (renewed + options.working_time(), Vec::new())
+            }
+            State::Holder { .. } | State::Lost => (now, Vec::new()),
+        };
+        self.give_back(at, name, claim.process);
+        self.callers -= callers.len();
+        callers
+    }
+
+    /// Gives back the votes of all rounds so far. If too many wait for that, these votes expire instead.
+    fn give_back(&mut self, at: Instant, name: &ProcessName, process: ProcessId) {
+        if self.to_give_back.len() < MAX_LEASES {
+            let (name, process, attempt) = (name.clone(), process.serial, self.rounds.last());
+            self.to_give_back.insert((at, Subject { name, process, attempt }));
+        }
+    }
+
+    /// Acts on the results of rounds, begins the rounds that are due, and sets the timer.
+    fn run(&mut self, cx: &mut ActorContext<'_>) {
+        const KINDS: [Kind; 4] = [Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find];
+        self.rounds.expire(cx.now());
+        self.take_decisions(cx);
+        while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
+            self.take_decisions(cx);
+        }
+        let due = [
+            (Kind::GiveBack, self.to_give_back.first().map(|(at, _)| *at)),
+            (Kind::Renew, self.to_renew.first().map(|(at, _)| *at)),
+            (Kind::Acquire, self.to_acquire.first().map(|(at, _)| *at)),
+        ];
+        let due =
+            due.into_iter().filter_map(|(kind, at)| at.filter(|_| self.rounds.can_begin(kind)));
+        self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
+        if let Some(at) = due.chain(self.rounds.timeout()).min()
+            && self.timers.first().is_none_or(|first| at < *first)
+        {
+            self.timers.insert(at);
+            cx.send_at(at, cx.me(), Bytes::new());
+        }
+    }
+
+    /// Begins a round with what is due. Returns `false` if nothing is.
+    fn begin(&mut self, cx: &mut ActorContext<'_>, kind: Kind) -> bool {
+        let (now, options) = (cx.now(), &self.rounds.options);
+        // The next try of a renewal does not wait for the end of this one.
+        let (retry, kill_after) = (options.slot(now + options.length / 8), options.kill_after());
+        let Self { rounds, claims, to_give_back, to_renew, to_acquire, to_find, .. } = self;
+        let item = |name, process: ProcessId| {
+            (Subject { name, process: process.serial, attempt: 0 }, None)
+        };
+        rounds.begin(cx, kind, || match kind {
+            Kind::GiveBack => pop_due(to_give_back, now).map(|subject| (subject, None)),
+            Kind::Find => to_find.pop_front(),
+            Kind::Acquire => {
+                let name = pop_due(to_acquire, now)?;
+                let process = claims.get(&name)?.process;
+                Some(item(name, process))
+            }
+            Kind::Renew => loop {
+                let name = pop_due(to_renew, now)?;
+                let claim = claims.get_mut(&name)?;
+                if matches!(claim.state, State::Holder { renewed } if now < renewed + kill_after) {
+                    claim.due = retry;
+                    to_renew.insert((retry, name.clone()));
+                    break Some(item(name, claim.process));
+                }
+            },
+        })
+    }
+
+    fn take_decisions(&mut self, cx: &mut ActorContext<'_>) {
+        let mut renewed: OrderedMap<Instant, Vec<_>> = OrderedMap::new();
+        for Decision { kind, round, began, item, outcome } in mem::take(&mut self.rounds.decisions)
+        {
+            let (Subject { name, process, .. }, caller) = item;
+            let counts = |claim: &Claim| claim.process.serial == process && round > claim.after;
+            match (kind, caller) {
+                (Kind::Find, Some(caller)) => caller.reply(cx, &reply_of(outcome)),
+                _ if !self.claims.get(&name).is_some_and(counts) => {}
+                (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
+                (Kind::Renew, _) => {
+                    if self.on_renew_result(cx, &name, began, outcome) {
+                        renewed.entry(began).or_default().push((process, name));
+                    }
+                }
+                (Kind::GiveBack | Kind::Find, _) => {}
+            }
+        }
+        for (began, leases) in renewed {
+            Order::KillAt(self.rounds.options.kill_at(began), leases).give(cx);
+        }
+    }
+
+    /// Returns whether the lease lasts longer now.
+    fn on_renew_result(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        began: Instant,
+        outcome: Outcome,
+    ) -> bool {
+        let Some(claim) = self.claims.get_mut(name) else { return false };
+        let State::Holder { renewed } = claim.state else { return false };
+        match outcome {
+            Outcome::Won if began > renewed && cx.now() < self.rounds.options.kill_at(renewed) => {
+                self.hold(name, began);
+                return true;
+            }
+            // The clock of this node has stood still, as it does while a machine is suspended.
+            Outcome::Taken(other) => {
+                claim.state = State::Lost;
+                Order::Kill(claim.process.serial, name.clone(), LeaseLoss::Taken(other)).give(cx);
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Notes that a round that began at this time has won. Returns the state before.
+    fn hold(&mut self, name: &ProcessName, began: Instant) -> Option<State> {
+        let (claim, options) = (self.claims.get_mut(name)?, &self.rounds.options);
+        self.to_renew.remove(&(claim.due, name.clone()));
+        claim.due = options.slot(began + options.length / 4);
+        self.to_renew.insert((claim.due, name.clone()));
+        Some(mem::replace(&mut claim.state, State::Holder { renewed: began }))
+    }
+
+    fn on_acquire_result(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        began: Instant,
+        outcome: Outcome,
+    ) {
+        let Some(claim) = self.claims.get(name) else { return };
+        let (now, process, monitor) = (cx.now(), claim.process, claim.monitor);
+        let kill_at = self.rounds.options.kill_at(began);
+        let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
+        // Whether the candidate gives way to a rival, if it tries again.
+        let yields = match outcome {
+            Outcome::Won if now < kill_at => {
+                Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
+                if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
+                    self.callers -= callers.len();
+                    for (asking, caller) in callers {
+                        let reply = self.reply_about(now, name, Some(asking));
+                        caller.reply(cx, &reply.unwrap_or(LeaseReply::Unavailable));
+                    }
+                }
+                return;
+            }
+            Outcome::Split(rival) => Some(rival.is_holder || rival.process < process),
+            // That process has no claim any more, so its votes are about to be free.
+            Outcome::Taken(other) if is_here(other) => Some(false),
+            _ => None,
+        };
+        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began), yields)) {
+            return;
+        }
+        let reply = match outcome {
+            Outcome::Taken(other) if !is_here(other) => LeaseReply::Taken(other),
+            Outcome::OtherOptions(voter) => LeaseReply::OtherOptions(voter),
+            _ => LeaseReply::Unavailable,
+        };
+        cx.demonitor(monitor);
+        self.remove(now, name).into_iter().for_each(|(_, caller)| caller.reply(cx, &reply));
+    }
+
+    /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps
+    /// its votes and asks again first. The others give back theirs, so it wins.
+    fn try_again(
+        &mut self,
+        now: Instant,
+        name: &ProcessName,
+        took: Duration,
+        yields: bool,
+    ) -> bool {
+        let length = self.rounds.options.length;
+        let Some(claim) = self.claims.get_mut(name) else { return false };
+        let State::Candidate { since, tries, .. } = &mut claim.state else { return false };
+        *tries += 1;
+        if *tries > 2 && now.since(*since) >= PATIENCE.min(length / 2) {
+            return false;
+        }
+        let pause = took.max(MIN_PAUSE * *tries).min(length / 32);
+        claim.due = now + pause * if yields { 4 } else { 1 };
+        claim.after = self.rounds.last();
+        self.to_acquire.insert((claim.due, name.clone()));
+        let process = claim.process;
+        if yields {
+            self.give_back(now, name, process);
+        }
+        true
+    }
+
+    /// The answer of this node as a voter that is asked with a call.
+    fn vote(&mut self, cx: &ActorContext<'_>, request: &VoteRequest) -> LeaseReply {
+        let VoteRequest { name, holder, attempt, options } = request;
+        if *options != self.rounds.options {
+            return LeaseReply::OtherOptions(cx.me().node);
+        }
+        let owner = Owner { process: *holder, attempt: *attempt, is_holder: false };
+        match self.rounds.votes.ask(cx.now(), name, owner) {
+            Verdict::Yes => LeaseReply::Done,
+            Verdict::Taken(other) => LeaseReply::Taken(other.process),
+            Verdict::Unavailable | Verdict::OtherOptions => LeaseReply::Unavailable,
+        }
     }
 }
 
@@ -391,7 +421,7 @@ impl GenServer for LeaseServer {
     type Continue = ();
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
-        self.votes.start(cx.now(), self.options.length);
+        self.rounds.start(cx);
         Init::Run(Next::Wait)
     }
 
@@ -401,57 +431,68 @@ impl GenServer for LeaseServer {
         caller: Caller<LeaseReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
-        match call {
+        let reply = match call {
             LeaseCall::Acquire(name, process) => self.acquire(cx, (name, process), caller),
             LeaseCall::Release(name, process) => {
-                if self.held.get(&name).is_some_and(|lease| lease.holder == process) {
-                    self.free(cx, &name);
-                }
-                CallResult::reply(LeaseReply::Done)
+                self.release(cx, name, process);
+                Some(LeaseReply::Done)
             }
-            LeaseCall::Holder(name) => self.holder(cx, name, caller),
-            LeaseCall::Compare(_) | LeaseCall::Vote(_) | LeaseCall::Voted(_) => {
-                CallResult::reply(self.answer(cx, &call))
+            LeaseCall::Holder(name) => self.find(cx.now(), name, caller),
+            LeaseCall::Compare(options) if options == self.rounds.options => Some(LeaseReply::Done),
+            LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
+            LeaseCall::Vote(request) => Some(self.vote(cx, &request)),
+            LeaseCall::Voted(name) => {
+                let owner = self.rounds.votes.owner(cx.now(), &name);
+                Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
             }
-        }
+        };
+        self.run(cx);
+        reply.map_or_else(CallResult::later, CallResult::reply)
     }
 
     fn handle_cast(&mut self, cast: LeaseCast, _: &mut ActorContext<'_>) -> Next<Self> {
         let LeaseCast::GiveBack(name, holder, attempt) = cast;
-        self.votes.give_back(&name, holder, attempt);
+        self.rounds.votes.give_back(&name, holder, attempt);
         Next::Wait
     }
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         match info {
-            Info::Signal(Signal::Timer { number, .. }) if self.timer == Some(number) => {
-                self.timer = None;
-                self.look(cx);
-            }
             Info::Signal(Signal::Down { number, .. }) => {
-                let ended = self.held.iter().find(|(_, lease)| lease.monitor == number);
-                if let Some(name) = ended.map(|(name, _)| name.clone()) {
-                    self.free(cx, &name);
+                if let Some(name) = self.monitors.remove(&number) {
+                    self.withdraw(cx, &name);
                 }
             }
-            Info::Signal(signal) => {
-                if let Some(((number, voter), reply)) = self.asked.take(&signal) {
-                    if let Some(poll) = self.polls.get_mut(&number) {
-                        poll.open -= 1;
-                        poll.count(voter, reply.unwrap_or(LeaseReply::Unavailable));
-                    }
-                    self.conclude(cx, number);
-                }
-            }
+            Info::Signal(signal) => self.rounds.on_signal(cx, &signal),
             Info::Message { .. } => {}
         }
+        self.run(cx);
         Next::Wait
     }
 
-    /// The holders must not outlive the server that renews their leases.
+    /// The node kills the holders that are left. Their votes expire, because a killed task may finish its
+    /// step. All other votes are given back.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
-        for lease in self.held.values() {
-            cx.exit(lease.holder, ExitReason::Kill);
+        for (name, claim) in mem::take(&mut self.claims) {
+            if matches!(claim.state, State::Candidate { .. }) {
+                self.give_back(cx.now(), &name, claim.process);
+            }
         }
+        while self.begin(cx, Kind::GiveBack) {}
+    }
+}
+
+/// Removes the first entry of a queue if it is due.
+fn pop_due<T: Ord>(queue: &mut OrderedSet<(Instant, T)>, now: Instant) -> Option<T> {
+    queue.first().filter(|(at, _)| *at <= now)?;
+    queue.pop_first().map(|(_, entry)| entry)
+}
+
+/// The reply to [`LeaseCall::Holder`].
+const fn reply_of(outcome: Outcome) -> LeaseReply {
+    match outcome {
+        Outcome::Won => LeaseReply::Free,
+        Outcome::Taken(holder) => LeaseReply::Taken(holder),
+        _ => LeaseReply::Unavailable,
     }
 }

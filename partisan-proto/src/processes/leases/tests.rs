@@ -1,14 +1,17 @@
-//! Tests of the votes and of one server. The simulator tests many servers with faults.
+//! Tests of the votes and of one server, whose voters take calls as those of older nodes do. Tests on
+//! whole nodes are in `partisan-tokio` and in the simulator.
 
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
-use super::votes::{Refused, Votes};
+use super::rounds::{Kind, Question, Subject};
+use super::tally::{Outcome, Tally};
+use super::votes::{Owner, Verdict, Votes};
 use super::*;
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Solo};
-use crate::types::{CallError, ExitReason, Incarnation, Instant, Serial, write_whole};
+use crate::types::{CallError, ExitReason, Incarnation, Instant, ReplyTo, Serial, write_whole};
 
 const LENGTH: Duration = Duration::from_secs(8);
 
@@ -25,139 +28,206 @@ fn process(number: u64) -> ProcessId {
     ProcessId { node, birth: Incarnation(1), serial: Serial(1) }
 }
 
-#[test]
-fn a_vote_belongs_to_one_process_until_it_expires() {
-    let (mut votes, name) = (Votes::default(), name());
-    let ask = |votes: &mut Votes, seconds, holder, attempt| {
-        votes.ask(at(seconds), LENGTH, (&name, process(holder), attempt))
-    };
-    votes.start(at(5), LENGTH);
-    assert_eq!(ask(&mut votes, 12, 1, 1), Err(Refused::Young), "it may have voted before");
-    assert_eq!(ask(&mut votes, 13, 1, 1), Ok(()));
-    assert_eq!(ask(&mut votes, 15, 1, 2), Ok(()), "the holder may renew it");
-    assert_eq!(ask(&mut votes, 22, 2, 1), Err(Refused::Taken(process(1))));
-    assert_eq!(ask(&mut votes, 23, 2, 1), Ok(()));
-    votes.give_back(&name, process(2), 0);
-    votes.give_back(&name, process(1), 9);
-    assert_eq!(votes.holder(at(24), &name), Some(process(2)), "this was for others");
-    votes.give_back(&name, process(2), 1);
-    assert_eq!(votes.holder(at(24), &name), None);
+fn candidate(number: u64, attempt: u64) -> Owner {
+    Owner { process: process(number), attempt, is_holder: false }
 }
 
-/// The server of node 1, which is not a voter, with three voters.
+fn holder(number: u64, attempt: u64) -> Owner {
+    Owner { is_holder: true, ..candidate(number, attempt) }
+}
+
+#[test]
+fn a_vote_belongs_to_one_process_until_it_expires() {
+    let (mut votes, name) = (Votes::new(at(5), LENGTH, 1), name());
+    let young = votes.ask(at(12), &name, candidate(1, 1));
+    assert_eq!(young, Verdict::Unavailable, "it may have voted before");
+    assert_eq!(votes.ask(at(13), &name, candidate(1, 1)), Verdict::Yes);
+    assert_eq!(votes.ask(at(15), &name, holder(1, 2)), Verdict::Yes);
+    assert_eq!(votes.ask(at(22), &name, candidate(2, 1)), Verdict::Taken(holder(1, 2)));
+    assert_eq!(votes.ask(at(23), &name, candidate(2, 1)), Verdict::Yes);
+    votes.give_back(&name, process(2), 0);
+    votes.give_back(&name, process(1), 9);
+    assert_eq!(votes.owner(at(24), &name), Some(candidate(2, 1)), "this was for others");
+    let other = ProcessName::new("other").unwrap();
+    assert_eq!(votes.ask(at(24), &other, candidate(1, 3)), Verdict::Unavailable, "the limit");
+    votes.give_back(&name, process(2), 1);
+    assert_eq!(votes.ask(at(24), &other, candidate(1, 3)), Verdict::Yes);
+}
+
+#[test]
+fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
+    let (mut votes, name) = (Votes::new(at(0), LENGTH, 1), name());
+    votes.ask(at(9), &name, candidate(1, 2));
+    votes.ask(at(9), &name, candidate(1, 1));
+    votes.give_back(&name, process(1), 1);
+    assert_eq!(votes.owner(at(9), &name), Some(candidate(1, 2)));
+}
+
+#[test]
+fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
+    let (mut votes, name) = (Votes::new(at(0), LENGTH, 1), name());
+    votes.ask(at(9), &name, candidate(2, 1));
+    assert_eq!(votes.ask(at(9), &name, holder(1, 5)), Verdict::Taken(candidate(2, 1)));
+    votes.give_back(&name, process(2), 1);
+    assert_eq!(votes.ask(at(9), &name, candidate(3, 1)), Verdict::Taken(holder(1, 5)));
+}
+
+#[test]
+fn only_an_elected_process_is_named() {
+    let outcome = |verdicts: [Verdict; 3]| {
+        let mut tally = Tally::default();
+        verdicts.into_iter().for_each(|verdict| tally.count(NodeId::from_u64(1), verdict));
+        tally.outcome(3, false).unwrap()
+    };
+    let (yes, taken) = (Verdict::Yes, Verdict::Taken);
+    let (first, again) = (taken(candidate(1, 1)), taken(candidate(1, 2)));
+    assert_eq!(outcome([yes, first, first]), Outcome::Taken(process(1)));
+    assert_eq!(outcome([yes, first, taken(holder(1, 2))]), Outcome::Taken(process(1)));
+    assert_eq!(outcome([yes, first, again]), Outcome::Split(candidate(1, 1)));
+    assert_eq!(outcome([yes, taken(candidate(2, 1)), first]), Outcome::Split(candidate(1, 1)));
+    assert_eq!(outcome([Verdict::Unavailable, Verdict::Unavailable, first]), Outcome::Unavailable);
+}
+
+/// Other nodes read these bytes.
+#[test]
+fn questions_and_verdicts_keep_their_encoding() {
+    let options = LeaseOptions { voters: vec![NodeId::from_u64(2)], length: LENGTH };
+    let subject = Subject { name: ProcessName::new("w").unwrap(), process: Serial(5), attempt: 6 };
+    for (number, kind) in (0..).zip([Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find]) {
+        let (options, subjects) = (options.clone(), vec![subject.clone()]);
+        let question = Question { kind, options, birth: Incarnation(3), subjects };
+        assert_eq!(write_whole(&question).unwrap()[..], [number, 1, 2, 8, 0, 3, 1, 1, b'w', 5, 6]);
+    }
+    let taken = Verdict::Taken(holder(7, 9));
+    let verdicts = vec![Verdict::Yes, taken, Verdict::Unavailable, Verdict::OtherOptions];
+    assert_eq!(write_whole(&verdicts).unwrap()[..], [4, 0, 1, 7, 1, 1, 9, 1, 2, 3]);
+}
+
+/// The server of node 1.
 struct Server(Solo<ServerProcess<LeaseServer>>);
 
 impl Server {
-    fn start() -> Self {
-        let options =
-            LeaseOptions { voters: [2, 3, 4].map(NodeId::from_u64).into(), length: LENGTH };
+    fn start(voters: &[u64]) -> Self {
+        let voters = voters.iter().copied().map(NodeId::from_u64).collect();
+        let options = LeaseOptions { voters, length: LENGTH };
         Self(Solo::start(ServerProcess::new(LeaseServer::new(options))))
     }
 
-    fn holder(&self) -> ProcessId {
-        self.0.other()
-    }
-
-    fn ask(&mut self, call: &LeaseCall) -> crate::types::ReplyTo {
+    fn ask(&mut self, call: &LeaseCall) -> ReplyTo {
         let request = self.0.request(ServerRef::<LeaseServer>::write_call(call).unwrap());
         self.0.run();
         request
     }
 
-    fn reply(&mut self, request: crate::types::ReplyTo) -> Option<LeaseReply> {
+    fn acquire(&mut self) -> ReplyTo {
+        self.ask(&LeaseCall::Acquire(name(), self.0.other()))
+    }
+
+    fn reply(&mut self, request: ReplyTo) -> Option<LeaseReply> {
         let reply = self.0.take_reply(request)?.unwrap();
         Some(ServerRef::<LeaseServer>::read_reply(&reply).unwrap())
     }
 
-    /// The numbers of the calls since the last look, and whether a process was killed.
-    fn effects(&mut self) -> (Vec<u64>, bool) {
-        let (mut calls, mut killed) = (vec![], false);
+    /// Since the last look: the numbers of the calls and of the monitors, and how many casts were sent.
+    fn effects(&mut self) -> (Vec<u64>, Vec<u64>, usize) {
+        let (mut calls, mut monitors, mut casts) = (vec![], vec![], 0);
         for effect in self.0.take_effects() {
             match effect {
                 Effect::Act(ProcessAct::Call { number, .. }) => calls.push(number),
-                Effect::Act(ProcessAct::Exit { reason: ExitReason::Kill, .. }) => killed = true,
+                Effect::Act(ProcessAct::Monitor { number, .. }) => monitors.push(number),
+                Effect::Send(_) => casts += 1,
                 _ => {}
             }
         }
-        (calls, killed)
+        (calls, monitors, casts)
     }
 
-    fn answer(&mut self, number: u64, reply: Option<LeaseReply>) {
-        let result = match reply {
-            Some(reply) => Ok(write_whole(&reply).unwrap()),
-            None => Err(CallError::NoConnection),
-        };
-        self.0.signal(Signal::Answer { number, result });
-        self.0.run();
+    fn answer(&mut self, calls: Vec<u64>, replies: [Option<LeaseReply>; 3]) {
+        assert_eq!(calls.len(), 3);
+        for (number, reply) in calls.into_iter().zip(replies) {
+            let result = reply.map(|it| write_whole(&it).unwrap()).ok_or(CallError::NoConnection);
+            self.0.signal(Signal::Answer { number, result });
+            self.0.run();
+        }
     }
 }
+
+const YES: Option<LeaseReply> = Some(LeaseReply::Done);
 
 #[test]
 fn two_of_three_votes_are_enough_and_one_is_not() {
-    let mut server = Server::start();
-    let acquire = LeaseCall::Acquire(name(), server.holder());
+    let mut server = Server::start(&[2, 3, 4]);
+    let (taken, differs) =
+        (LeaseReply::Taken(process(9)), LeaseReply::OtherOptions(NodeId::from_u64(2)));
     for (replies, expected) in [
-        ([None, Some(LeaseReply::Done), None], LeaseReply::Unavailable),
-        ([Some(LeaseReply::Taken(process(9))), None, None], LeaseReply::Taken(process(9))),
-        (
-            [Some(LeaseReply::OtherOptions(NodeId::from_u64(2))), None, None],
-            LeaseReply::OtherOptions(NodeId::from_u64(2)),
-        ),
-        (
-            [None, Some(LeaseReply::Done), Some(LeaseReply::Done)],
-            LeaseReply::Held(Instant::ZERO + LENGTH * 7 / 8),
-        ),
+        ([None, YES, None], LeaseReply::Unavailable),
+        ([Some(taken.clone()), None, None], LeaseReply::Unavailable),
+        ([Some(taken.clone()), YES, Some(taken.clone())], taken),
+        ([Some(differs.clone()), None, None], differs),
+        ([None, YES, YES], LeaseReply::Held(Instant::ZERO + LENGTH * 7 / 8)),
     ] {
-        let request = server.ask(&acquire);
-        let (calls, _) = server.effects();
-        assert_eq!(calls.len(), 3);
-        for (number, reply) in calls.into_iter().zip(replies) {
-            server.answer(number, reply);
-        }
+        let request = server.acquire();
+        let (calls, ..) = server.effects();
+        server.answer(calls, replies);
         assert_eq!(server.reply(request), Some(expected));
     }
     let request = server.ask(&LeaseCall::Holder(name()));
-    assert_eq!(server.reply(request), Some(LeaseReply::Taken(server.holder())));
+    assert_eq!(server.reply(request), Some(LeaseReply::Taken(server.0.other())));
 }
 
 #[test]
-fn a_holder_without_votes_is_killed_before_its_lease_ends() {
-    let mut server = Server::start();
-    server.ask(&LeaseCall::Acquire(name(), server.holder()));
-    for number in server.effects().0 {
-        server.answer(number, Some(LeaseReply::Done));
+fn a_second_request_shares_the_votes_of_the_first() {
+    let mut server = Server::start(&[2, 3, 4]);
+    let requests = [server.acquire(), server.acquire()];
+    let (calls, ..) = server.effects();
+    server.answer(calls, [YES, YES, None]);
+    for request in requests {
+        assert!(matches!(server.reply(request), Some(LeaseReply::Held(_))));
     }
-    let began = server.0.now();
-    let mut asked = 0;
-    loop {
-        server.0.advance(Duration::from_millis(100));
-        let (calls, killed) = server.effects();
-        asked += calls.len();
-        if killed {
-            break;
+    assert_eq!(server.effects(), (vec![], vec![], 0), "no vote is given back");
+}
+
+#[test]
+fn votes_that_were_given_back_do_not_count_for_the_next_request() {
+    let mut server = Server::start(&[2, 3, 4]);
+    let first = server.acquire();
+    let (calls, ..) = server.effects();
+    server.ask(&LeaseCall::Release(name(), server.0.other()));
+    assert_eq!(server.reply(first), Some(LeaseReply::Unavailable));
+    let second = server.acquire();
+    server.answer(calls, [YES, YES, YES]);
+    assert_eq!(server.reply(second), None);
+}
+
+#[test]
+fn the_votes_of_a_killed_holder_are_given_back_when_its_time_is_over() {
+    for (ends, given_back) in [(1, 1), (6, 7)] {
+        let mut server = Server::start(&[2, 3, 4]);
+        server.acquire();
+        let (calls, monitors, _) = server.effects();
+        server.answer(calls, [YES, YES, YES]);
+        server.0.advance(Duration::from_secs(ends));
+        let (target, reason) = (server.0.other().into(), ExitReason::Killed);
+        server.0.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
+        server.0.run();
+        while server.effects().2 != 3 {
+            assert!(server.0.now() < at(given_back));
+            server.0.advance(Duration::from_millis(100));
         }
-        assert!(server.0.now() < began + LENGTH);
+        assert_eq!(server.0.now(), at(given_back));
     }
-    assert!(asked >= 9, "it tried to renew the lease: {asked}");
-    assert!(server.0.now() + LENGTH / 8 <= began + LENGTH);
-    let request = server.ask(&LeaseCall::Holder(name()));
-    assert_eq!(server.reply(request), Some(LeaseReply::Unavailable));
 }
 
 #[test]
-fn the_lease_of_a_process_that_ends_is_given_back() {
-    let mut server = Server::start();
-    server.ask(&LeaseCall::Acquire(name(), server.holder()));
-    for number in server.effects().0 {
-        server.answer(number, Some(LeaseReply::Done));
+fn a_node_holds_as_many_leases_as_stated() {
+    let mut server = Server::start(&[1]);
+    server.0.advance(LENGTH);
+    for number in 0..=MAX_LEASES {
+        let name = ProcessName::new(&format!("{number:05}")).unwrap();
+        let request = server.ask(&LeaseCall::Acquire(name, server.0.other()));
+        let reply = server.reply(request).unwrap();
+        let held = LeaseReply::Held(at(15));
+        assert_eq!(reply, if number < MAX_LEASES { held } else { LeaseReply::Full });
+        server.0.take_effects();
     }
-    let monitor = server.0.take_effects().into_iter().find_map(|effect| match effect {
-        Effect::Act(ProcessAct::Monitor { number, .. }) => Some(number),
-        _ => None,
-    });
-    let (target, reason) = (server.holder().into(), ExitReason::Normal);
-    server.0.signal(Signal::Down { number: monitor.unwrap(), target, reason, tag: 0 });
-    server.0.run();
-    let sent = server.0.take_effects();
-    assert_eq!(sent.iter().filter(|effect| matches!(effect, Effect::Send(_))).count(), 3);
 }

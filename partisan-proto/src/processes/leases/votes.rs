@@ -1,67 +1,114 @@
 //! The votes of one node: which process may hold which lease, and until when.
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId, ProcessName};
 
+/// The most votes that a node has given at one time: the leases of 64 full nodes.
+pub const MAX_VOTES: usize = 1 << 22;
+
 /// The votes of one node. They are kept in memory only. A restarted node may have voted before its
 /// restart, so it gives no votes until all that it may have given have expired.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Votes {
+    length: Duration,
     /// The time from which on votes are given.
-    begin: Option<Instant>,
+    begin: Instant,
+    /// The time at which expired votes are removed next.
+    sweep: Instant,
     given: OrderedMap<ProcessName, Vote>,
+    /// Holders that were refused because a candidate had the vote. Each gets it next. Otherwise candidates
+    /// that take turns could keep a holder from this vote until it is killed.
+    next: OrderedMap<ProcessName, Vote>,
+    max: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Vote {
-    holder: ProcessId,
-    attempt: u64,
+    owner: Owner,
     until: Instant,
 }
 
-/// Why a vote is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
-    /// Another process has it.
-    Taken(ProcessId),
-    /// The node has started too recently.
-    Young,
+/// A process that has a vote, or asks for one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Owner {
+    pub(super) process: ProcessId,
+    /// The last attempt in which it asked.
+    pub(super) attempt: u64,
+    /// Whether it has asked as the holder of the lease.
+    pub(super) is_holder: bool,
+}
+
+/// What a voter says about one lease. The encoding is a part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Verdict {
+    /// The vote is given, or is free.
+    Yes,
+    /// Another process has the vote.
+    Taken(Owner),
+    /// The voter has just started, has given [`MAX_VOTES`], or did not answer.
+    Unavailable,
+    OtherOptions,
 }
 
 impl Votes {
-    /// Begins to count the time of silence after a start.
-    pub(super) fn start(&mut self, now: Instant, length: Duration) {
-        self.begin = Some(now + length);
+    /// Creates the votes of a node that starts now.
+    pub(super) fn new(now: Instant, length: Duration, max: usize) -> Self {
+        let (given, next, begin) = (OrderedMap::new(), OrderedMap::new(), now + length);
+        Self { length, begin, sweep: begin, given, next, max }
+    }
+
+    /// The time from which on votes are given.
+    pub(super) const fn begin(&self) -> Instant {
+        self.begin
     }
 
     /// Gives a vote for the length of a lease, or renews it.
-    pub(super) fn ask(
-        &mut self,
-        now: Instant,
-        length: Duration,
-        (name, holder, attempt): (&ProcessName, ProcessId, u64),
-    ) -> Result<(), Refused> {
-        if self.begin.is_none_or(|begin| now < begin) {
-            return Err(Refused::Young);
+    pub(super) fn ask(&mut self, now: Instant, name: &ProcessName, mut owner: Owner) -> Verdict {
+        if now < self.begin {
+            return Verdict::Unavailable;
         }
-        if let Some(other) = self.holder(now, name).filter(|other| *other != holder) {
-            return Err(Refused::Taken(other));
+        if now >= self.sweep {
+            self.sweep = now + self.length;
+            self.given.retain(|_, vote| now < vote.until);
+            self.next.retain(|_, vote| now < vote.until);
         }
-        self.given.retain(|_, vote| now < vote.until);
-        self.given.insert(name.clone(), Vote { holder, attempt, until: now + length });
-        Ok(())
+        let until = now + self.length;
+        match self.owner(now, name) {
+            Some(other) if other.process != owner.process => {
+                if owner.is_holder && !other.is_holder {
+                    self.next.insert(name.clone(), Vote { owner, until });
+                }
+                return Verdict::Taken(other);
+            }
+            // A request that comes late must not let the end of its attempt free the vote.
+            Some(before) if before.attempt > owner.attempt => owner = before,
+            None if self.given.len() >= self.max && !self.given.contains_key(name) => {
+                return Verdict::Unavailable;
+            }
+            _ => {}
+        }
+        self.given.insert(name.clone(), Vote { owner, until });
+        Verdict::Yes
     }
 
     /// The process that has the vote for a name.
-    pub(super) fn holder(&self, now: Instant, name: &ProcessName) -> Option<ProcessId> {
-        self.given.get(name).filter(|vote| now < vote.until).map(|vote| vote.holder)
+    pub(super) fn owner(&self, now: Instant, name: &ProcessName) -> Option<Owner> {
+        self.given.get(name).filter(|vote| now < vote.until).map(|vote| vote.owner)
     }
 
     /// Frees a vote, unless it was given for a later attempt.
-    pub(super) fn give_back(&mut self, name: &ProcessName, holder: ProcessId, attempt: u64) {
-        let same = |vote: &Vote| vote.holder == holder && vote.attempt <= attempt;
+    pub(super) fn give_back(&mut self, name: &ProcessName, process: ProcessId, attempt: u64) {
+        let same = |vote: &Vote| vote.owner.process == process && vote.owner.attempt <= attempt;
+        if self.next.get(name).is_some_and(same) {
+            self.next.remove(name);
+        }
         if self.given.get(name).is_some_and(same) {
-            self.given.remove(name);
+            match self.next.remove(name) {
+                Some(next) => self.given.insert(name.clone(), next),
+                None => self.given.remove(name),
+            };
         }
     }
 }

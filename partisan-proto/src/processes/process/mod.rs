@@ -1,6 +1,7 @@
 //! The processes of a node as its core knows them: names, monitors, links, timers and exit signals.
 
 mod actor;
+mod leasing;
 mod linking;
 mod links;
 mod listeners;
@@ -22,6 +23,8 @@ pub use solo::Solo;
 
 use core::hash::Hash;
 
+use self::leasing::Leasing;
+pub(crate) use self::leasing::{Mail, Order, VoterRoute};
 use self::links::Links;
 use self::listeners::Listeners;
 use self::membership::Membership;
@@ -35,6 +38,8 @@ use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
+use crate::processes::groups::GROUP_SERVER;
+use crate::processes::leases::LEASE_SERVER;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
@@ -57,6 +62,7 @@ pub(crate) struct Processes {
     membership: Membership,
     timers: SendLater,
     order: SignalOrder,
+    leasing: Leasing,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -82,6 +88,7 @@ impl Processes {
             membership: Membership::default(),
             timers: SendLater::default(),
             order: SignalOrder::default(),
+            leasing: Leasing::default(),
         }
     }
 
@@ -122,6 +129,20 @@ impl Processes {
     /// Returns the running process that is registered under a name.
     pub(crate) fn named(&self, name: &ProcessName) -> Option<Serial> {
         self.names.get(name).copied()
+    }
+
+    fn is_named(&self, serial: Serial, name: &str) -> bool {
+        let has_name = |process: &Process| process.names.iter().any(|own| own.as_str() == name);
+        self.table.get(&serial).is_some_and(has_name)
+    }
+
+    /// Whether a process is the lease server or the group server. These have limits of their own, and work
+    /// when the application has used up its monitors and timers.
+    fn is_library_server(&self, serial: Serial) -> bool {
+        let named =
+            |name| ProcessName::new(name).is_ok_and(|name| self.named(&name) == Some(serial));
+        let has_names = self.table.get(&serial).is_some_and(|process| !process.names.is_empty());
+        has_names && (named(LEASE_SERVER) || named(GROUP_SERVER))
     }
 
     /// Starts a process.
@@ -241,7 +262,13 @@ impl Processes {
         at: Instant,
         late: Late,
     ) {
-        if !self.timers.set(cx, TimerId { owner, number }, at, late) {
+        let timer = TimerId { owner, number };
+        if Order::is_target(&late.target, cx.me.instance.node) {
+            return self.on_lease_order(cx, transport, timer, &late.payload);
+        }
+        let is_full = self.timers.len() >= cx.config.processes.max_timers;
+        let has_room = !is_full || self.is_library_server(owner);
+        if !self.timers.set(cx, timer, at, late, has_room) {
             self.kill(cx, transport, owner, ExitReason::SystemLimit);
         }
     }
@@ -277,6 +304,7 @@ impl Processes {
             self.listeners.forget(serial);
             self.membership.forget_all(serial);
             self.timers.forget(cx, serial);
+            self.leasing.forget(cx, serial);
             for (monitor, watched) in self.watches.take_owned(serial) {
                 self.stop_watching(cx, monitor, &watched);
             }
@@ -526,6 +554,7 @@ impl Processes {
         self.membership.hash(hasher);
         self.timers.hash(hasher);
         self.order.hash(hasher);
+        self.leasing.hash(hasher);
     }
 }
 

@@ -47,7 +47,8 @@ impl Processes {
         let Some(target) = self.resolve(target) else {
             return Some(ExitReason::NoProcess);
         };
-        let limit = cx.config.processes.max_monitors;
+        let is_exempt = watcher.0 == cx.me.instance.node && self.is_library_server(watcher.1.owner);
+        let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
         let added = self.watchers.add(watcher, target, lane, limit);
         (!added).then_some(ExitReason::SystemLimit)
     }

@@ -16,6 +16,9 @@ impl Processes {
         transport: &mut impl Transport,
         change: &Change,
     ) {
+        if matches!(change, Change::PeerUp { .. } | Change::PeerDown { .. } | Change::Partitioned) {
+            self.leasing.on_routes_changed(cx);
+        }
         match change {
             Change::PeerUp { instance, spec, .. } => self.node_up(cx, *instance, spec),
             Change::PeerDown { instance, spec, reason, .. } => {

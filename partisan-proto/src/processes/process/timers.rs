@@ -22,7 +22,7 @@ pub(super) struct SendLater {
 }
 
 impl SendLater {
-    /// Sets a timer. Returns `false` if there are as many timers as are allowed. A timer of the
+    /// Sets a timer. Returns `false` if there is no room for it. A timer of the
     /// same number is left as it is.
     pub(super) fn set(
         &mut self,
@@ -30,11 +30,12 @@ impl SendLater {
         timer: TimerId,
         at: Instant,
         late: Late,
+        has_room: bool,
     ) -> bool {
         if self.waiting.contains_key(&timer) {
             return true;
         }
-        if self.waiting.len() >= cx.config.processes.max_timers {
+        if !has_room {
             return false;
         }
         self.waiting.insert(timer, late);

@@ -17,7 +17,8 @@ pub(super) type Watcher = (NodeId, MonitorId);
 /// The monitors on this node's processes, set by local processes and by those of peers.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Watchers {
-    monitors: OrderedMap<Watcher, (Serial, Lane)>,
+    /// The target, the lane of the notice, and whether the monitor counts toward the limit.
+    monitors: OrderedMap<Watcher, (Serial, Lane, bool)>,
     by_target: OrderedSet<(Serial, Watcher)>,
     /// The notices that the watcher has not confirmed: sent on a lane, or waiting for room there.
     unconfirmed: OrderedMap<Watcher, DownNotice>,
@@ -36,23 +37,25 @@ pub(super) struct DownNotice {
 
 impl Watchers {
     /// Adds a monitor. Returns `false` if its node has `limit` monitors already. A monitor that
-    /// exists is left as it is, and counts as added.
+    /// exists is left as it is, and counts as added. One without a limit is not counted.
     pub(super) fn add(
         &mut self,
         watcher: Watcher,
         target: Serial,
         lane: Lane,
-        limit: usize,
+        limit: Option<usize>,
     ) -> bool {
         if self.monitors.contains_key(&watcher) || self.unconfirmed.contains_key(&watcher) {
             return true;
         }
-        let count = self.counts.entry(watcher.0).or_default();
-        if *count >= limit {
-            return false;
+        if let Some(limit) = limit {
+            let count = self.counts.entry(watcher.0).or_default();
+            if *count >= limit {
+                return false;
+            }
+            *count += 1;
         }
-        *count += 1;
-        self.monitors.insert(watcher, (target, lane));
+        self.monitors.insert(watcher, (target, lane, limit.is_some()));
         self.by_target.insert((target, watcher));
         true
     }
@@ -68,9 +71,11 @@ impl Watchers {
 
     /// Removes a monitor that its watcher ended, or a notice that its watcher confirmed.
     pub(super) fn remove(&mut self, watcher: Watcher) {
-        if let Some((target, _)) = self.monitors.remove(&watcher) {
+        if let Some((target, _, is_counted)) = self.monitors.remove(&watcher) {
             self.by_target.remove(&(target, watcher));
-            self.uncount(watcher.0);
+            if is_counted {
+                self.uncount(watcher.0);
+            }
         }
         if self.unconfirmed.remove(&watcher).is_some() {
             self.uncount(watcher.0);
@@ -86,8 +91,10 @@ impl Watchers {
         let mut taken = Vec::with_capacity(watchers.len());
         for watcher in watchers {
             self.by_target.remove(&(target, watcher));
-            if let Some((_, lane)) = self.monitors.remove(&watcher) {
-                self.uncount(watcher.0);
+            if let Some((_, lane, is_counted)) = self.monitors.remove(&watcher) {
+                if is_counted {
+                    self.uncount(watcher.0);
+                }
                 taken.push((watcher, lane));
             }
         }

@@ -42,7 +42,7 @@ kinds! {
     Frame { Hello App Control Refuse Broadcast Relayed Signal Reliable Newest Request Reply }
     ControlMessage {
         Confirm Accept Ping Pong Goodbye Gossip HyParView Scamp Star Plumtree Relay Partition
-        Process Acknowledge Flow Silent ConfirmEither
+        Process Acknowledge Flow Silent ConfirmEither Lease
     }
     Role { Connector Acceptor }
     GoodbyeReason { Left Removed Stopping Requested NotWanted OtherManager }
@@ -129,6 +129,7 @@ fn kinds_in_control(message: &ControlMessage) -> Vec<Kind> {
         | ControlMessage::Ping { .. }
         | ControlMessage::Pong { .. }
         | ControlMessage::Acknowledge(_)
+        | ControlMessage::Lease(_)
         | ControlMessage::Silent { .. }
         | ControlMessage::ConfirmEither { .. } => {}
     }

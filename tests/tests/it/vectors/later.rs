@@ -3,7 +3,8 @@
 //! All other vectors contain messages as the first release writes them.
 
 use partisan_proto::wire::{
-    Confirm, ControlMessage, FEATURE_TLS, FlowMessage, Frame, Hello, ReceiverId, Role,
+    Bounded, Confirm, ControlMessage, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
+    ReceiverId, Role,
 };
 use partisan_proto::{NodeId, Refusal};
 
@@ -28,6 +29,15 @@ pub(super) fn vectors() -> Vec<Vector> {
             "silent",
             "a node does not answer the sender",
             control(ControlMessage::Silent { node: NodeId::from_u64(0x0123_4567_89ab_cdef) }),
+        ),
+        (
+            "lease",
+            "a voter gives two votes",
+            control(ControlMessage::Lease(Box::new(LeaseMessage {
+                round: 300,
+                is_answer: true,
+                content: Bounded::from_first([2, 0, 0]),
+            }))),
         ),
         (
             "refuse_cluster_full",

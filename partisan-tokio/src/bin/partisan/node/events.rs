@@ -75,6 +75,7 @@ fn sort(notification: &Notification) -> Option<(char, &'static str, Option<NodeI
             ('!', "broadcasts-missed", Some(origin.node))
         }
         Notification::DuplicateName { .. } => ('!', "duplicate-name", None),
+        Notification::LeaseLost { .. } => ('!', "lease-lost", None),
         _ => return None,
     })
 }

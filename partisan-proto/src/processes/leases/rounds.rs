@@ -1,0 +1,409 @@
+//! Asks the voters. A *round* is one question to all of them, about many leases.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::tally::{Outcome, Tally};
+use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
+use super::{LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest};
+use crate::interface::Signal;
+use crate::processes::behaviour::{Caller, PendingCalls};
+use crate::processes::{ActorContext, Mail, Order, VoterRoute};
+use crate::types::ordered::OrderedMap;
+use crate::types::{
+    Bounded, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial, read_whole, write_whole,
+};
+use crate::wire::LeaseMessage;
+
+/// The most leases in one round, and the bytes of their names at which a round is full.
+const MAX_SUBJECTS: usize = 256;
+const MAX_NAME_BYTES: usize = 16 << 10;
+/// The most leases in one round while there is no majority without voters that are asked with calls.
+const MAX_SUBJECTS_OF_CALLS: usize = 8;
+/// How many rounds of one kind may be undecided. Further leases wait, and then share a round.
+const MAX_UNDECIDED: usize = 16;
+/// A voter that owes this many answers is not asked, so that its queues do not overflow.
+const MAX_UNANSWERED: usize = 256;
+
+/// What a round asks for. The encoding is a part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    GiveBack,
+    Renew,
+    Acquire,
+    Find,
+}
+
+/// The content of a [`LeaseMessage`] that asks. The answer is a list with one [`Verdict`] for each subject.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Question {
+    pub(super) kind: Kind,
+    pub(super) options: LeaseOptions,
+    /// The incarnation in which the processes of the sender were started.
+    pub(super) birth: Incarnation,
+    pub(super) subjects: Vec<Subject>,
+}
+
+/// One lease in a question.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Subject {
+    pub(super) name: ProcessName,
+    /// The process of the sender. It has no meaning for [`Kind::Find`].
+    pub(super) process: Serial,
+    /// For [`Kind::GiveBack`], the last attempt whose votes are given back. Votes are asked for with the
+    /// number of the round as their attempt.
+    pub(super) attempt: u64,
+}
+
+/// A subject, and the caller of a [`Kind::Find`].
+pub(super) type Item = (Subject, Option<Caller<LeaseReply>>);
+
+/// The result of a round for one lease.
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub(super) kind: Kind,
+    pub(super) round: u64,
+    /// Votes are given after this time, so they count for at least the length of a lease from here on.
+    pub(super) began: Instant,
+    pub(super) item: Item,
+    pub(super) outcome: Outcome,
+}
+
+/// This node as a voter, and its questions to all voters.
+#[derive(Debug)]
+pub(super) struct Rounds {
+    pub(super) options: LeaseOptions,
+    pub(super) votes: Votes,
+    /// The voters besides this node.
+    peers: OrderedMap<NodeId, Peer>,
+    open: OrderedMap<u64, Round>,
+    /// The number of undecided rounds of each kind.
+    undecided: [usize; 4],
+    last: u64,
+    /// The calls to voters, each with its round, its voter and the place of its subject.
+    calls: PendingCalls<LeaseReply, (u64, NodeId, usize)>,
+    /// The number of the [`Order::Receive`].
+    receiving: u64,
+    pub(super) decisions: Vec<Decision>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    route: VoterRoute,
+    unanswered: usize,
+}
+
+#[derive(Debug)]
+struct Round {
+    kind: Kind,
+    began: Instant,
+    /// `None` for a subject that is decided.
+    items: Vec<Option<(Item, Tally)>>,
+    undecided: usize,
+    /// The voters that have not answered the message.
+    awaited: Vec<NodeId>,
+}
+
+impl Rounds {
+    pub(super) fn new(options: LeaseOptions) -> Self {
+        Self {
+            votes: Votes::new(Instant::ZERO, options.length, 0),
+            options,
+            peers: OrderedMap::new(),
+            open: OrderedMap::new(),
+            undecided: [0; 4],
+            last: 0,
+            calls: PendingCalls::new(),
+            receiving: 0,
+            decisions: Vec::new(),
+        }
+    }
+
+    pub(super) fn start(&mut self, cx: &mut ActorContext<'_>) {
+        self.votes = Votes::new(cx.now(), self.options.length, MAX_VOTES);
+        // Greater than the rounds of an earlier server of this node, whose messages may still arrive.
+        self.last = cx.now().as_nanos();
+        // Every voter takes calls. The node tells which ones take messages.
+        let peer = |voter: &NodeId| (*voter, Peer { route: VoterRoute::Calls, unanswered: 0 });
+        let me = cx.me().node;
+        self.peers = self.options.voters.iter().filter(|voter| **voter != me).map(peer).collect();
+        self.receive(cx);
+    }
+
+    fn receive(&mut self, cx: &mut ActorContext<'_>) {
+        let voters = self.options.voters.clone();
+        let votes_from = voters.contains(&cx.me().node).then(|| self.votes.begin());
+        self.receiving = Order::Receive { voters, votes_from }.give(cx);
+    }
+
+    /// The number of the last round. Later ones have greater numbers.
+    pub(super) const fn last(&self) -> u64 {
+        self.last
+    }
+
+    pub(super) const fn can_begin(&self, kind: Kind) -> bool {
+        self.undecided[kind as usize] < MAX_UNDECIDED
+    }
+
+    /// Begins a round with as many items as fit. Returns `false` if there is none.
+    pub(super) fn begin(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        kind: Kind,
+        mut next: impl FnMut() -> Option<Item>,
+    ) -> bool {
+        let (mut items, mut bytes, max) = (Vec::new(), 0, self.subjects_max());
+        while items.len() < max
+            && bytes < MAX_NAME_BYTES
+            && let Some(item) = next()
+        {
+            bytes += item.0.name.as_str().len();
+            items.push(item);
+        }
+        if items.is_empty() {
+            return false;
+        }
+        self.last += 1;
+        let (number, me) = (self.last, cx.me());
+        let subjects = items.iter().map(|(subject, _)| subject.clone()).collect();
+        let question = Question { kind, options: self.options.clone(), birth: me.birth, subjects };
+        let (awaited, skipped) = self.ask_peers(cx, number, &question);
+        let items: Vec<_> = items.into_iter().map(|item| Some((item, Tally::default()))).collect();
+        let round = Round { kind, began: cx.now(), undecided: items.len(), items, awaited };
+        self.open.insert(number, round);
+        self.undecided[kind as usize] += 1;
+        if self.options.voters.contains(&me.node) {
+            let verdicts = self.answer(cx.now(), me.node, number, &question);
+            self.count(number, me.node, verdicts.into_iter().enumerate());
+        }
+        for voter in skipped {
+            self.count_all(number, voter, &[]);
+        }
+        if self.options.voters.is_empty() {
+            self.end(number);
+        }
+        true
+    }
+
+    fn subjects_max(&self) -> usize {
+        let with = |route| self.peers.values().filter(|peer| peer.route == route).count();
+        let (voters, called) = (self.options.voters.len(), with(VoterRoute::Calls));
+        let others = voters - called - with(VoterRoute::Unreachable);
+        if called > 0 && 2 * others <= voters { MAX_SUBJECTS_OF_CALLS } else { MAX_SUBJECTS }
+    }
+
+    /// Returns the voters that will answer with a message, and those that will not answer at all.
+    fn ask_peers(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        round: u64,
+        question: &Question,
+    ) -> (Vec<NodeId>, Vec<NodeId>) {
+        let (mut awaited, mut skipped) = (Vec::new(), Vec::new());
+        for (voter, peer) in self.peers.iter_mut() {
+            match peer.route {
+                VoterRoute::Messages if peer.unanswered < MAX_UNANSWERED => {
+                    Order::Send(*voter, message(round, false, question)).give(cx);
+                    peer.unanswered += 1;
+                    awaited.push(*voter);
+                }
+                VoterRoute::Calls if question.kind == Kind::GiveBack => {
+                    for Subject { name, process, attempt } in &question.subjects {
+                        let process = ProcessId { serial: *process, ..cx.me() };
+                        let cast = LeaseCast::GiveBack(name.clone(), process, *attempt);
+                        // If the message is lost, the vote expires. Encoding it cannot fail.
+                        _ = LeaseServer::on(*voter).cast(cx, &cast);
+                    }
+                    skipped.push(*voter);
+                }
+                VoterRoute::Calls if peer.unanswered < MAX_UNANSWERED => {
+                    for (place, subject) in question.subjects.iter().enumerate() {
+                        let call = call(cx.me(), round, question, subject);
+                        let timeout = Some(self.options.length / 4);
+                        if let Ok(pending) = LeaseServer::on(*voter).call(cx, &call, timeout) {
+                            self.calls.push(pending, (round, *voter, place));
+                            peer.unanswered += 1;
+                        }
+                    }
+                }
+                _ => skipped.push(*voter),
+            }
+        }
+        (awaited, skipped)
+    }
+
+    /// The verdicts of this node as a voter.
+    fn answer(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        round: u64,
+        question: &Question,
+    ) -> Vec<Verdict> {
+        let Question { kind, options, birth, subjects } = question;
+        if *options != self.options && matches!(kind, Kind::Acquire | Kind::Renew) {
+            return vec![Verdict::OtherOptions; subjects.len().min(MAX_SUBJECTS)];
+        }
+        let verdict = |Subject { name, process, attempt }: &Subject| {
+            let process = ProcessId { node: from, birth: *birth, serial: *process };
+            match kind {
+                Kind::GiveBack => {
+                    self.votes.give_back(name, process, *attempt);
+                    Verdict::Yes
+                }
+                Kind::Find => self.votes.owner(now, name).map_or(Verdict::Yes, Verdict::Taken),
+                Kind::Acquire | Kind::Renew => {
+                    let is_holder = *kind == Kind::Renew;
+                    self.votes.ask(now, name, Owner { process, attempt: round, is_holder })
+                }
+            }
+        };
+        subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
+    }
+
+    /// Handles mail from the node, and the answers to calls. Ignores other signals.
+    pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        if let Signal::Timer { number, payload } = signal
+            && *number == self.receiving
+        {
+            self.receive(cx);
+            self.on_mail(cx, read_whole(payload).unwrap_or_default());
+        } else if let Some(((round, voter, place), reply)) = self.calls.take(signal) {
+            self.on_answered(voter);
+            let verdict = match reply {
+                Ok(LeaseReply::Done | LeaseReply::Free) => Verdict::Yes,
+                // The reply does not tell the attempt, so any majority of such replies counts as one.
+                Ok(LeaseReply::Taken(process)) => {
+                    Verdict::Taken(Owner { process, attempt: 0, is_holder: false })
+                }
+                Ok(LeaseReply::OtherOptions(_)) => Verdict::OtherOptions,
+                _ => Verdict::Unavailable,
+            };
+            self.count(round, voter, [(place, verdict)].into_iter());
+        }
+    }
+
+    fn on_mail(&mut self, cx: &mut ActorContext<'_>, Mail { routes, messages }: Mail) {
+        for (from, LeaseMessage { round, is_answer, content }) in messages {
+            if is_answer {
+                self.on_answer(round, from, &read_whole::<Vec<_>>(&content).unwrap_or_default());
+            } else {
+                let verdicts = read_whole(&content)
+                    .map(|question| self.answer(cx.now(), from, round, &question));
+                Order::Send(from, message(round, true, &verdicts.unwrap_or_default())).give(cx);
+            }
+        }
+        for (voter, route) in routes {
+            if let Some(peer) = self.peers.get_mut(&voter) {
+                peer.route = route;
+            }
+            if route != VoterRoute::Messages {
+                let rounds: Vec<u64> = self.open.keys().copied().collect();
+                rounds.into_iter().for_each(|round| self.on_answer(round, voter, &[]));
+            }
+        }
+    }
+
+    fn on_answer(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
+        let Some(round) = self.open.get_mut(&number) else { return };
+        let Some(place) = round.awaited.iter().position(|other| *other == voter) else { return };
+        round.awaited.remove(place);
+        self.on_answered(voter);
+        self.count_all(number, voter, verdicts);
+    }
+
+    fn on_answered(&mut self, voter: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&voter) {
+            peer.unanswered -= 1;
+        }
+    }
+
+    /// Counts a voter for all subjects of a round. Verdicts that are missing count as unavailable.
+    fn count_all(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
+        let subjects = self.open.get(&number).map_or(0, |round| round.items.len());
+        let verdict = |place| (place, verdicts.get(place).copied().unwrap_or(Verdict::Unavailable));
+        self.count(number, voter, (0..subjects).map(verdict));
+    }
+
+    fn count(
+        &mut self,
+        number: u64,
+        voter: NodeId,
+        verdicts: impl Iterator<Item = (usize, Verdict)>,
+    ) {
+        let Some(round) = self.open.get_mut(&number) else { return };
+        let was_undecided = round.undecided > 0;
+        for (place, verdict) in verdicts {
+            let Some(Some((_, tally))) = round.items.get_mut(place) else { continue };
+            tally.count(voter, verdict);
+            self.decisions.extend(round.decide(number, place, self.options.voters.len(), false));
+        }
+        if round.undecided == 0 {
+            round.items = Vec::new();
+            self.undecided[round.kind as usize] -= usize::from(was_undecided);
+            if round.awaited.is_empty() {
+                self.open.remove(&number);
+            }
+        }
+    }
+
+    /// The time at which the oldest round stops waiting for its voters.
+    pub(super) fn timeout(&self) -> Option<Instant> {
+        self.open.first_key_value().map(|(_, round)| round.began + self.options.length / 4)
+    }
+
+    /// Ends the rounds whose time is over.
+    pub(super) fn expire(&mut self, now: Instant) {
+        while self.timeout().is_some_and(|timeout| timeout <= now)
+            && let Some((&number, _)) = self.open.first_key_value()
+        {
+            self.end(number);
+        }
+    }
+
+    fn end(&mut self, number: u64) {
+        let Some(mut round) = self.open.remove(&number) else { return };
+        self.undecided[round.kind as usize] -= usize::from(round.undecided > 0);
+        for place in 0..round.items.len() {
+            self.decisions.extend(round.decide(number, place, self.options.voters.len(), true));
+        }
+        round.awaited.into_iter().for_each(|voter| self.on_answered(voter));
+    }
+}
+
+impl Round {
+    fn decide(
+        &mut self,
+        round: u64,
+        place: usize,
+        voters: usize,
+        is_over: bool,
+    ) -> Option<Decision> {
+        let slot = self.items.get_mut(place)?;
+        let outcome = slot.as_ref()?.1.outcome(voters, is_over)?;
+        let (item, _) = slot.take()?;
+        self.undecided -= 1;
+        Some(Decision { kind: self.kind, round, began: self.began, item, outcome })
+    }
+}
+
+fn message(round: u64, is_answer: bool, content: &impl Serialize) -> LeaseMessage {
+    let content = Bounded::from_first(write_whole(content).unwrap_or_default());
+    LeaseMessage { round, is_answer, content }
+}
+
+/// The call that asks about one subject.
+fn call(me: ProcessId, attempt: u64, question: &Question, subject: &Subject) -> LeaseCall {
+    let (name, holder) = (subject.name.clone(), ProcessId { serial: subject.process, ..me });
+    match question.kind {
+        Kind::Find => LeaseCall::Voted(name),
+        _ => LeaseCall::Vote(VoteRequest {
+            name,
+            holder,
+            attempt,
+            options: question.options.clone(),
+        }),
+    }
+}

@@ -1,0 +1,303 @@
+//! What the node itself does for leases: it kills holders in time, and carries the messages of the lease
+//! server on the membership connections.
+//!
+//! The deadline of a holder stands here, so the kill needs no queue and no other process. It happens
+//! even if the lease server is suspended.
+//!
+//! The lease server gives an [`Order`] as a timer for the reserved name [`ORDERS`], because every driver
+//! passes timers to the node, in order. The timer fires when the order is carried out.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{ActorContext, Processes};
+use crate::interface::{Action, Context, LeaseLoss, Notification, Signal, Timer, Transport};
+use crate::processes::leases::LEASE_SERVER;
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{
+    Bounded, Duration, ExitReason, Instant, NodeId, ProcessName, Serial, Target, TimerId,
+    read_whole, write_whole,
+};
+use crate::wire::{ControlMessage, LeaseMessage};
+
+/// The reserved name to which orders are addressed.
+const ORDERS: &str = "partisan.leases";
+/// How many bytes of messages may wait for the lease server. Further questions get an empty answer.
+const MAX_WAITING: usize = 16 << 20;
+
+/// What a lease server asks of its node.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Order {
+    /// Answer with [`Mail`] as soon as there is any. `votes_from` is the time from which this node votes,
+    /// if it is a voter.
+    Receive { voters: Vec<NodeId>, votes_from: Option<Instant> },
+    /// Send a message to the lease server of a peer.
+    Send(NodeId, LeaseMessage),
+    /// Kill these holders at this time, instead of at the time that was set for these leases before.
+    KillAt(Instant, Vec<(Serial, ProcessName)>),
+    /// The process has given back this lease.
+    Release(Serial, ProcessName),
+    /// Kill the holder of this lease now.
+    Kill(Serial, ProcessName, LeaseLoss),
+}
+
+/// The answer to [`Order::Receive`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Mail {
+    pub(crate) routes: Vec<(NodeId, VoterRoute)>,
+    pub(crate) messages: Vec<(NodeId, LeaseMessage)>,
+}
+
+/// How a voter is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum VoterRoute {
+    /// With [`Order::Send`].
+    Messages,
+    /// With one call for each lease, on the default channel: the peer knows no [`LeaseMessage`].
+    Calls,
+    Unreachable,
+}
+
+/// The deadlines of the holders, and the messages for the lease server.
+#[derive(Debug, Default, Hash)]
+pub(super) struct Leasing {
+    deadlines: OrderedMap<(Serial, ProcessName), Instant>,
+    by_time: OrderedSet<(Instant, Serial, ProcessName)>,
+    server: Option<Server>,
+    /// How many holders were killed.
+    lost: u64,
+}
+
+#[derive(Debug, Hash)]
+struct Server {
+    process: Serial,
+    voters: Vec<NodeId>,
+    votes_from: Option<Instant>,
+    /// The number of the [`Order::Receive`] that waits for mail.
+    receiving: Option<u64>,
+    has_new_routes: bool,
+    messages: Vec<(NodeId, LeaseMessage)>,
+    bytes: usize,
+}
+
+impl Order {
+    /// Gives the order to the node. Returns the number of its timer.
+    pub(crate) fn give(&self, cx: &mut ActorContext<'_>) -> u64 {
+        let name = ProcessName::new(ORDERS).expect("the constant name is valid");
+        let payload = write_whole(self).expect("orders always serialize");
+        cx.send_after(Duration::ZERO, (cx.me().node, name), payload)
+    }
+
+    /// Whether a timer for this target is an order to the node `me`.
+    pub(crate) fn is_target(target: &Target, me: NodeId) -> bool {
+        matches!(target, Target::Name(node, name) if *node == me && name.as_str() == ORDERS)
+    }
+}
+
+impl Leasing {
+    fn remove(&mut self, holder: Serial, name: ProcessName) {
+        let key = (holder, name);
+        if let Some(at) = self.deadlines.remove(&key) {
+            self.by_time.remove(&(at, holder, key.1));
+        }
+    }
+
+    /// Forgets a process that has ended. No holder outlives the server that renews its lease.
+    pub(super) fn forget(&mut self, cx: &mut Context<'_>, process: Serial) {
+        if self.server.take_if(|server| server.process == process).is_some() {
+            self.deadlines.values_mut().for_each(|at| *at = cx.now);
+            let leases = self.deadlines.keys().cloned();
+            self.by_time = leases.map(|(holder, name)| (cx.now, holder, name)).collect();
+            self.set_timer(cx);
+        }
+        if self.deadlines.is_empty() {
+            return;
+        }
+        // No name sorts first, so the leases of the process lie on both sides of any name.
+        let middle = (process, ProcessName::new(ORDERS).expect("the constant name is valid"));
+        let is_own = |((holder, _), _): &(&(Serial, ProcessName), &Instant)| *holder == process;
+        let before = self.deadlines.range(..middle.clone()).rev().take_while(is_own);
+        let behind = self.deadlines.range(middle..).take_while(is_own);
+        let names: Vec<_> = before.chain(behind).map(|((_, name), _)| name.clone()).collect();
+        names.into_iter().for_each(|name| self.remove(process, name));
+    }
+
+    fn set_timer(&self, cx: &mut Context<'_>) {
+        match self.by_time.first() {
+            Some((at, ..)) => cx.timers.set(Timer::Lease, cx.now.max(*at)),
+            None => _ = cx.timers.cancel(Timer::Lease),
+        }
+    }
+
+    /// A session began or ended, or an injected partition did.
+    pub(super) fn on_routes_changed(&mut self, cx: &mut Context<'_>) {
+        if let Some(server) = &mut self.server {
+            server.has_new_routes = true;
+            server.deliver(cx);
+        }
+    }
+
+    fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
+        match self.server.as_mut().filter(|server| server.bytes < MAX_WAITING) {
+            Some(server) => {
+                server.bytes += size_of::<(NodeId, LeaseMessage)>() + message.content.len();
+                server.messages.push((from, message));
+                server.deliver(cx);
+            }
+            None if message.is_answer => {}
+            None => self.send(cx, from, empty_answer(message.round)),
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, to: NodeId, message: LeaseMessage) {
+        if route(cx, to) == VoterRoute::Messages {
+            cx.send(to, ControlMessage::Lease(Box::new(message)));
+        } else if !message.is_answer {
+            self.on_message(cx, to, empty_answer(message.round));
+        }
+    }
+}
+
+impl Server {
+    /// Gives the server its mail, if there is any and the server waits for it.
+    fn deliver(&mut self, cx: &mut Context<'_>) {
+        let has_mail = self.has_new_routes || !self.messages.is_empty();
+        let Some(number) = self.receiving.take_if(|_| has_mail) else { return };
+        let mut mail = Mail { messages: mem::take(&mut self.messages), ..Mail::default() };
+        self.bytes = 0;
+        if mem::take(&mut self.has_new_routes) {
+            mail.routes = self.voters.iter().map(|voter| (*voter, route(cx, *voter))).collect();
+        }
+        let payload = write_whole(&mail).unwrap_or_default();
+        cx.act(Action::Signal { process: self.process, signal: Signal::Timer { number, payload } });
+    }
+}
+
+impl Processes {
+    /// Carries out an [`Order`].
+    pub(super) fn on_lease_order(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        timer: TimerId,
+        order: &[u8],
+    ) {
+        match read_whole(order) {
+            Ok(Order::Receive { voters, votes_from }) => {
+                return self.receive_lease_mail(cx, timer, voters, votes_from);
+            }
+            Ok(Order::Send(to, message)) => self.leasing.send(cx, to, message),
+            Ok(Order::KillAt(at, leases)) => {
+                for (holder, name) in leases {
+                    if holder != Serial::NODE && self.lives(holder) {
+                        self.leasing.remove(holder, name.clone());
+                        self.leasing.deadlines.insert((holder, name.clone()), at);
+                        self.leasing.by_time.insert((at, holder, name));
+                    }
+                }
+                self.leasing.set_timer(cx);
+            }
+            Ok(Order::Release(holder, name)) => self.leasing.remove(holder, name),
+            Ok(Order::Kill(holder, name, loss)) => {
+                self.kill_holder(cx, transport, holder, name, loss)
+            }
+            Err(_) => {}
+        }
+        if self.lives(timer.owner) {
+            let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
+            cx.act(Action::Signal { process: timer.owner, signal });
+        }
+    }
+
+    fn receive_lease_mail(
+        &mut self,
+        cx: &mut Context<'_>,
+        TimerId { owner, number }: TimerId,
+        voters: Vec<NodeId>,
+        votes_from: Option<Instant>,
+    ) {
+        if self.is_named(owner, LEASE_SERVER) {
+            self.leasing.server.take_if(|server| server.process != owner);
+        }
+        let server = self.leasing.server.get_or_insert_with(|| Server {
+            process: owner,
+            voters,
+            votes_from,
+            receiving: None,
+            has_new_routes: true,
+            messages: Vec::new(),
+            bytes: 0,
+        });
+        // A second server gets no mail, and so keeps asking with calls.
+        if server.process == owner {
+            server.receiving = Some(number);
+            server.deliver(cx);
+        }
+    }
+
+    /// Handles a message of the lease server of a peer.
+    pub(crate) fn on_lease_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        message: LeaseMessage,
+    ) {
+        self.leasing.on_message(cx, from, message);
+    }
+
+    /// Kills the holders whose leases were not renewed in time.
+    pub(crate) fn on_lease_timer(&mut self, cx: &mut Context<'_>, transport: &mut impl Transport) {
+        while let Some((at, holder, name)) = self.leasing.by_time.first().cloned()
+            && at <= cx.now
+        {
+            let loss = match self.leasing.server {
+                Some(_) => LeaseLoss::NotRenewed,
+                None => LeaseLoss::ServerEnded,
+            };
+            self.leasing.remove(holder, name.clone());
+            self.kill_holder(cx, transport, holder, name, loss);
+        }
+        self.leasing.set_timer(cx);
+    }
+
+    fn kill_holder(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        holder: Serial,
+        name: ProcessName,
+        reason: LeaseLoss,
+    ) {
+        if holder != Serial::NODE && self.lives(holder) {
+            self.leasing.lost += 1;
+            cx.notify(Notification::LeaseLost { name, holder: self.id(cx, holder), reason });
+            self.kill(cx, transport, holder, ExitReason::Killed);
+        }
+    }
+
+    /// Returns how many holders this node has killed.
+    pub(crate) const fn leases_lost(&self) -> u64 {
+        self.leasing.lost
+    }
+
+    /// Returns the time from which this node votes, if it is a voter and runs a lease server.
+    pub(crate) fn votes_from(&self) -> Option<Instant> {
+        self.leasing.server.as_ref()?.votes_from
+    }
+}
+
+fn route(cx: &Context<'_>, voter: NodeId) -> VoterRoute {
+    match cx.routes.check(voter) {
+        Ok(_) if cx.routes.takes_lease_messages(voter) => VoterRoute::Messages,
+        Ok(_) => VoterRoute::Calls,
+        Err(_) => VoterRoute::Unreachable,
+    }
+}
+
+const fn empty_answer(round: u64) -> LeaseMessage {
+    LeaseMessage { round, is_answer: true, content: Bounded::new() }
+}
