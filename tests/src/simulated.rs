@@ -13,7 +13,7 @@ use partisan_proto::{
     Node, NodeId, NodeSpec, Notification, ProcessId, Routes, Tag, Ticket,
 };
 use partisan_sim::run::fault::{FaultClass, draw_faults};
-use partisan_sim::{Latency, NetworkOptions, Restart, Wire, World, WorldOptions, check};
+use partisan_sim::{Latency, NetworkOptions, Restart, Wire, World, WorldOptions, check, tier};
 
 use crate::{Answered, Asked, Cluster, Notice, Told};
 
@@ -58,12 +58,12 @@ impl NodeRecord {
 }
 
 /// Runs a scenario once for each seed, with latencies from a local network to worldwide
-/// connections.
+/// connections. The quick tier takes only the first seeds ([`tier::seeds`]).
 ///
 /// # Panics
 /// If the scenario fails or a checker reports a violation. The seed is printed.
 pub fn simulated(seeds: Range<u64>, scenario: impl Fn(&mut Simulated)) {
-    for seed in seeds {
+    for seed in tier::seeds(seeds) {
         run(seed, &scenario, &mut Simulated::new(seed));
     }
 }
@@ -74,7 +74,7 @@ pub fn simulated(seeds: Range<u64>, scenario: impl Fn(&mut Simulated)) {
 /// # Panics
 /// As [`simulated`].
 pub fn simulated_with_faults(seeds: Range<u64>, nodes: usize, scenario: impl Fn(&mut Simulated)) {
-    for seed in seeds {
+    for seed in tier::seeds(seeds) {
         let mut cluster = Simulated::new(seed);
         for (at, fault) in draw_faults(seed, nodes, TROUBLE, &FAULTS) {
             cluster.world.plan_fault(at, fault);

@@ -3,7 +3,7 @@
 use partisan_proto::Duration;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
-use partisan_sim::{Scenario, Wire};
+use partisan_sim::{Scenario, Wire, tier};
 
 fn scenario(seed: u64) -> Scenario {
     Scenario {
@@ -19,8 +19,8 @@ fn scenario(seed: u64) -> Scenario {
 
 #[test]
 fn equal_seeds_give_equal_runs_and_different_seeds_different_ones() {
-    let hashes: Vec<_> = (0..5).map(|seed| scenario(seed).run().hash).collect();
-    let again: Vec<_> = (0..5).map(|seed| scenario(seed).run().hash).collect();
+    let hashes: Vec<_> = tier::seeds(0..5).map(|seed| scenario(seed).run().hash).collect();
+    let again: Vec<_> = tier::seeds(0..5).map(|seed| scenario(seed).run().hash).collect();
     assert_eq!(hashes, again);
     assert!(hashes.windows(2).all(|pair| pair[0] != pair[1]));
 }
@@ -37,7 +37,7 @@ fn leaving_out_a_fault_class_does_not_change_the_rest_of_the_plan() {
 #[test]
 fn encoding_frames_does_not_change_a_run() {
     let blind = [FaultClass::Crash, FaultClass::Pause, FaultClass::Partition, FaultClass::Cut];
-    for seed in 0..5 {
+    for seed in tier::seeds(0..5) {
         let run = |wire| {
             let report = Scenario { faults: blind.to_vec(), wire, ..scenario(seed) }.run();
             (report.hash, report.events, report.frames)

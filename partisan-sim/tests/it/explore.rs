@@ -16,6 +16,7 @@ use partisan_sim::explore::protocols::examples;
 use partisan_sim::explore::{
     Conversation, Covered, Fault, Machine, Nodes, Order, Output, Scope, explore,
 };
+use partisan_sim::tier;
 
 /// Nodes whose state depends on everything that they got, in that order. A hash decides what they
 /// send.
@@ -115,8 +116,10 @@ fn managers() -> [ManagerConfig; 6] {
 
 #[test]
 fn every_manager_keeps_its_promises_in_every_run_of_two_nodes_with_a_fault() {
-    for manager in managers() {
-        for load in [Load::Leave, Load::Deliver, Load::Monitor, Load::Call] {
+    let loads = [Load::Leave, Load::Deliver, Load::Monitor, Load::Call];
+    for (number, manager) in managers().into_iter().enumerate() {
+        // In the quick tier, each manager gets one of the loads.
+        for load in loads.into_iter().cycle().skip(number).take(tier::pick(1, loads.len())) {
             let cluster = Cluster::new(2, &manager, load);
             let explored = explore(&cluster, &cluster.scope(1));
             let wrong = explored.counterexample.map(|run| run.to_string());
@@ -127,9 +130,9 @@ fn every_manager_keeps_its_promises_in_every_run_of_two_nodes_with_a_fault() {
 }
 
 #[test]
-fn every_manager_keeps_its_promises_with_four_nodes_and_a_fault() {
+fn every_manager_keeps_its_promises_with_several_nodes_and_a_fault() {
     for manager in managers() {
-        let cluster = Cluster::new(4, &manager, Load::Call);
+        let cluster = Cluster::new(tier::pick(3, 4), &manager, Load::Call);
         let explored = explore(&cluster, &cluster.scope(1));
         let wrong = explored.counterexample.as_ref().map(|run| run.wrong.as_str());
         assert_eq!(wrong, None, "{manager:?}");

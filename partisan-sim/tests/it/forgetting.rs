@@ -8,7 +8,7 @@ use partisan_proto::config::{
 use partisan_proto::types::{JoinError, Refusal};
 use partisan_proto::{CommandError, Config, Duration, Incarnation, Notification, Tag};
 use partisan_sim::check::{self, mesh};
-use partisan_sim::{Death, Restart, World, WorldOptions};
+use partisan_sim::{Death, Restart, World, WorldOptions, tier};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -61,7 +61,7 @@ fn joined(world: &World, node: usize) -> usize {
 
 #[test]
 fn all_nodes_forget_a_member_after_the_configured_downtime() {
-    for seed in 0..9 {
+    for seed in tier::seeds(0..9) {
         let mut world = cluster_with(seed, 5, quick());
         world.crash_as(4, if seed % 2 == 0 { Death::Process } else { Death::Machine });
         world.run_for(9 * MINUTE);
@@ -86,8 +86,8 @@ fn all_nodes_forget_a_member_after_the_configured_downtime() {
 
 #[test]
 fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
-    for (seed, half, away) in [(0, 1, 6 * HOUR), (1, 3, 6 * HOUR), (2, 3, 3 * DAY), (3, 1, 3 * DAY)]
-    {
+    let runs = [(0, 1, 6 * HOUR), (1, 3, 6 * HOUR), (2, 3, 3 * DAY), (3, 1, 3 * DAY)];
+    for (seed, half, away) in runs.into_iter().take(tier::pick(1, runs.len())) {
         let mut world = cluster_with(seed, 2 * half, quick());
         let before = incarnations(&world);
         let (one, other): (Vec<_>, Vec<_>) = (0..2 * half).partition(|node| *node < half);
@@ -104,7 +104,7 @@ fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
 
 #[test]
 fn only_two_nodes_that_cannot_reach_each_other_forget_each_other() {
-    for seed in 0..3 {
+    for seed in 0..tier::pick(1, 3) {
         let mut world = cluster_with(seed, 5, quick());
         world.partition(&[&[0], &[4]]);
         world.run_for(4 * HOUR);
@@ -123,7 +123,7 @@ fn only_two_nodes_that_cannot_reach_each_other_forget_each_other() {
 /// one that was forgotten. It cannot dial the other node, which has no address.
 #[test]
 fn a_forgotten_member_is_found_at_the_address_that_others_tell() {
-    for seed in 0..9 {
+    for seed in 0..tier::pick(3, 9) {
         let mut world = world_with(seed, quick());
         world.tell_addresses(2, None);
         world.add_nodes(3);
@@ -149,7 +149,7 @@ fn a_forgotten_member_is_found_at_the_address_that_others_tell() {
 /// The client knows the server only in a later incarnation at another address.
 #[test]
 fn a_client_returns_to_a_server_whose_clock_went_back() {
-    for seed in 0..9 {
+    for seed in 0..tier::pick(3, 9) {
         let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
         let config = Arc::new(Config { manager, ..Config::default() });
         let mut world =
@@ -180,7 +180,7 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
 
 #[test]
 fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
-    for seed in 0..9 {
+    for seed in 0..tier::pick(3, 9) {
         let (removal_spread, removal_memory) = (MINUTE, 10 * MINUTE);
         // Forgetting is switched off, so that it cannot be what makes the test pass.
         let forget_after = Duration::ZERO;
@@ -252,7 +252,7 @@ fn a_join_to_a_full_cluster_reports_cluster_full() {
 
 #[test]
 fn servers_forget_dead_nodes_but_no_connected_ones() {
-    for seed in 0..4 {
+    for seed in 0..tier::pick(1, 4) {
         let star =
             ClientServerConfig { forget_after: 10 * MINUTE, ..ClientServerConfig::default() };
         let config = Config { manager: ManagerConfig::ClientServer(star), ..Config::default() };
@@ -294,7 +294,7 @@ fn servers_forget_dead_nodes_but_no_connected_ones() {
 #[test]
 fn the_halves_of_a_partial_view_find_each_other_after_hours() {
     for strategy in [StrategyConfig::ScampV1, StrategyConfig::ScampV2] {
-        for seed in 0..3 {
+        for seed in 0..tier::pick(1, 3) {
             let strategy = strategy(ScampConfig::default());
             let mut world = world_with(seed, PluggableConfig { strategy, ..quick() });
             world.add_nodes(4);

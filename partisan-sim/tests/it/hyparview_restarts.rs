@@ -6,7 +6,7 @@ use std::sync::Arc;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, XBotConfig};
 use partisan_proto::{Config, Duration};
 use partisan_sim::run::fault::Fault;
-use partisan_sim::{Latency, NetworkOptions, Restart, World, WorldOptions};
+use partisan_sim::{Latency, NetworkOptions, Restart, World, WorldOptions, tier};
 
 /// A world whose nodes run HyParView, with X-BOT for odd seeds.
 fn world(seed: u64, latency: Latency) -> World {
@@ -81,7 +81,7 @@ fn nodes_that_join_at_once_have_neighbors_within_two_seconds() {
 
 #[test]
 fn nodes_that_return_at_each_others_addresses_form_one_overlay() {
-    for seed in 0..20 {
+    for seed in tier::seeds(0..20) {
         for count in 3..6 {
             let mut world = world(seed, Latency::LAN);
             world.add_nodes(count);
@@ -102,7 +102,7 @@ fn nodes_that_return_at_each_others_addresses_form_one_overlay() {
 /// The nodes are so young that each has stored only its first neighbor.
 #[test]
 fn young_nodes_that_crash_in_turn_stay_in_one_overlay() {
-    for seed in 0..40 {
+    for seed in tier::seeds(0..40) {
         for count in 4..7 {
             let mut world = world(seed, Latency::LAN);
             world.add_nodes(count);

@@ -12,7 +12,7 @@ use partisan_sim::run::fault::FaultClass::{
 use partisan_sim::run::shrink::shrink;
 use partisan_sim::run::workload::Load;
 use partisan_sim::world::DriverError;
-use partisan_sim::{Scenario, World};
+use partisan_sim::{Scenario, World, tier};
 
 /// How many seeds a sweep may need.
 const SEEDS: u64 = 500;
@@ -28,14 +28,20 @@ fn overlay(faults: &[FaultClass]) -> Scenario {
     Scenario { manager, ..mesh(8, Load::None, faults) }
 }
 
-/// Runs seeds from 0 until one fails, and shrinks it to the `needed` faults.
-/// Returns the failing run.
+/// Runs seeds from 0 until one fails, and in the long tier shrinks it to the `needed` faults.
+/// The quick tier starts at the seed of `runs`, to skip a long search. Returns the failing run.
 fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind, needed: &[&str]) -> Scenario {
     let twice = expected == ViolationKind::Nondeterminism;
     let run = if twice { Scenario::run_twice } else { Scenario::run };
     let began = Instant::now();
-    let mut seeds = (0..SEEDS).map(|seed| Scenario { seed, ..runs.clone() });
-    let failing = seeds.find(|one| !run(one).violations.is_empty()).expect("a seed shows the bug");
+    let seeds = (tier::pick(runs.seed, 0)..SEEDS).map(|seed| Scenario { seed, ..runs.clone() });
+    let mut results = seeds.map(|one| (run(&one).violations, one));
+    let (violations, failing) =
+        results.find(|(violations, _)| !violations.is_empty()).expect("a seed shows the bug");
+    assert!(violations.iter().any(|violation| violation.kind == expected), "{violations:?}");
+    if tier::pick(true, false) {
+        return failing;
+    }
     let seconds = began.elapsed().as_secs_f64();
 
     let (small, kind) = shrink(&failing, || ()).expect("the run fails again");
@@ -67,7 +73,7 @@ fn find_in_driver(
 
 #[test]
 fn a_merge_that_ignores_removals_is_found() {
-    let runs = mesh(4, Load::Churn, &[Crash, Partition, Clog]);
+    let runs = Scenario { seed: 119, ..mesh(4, Load::Churn, &[Crash, Partition, Clog]) };
     find(Bug::MergeIgnoresRemovals, &runs, ViolationKind::Resurrection, &["crash", "crash"]);
 }
 
@@ -146,7 +152,7 @@ fn a_dead_connection_that_is_pinged_forever_is_found() {
 
 #[test]
 fn a_monitor_that_is_forgotten_early_is_found() {
-    let runs = mesh(3, Load::Processes, &[Cut]);
+    let runs = Scenario { seed: 34, ..mesh(3, Load::Processes, &[Cut]) };
     find(Bug::ForgetsMonitorEarly, &runs, ViolationKind::Untold, &["cut", "cut lane"]);
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use partisan_proto::config::HyParViewConfig;
 use partisan_proto::{ChannelId, Config, Duration, Instant};
-use partisan_sim::{World, WorldOptions};
+use partisan_sim::{World, WorldOptions, tier};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -14,7 +14,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 fn a_relayed_message_crosses_a_cluster_that_has_just_formed() {
     let manager = HyParViewConfig::default().into();
     let config = Arc::new(Config { manager, ..Config::default() });
-    for seed in 0..120 {
+    for seed in tier::seeds(0..120) {
         let options = WorldOptions { seed, config: config.clone(), ..WorldOptions::default() };
         let mut world = World::new(options);
         world.add_nodes(10);

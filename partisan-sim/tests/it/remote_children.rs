@@ -18,7 +18,7 @@ use partisan_sim::check::{self, mesh};
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::{FaultClass, draw_faults};
 use partisan_sim::world::node_name;
-use partisan_sim::{Restart as Again, World, WorldOptions};
+use partisan_sim::{Restart as Again, World, WorldOptions, tier};
 
 /// The first node has the supervisor of the children. The others host the children.
 const NODES: usize = 4;
@@ -178,7 +178,7 @@ fn heal(world: &mut World) {
 #[test]
 fn each_remote_child_runs_exactly_once_after_faults_and_ends_with_its_supervisor() {
     let mut moved = 0;
-    for seed in 0..100 {
+    for seed in tier::seeds(0..100) {
         let mut world = cluster(seed);
         world.run_for(Duration::from_secs(10));
         assert_eq!(workers(&world).len(), CHILDREN.len(), "seed {seed}");

@@ -11,7 +11,7 @@ use partisan_proto::processes::behaviour::{
 use partisan_proto::{Duration, NodeId, ProcessName};
 use partisan_sim::check::{self, mesh};
 use partisan_sim::draw::{Label, draw};
-use partisan_sim::{Restart, World, WorldOptions};
+use partisan_sim::{Restart, World, WorldOptions, tier};
 use serde::{Deserialize, Serialize};
 
 const NODES: usize = 4;
@@ -168,7 +168,8 @@ fn judge(seed: u64, ledger: &Ledger, dead_customers: u64) {
 #[test]
 fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
     let mut lives = 0;
-    for seed in 0..60 {
+    let seeds = tier::seeds(0..60);
+    for seed in seeds.clone() {
         let ledger = Arc::default();
         let mut world = cluster(seed, &ledger);
         let mut killed = 0;
@@ -196,7 +197,7 @@ fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
         judge(seed, &ledger, killed);
         lives += ledger.answered.len();
     }
-    assert!(lives > 60, "some banks must have restarted: {lives}");
+    assert!(lives > seeds.count(), "some banks must have restarted: {lives}");
 }
 
 fn others(victim: usize) -> Vec<usize> {

@@ -6,7 +6,7 @@ use partisan_proto::config::{
     ClientServerConfig, ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig,
 };
 use partisan_proto::{Config, Duration, Notification, Tag};
-use partisan_sim::{World, WorldOptions, check};
+use partisan_sim::{World, WorldOptions, check, tier};
 
 const NODES: usize = 30;
 
@@ -26,7 +26,7 @@ fn mesh(seed: u64) -> World {
 
 #[test]
 fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
-    for seed in 0..10 {
+    for seed in 0..tier::pick(1, 10) {
         let mut world = mesh(seed);
         world.pause(7);
         let noticed =
@@ -91,7 +91,7 @@ fn all_peers_notice_a_hanging_node(world: &mut World) {
 
 #[test]
 fn in_partial_views_all_peers_notice_a_hanging_node_within_ten_seconds() {
-    for seed in 0..3 {
+    for seed in 0..tier::pick(1, 3) {
         let strategy = StrategyConfig::ScampV2(ScampConfig::default());
         let pluggable = PluggableConfig { strategy, ..PluggableConfig::default() };
         let config = Config { manager: ManagerConfig::Pluggable(pluggable), ..Config::default() };

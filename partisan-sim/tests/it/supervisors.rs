@@ -12,7 +12,7 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Duration, ExitReason, NodeId, ProcessName};
 use partisan_sim::check::{self, mesh};
 use partisan_sim::draw::{Label, draw};
-use partisan_sim::{Restart, World, WorldOptions};
+use partisan_sim::{Restart, World, WorldOptions, tier};
 
 /// The workers. The last three have a supervisor of their own.
 const WORKERS: [&str; 5] = ["a", "b", "x", "y", "z"];
@@ -152,7 +152,7 @@ fn cluster(seed: u64, failing: &Arc<Mutex<u32>>) -> World {
 
 #[test]
 fn a_supervision_tree_recovers_from_any_killed_process() {
-    for seed in 0..300 {
+    for seed in tier::seeds(0..300) {
         let failing = Arc::default();
         let mut world = cluster(seed, &failing);
         for round in 0..40 {

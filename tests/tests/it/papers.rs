@@ -1,4 +1,4 @@
-//! The claims of the papers, one test each, in clusters that take only seconds. `partisan-sim
+//! The claims of the papers, one test each, in small clusters, and smaller ones in the quick tier. `partisan-sim
 //! paper` runs the full sizes.
 
 use partisan_proto::Config;
@@ -9,6 +9,7 @@ use partisan_sim::paper::plumtree::{self, Single};
 use partisan_sim::paper::storm::{Storm, storm};
 use partisan_sim::paper::xbot::{self, Subjects};
 use partisan_sim::paper::{Findings, Row, baseline, config, scamp};
+use partisan_sim::tier;
 
 fn judge(findings: &Findings) {
     assert!(!findings.rows.is_empty());
@@ -18,8 +19,8 @@ fn judge(findings: &Findings) {
 #[test]
 fn scamp_views_grow_with_the_logarithm_of_the_cluster() {
     let mut findings = Findings::default();
-    scamp::views(1, 150, 1, 0, &mut findings);
-    scamp::views(1, 150, 2, 4, &mut findings);
+    scamp::views(1, tier::pick(60, 150), 1, 0, &mut findings);
+    scamp::views(1, tier::pick(60, 150), 2, 4, &mut findings);
     judge(&findings);
 }
 
@@ -88,7 +89,7 @@ fn hyparview_itself() -> Subject {
 fn hyparview_forms_a_random_regular_graph_from_single_joins() {
     let mut findings = Findings::default();
     // Nodes with too few neighbors search at growing intervals, so this takes some cycles.
-    hyparview::stable(&hyparview_itself(), 1, 1000, 20, &mut findings);
+    hyparview::stable(&hyparview_itself(), 1, tier::pick(300, 1000), 20, &mut findings);
     judge(&findings);
 }
 
@@ -102,7 +103,7 @@ fn hyparview_forms_a_random_graph_from_a_flash_crowd_within_ten_cycles() {
 #[test]
 fn hyparview_loses_almost_no_messages_when_nine_of_ten_nodes_fail_at_once() {
     let mut findings = Findings::default();
-    hyparview::failure(&hyparview_itself(), 1, 300, 5, 50, &mut findings);
+    hyparview::failure(&hyparview_itself(), 1, tier::pick(100, 300), 5, 50, &mut findings);
     hyparview::failure(&hyparview_itself(), 1, 300, 5, 90, &mut findings);
     judge(&findings);
 }
@@ -111,7 +112,7 @@ fn hyparview_loses_almost_no_messages_when_nine_of_ten_nodes_fail_at_once() {
 fn hyparview_heals_within_the_cycles_of_the_paper() {
     let mut findings = Findings::default();
     for (percent, ..) in hyparview::HEALINGS {
-        hyparview::healing(&hyparview_itself(), 1, 300, 5, percent, &mut findings);
+        hyparview::healing(&hyparview_itself(), 1, tier::pick(150, 300), 5, percent, &mut findings);
     }
     judge(&findings);
 }
@@ -129,8 +130,8 @@ fn hyparview_removes_nearly_all_dead_nodes_within_twenty_cycles() {
 #[test]
 fn almost_no_broadcast_is_missed_while_nodes_are_replaced() {
     let mut findings = Findings::default();
-    churn(1, 100, 5, 10, &mut findings);
-    churn(2, 100, 20, 5, &mut findings);
+    churn(1, 100, 5, tier::pick(2, 10), &mut findings);
+    churn(2, 100, 20, tier::pick(1, 5), &mut findings);
     judge(&findings);
 }
 
@@ -162,7 +163,9 @@ fn plumtree_serves_all_senders_at_once() {
 fn a_storm_reaches_all_fast_nodes_and_slow_ones_are_notified_of_losses() {
     let mut findings = Findings::default();
     for kind in Storm::ALL {
-        storm(1, kind, 30_000, &mut findings);
+        // A slow node misses messages only in a long storm.
+        let few = if kind == Storm::OneSlow { 30_000 } else { 2_000 };
+        storm(1, kind, tier::pick(few, 30_000), &mut findings);
     }
     judge(&findings);
     let mut rows = findings.rows.iter();
@@ -180,7 +183,7 @@ fn plumtree_without_heartbeats_behaves_as_in_the_paper() {
 #[test]
 fn plumtree_keeps_its_tree_while_neighbors_are_replaced() {
     let mut findings = Findings::default();
-    plumtree::exchanging(1, 150, &mut findings);
+    plumtree::exchanging(1, tier::pick(75, 150), &mut findings);
     judge(&findings);
 }
 
@@ -201,13 +204,20 @@ fn with_and_without_xbot() -> Subjects {
 #[test]
 fn xbot_makes_links_much_cheaper_and_paths_a_little_longer() {
     let mut findings = Findings::default();
-    xbot::plane(&with_and_without_xbot(), 1, 300, 100, &mut findings);
+    let (nodes, looks) = tier::pick((200, 60), (300, 100));
+    xbot::plane(&with_and_without_xbot(), 1, nodes, looks, &mut findings);
     judge(&findings);
 }
 
 #[test]
 fn xbot_keeps_most_links_inside_a_zone() {
     let mut findings = Findings::default();
-    xbot::zones(&with_and_without_xbot(), 1, 150, 60, &mut findings);
+    xbot::zones(
+        &with_and_without_xbot(),
+        1,
+        tier::pick(80, 150),
+        tier::pick(40, 60),
+        &mut findings,
+    );
     judge(&findings);
 }

@@ -13,6 +13,7 @@ use partisan_proto::interface::SpawnOptions;
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{ChannelId, Command, Config, Duration, Send, Target};
 use partisan_sim::network::rules::{InFlight, Verdict};
+use partisan_sim::tier;
 use partisan_tests::{Cluster, Simulated};
 use protocols::{FANOUT, Protocol, Rumor, Rumors, Teller, name, new};
 
@@ -168,6 +169,9 @@ fn acked_finds_ce3() {
 fn anti_entropy_finds_latency() {
     let mut late = 0;
     for seed in 0..8 {
+        if late >= tier::pick(1, 8) {
+            break;
+        }
         let one = (Protocol::AntiEntropy, seed);
         if !trial(one.0, seed, &Faults::default()).reaches_all_soon() {
             continue;

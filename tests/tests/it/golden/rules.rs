@@ -1,6 +1,7 @@
 //! Rules of `gen_statem` without a recorded trace, in the same notation.
 
 use partisan_fuzz::statem::machine::{Deed, Delay, Kind, Manners, Move, Note, State};
+use partisan_sim::tier;
 
 use super::gen_statem::{
     Course, S, T, U, again, course, does, entering, goes, insert, plain, put_off, start,
@@ -117,7 +118,7 @@ fn a_repeated_state_enter_call_precedes_other_events() {
 fn the_engine_behaves_like_the_model() {
     let mut dice = 0x9E37_79B9_7F4A_7C15_u64;
     let mut data = [0; 1_024];
-    for case in 0..100_000_usize {
+    for case in 0..tier::pick(3_000_usize, 100_000) {
         let input = &mut data[..128 + case % 896];
         for byte in &mut *input {
             dice ^= dice << 13;

@@ -241,7 +241,7 @@ fn is_tree(cluster: &impl Cluster, nodes: usize, root: usize) -> bool {
 }
 
 mod plumtree_at_rest_is_a_tree {
-    use partisan_sim::Latency;
+    use partisan_sim::{Latency, tier};
     use partisan_tests::Simulated;
 
     /// Uses steady latencies. If each message takes a random time up to half a second, nodes
@@ -249,7 +249,7 @@ mod plumtree_at_rest_is_a_tree {
     #[test]
     fn simulated() {
         let steady = [Latency::LAN, Latency::WAN, Latency::regions()];
-        for (seed, latency) in (0..12).zip(steady.into_iter().cycle()) {
+        for (seed, latency) in (0..tier::pick(3, 12)).zip(steady.into_iter().cycle()) {
             let mut cluster = Simulated::with_latency(seed, latency);
             super::plumtree_at_rest_is_a_tree(&mut cluster);
             cluster.world.check_end();

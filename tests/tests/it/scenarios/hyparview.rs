@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, XBotConfig};
 use partisan_proto::{Answer, ChannelId, Command, Config, Duration, Notification};
 use partisan_sim::Latency;
+use partisan_sim::tier;
 use partisan_tests::{Cluster, Restart, Simulated, is_down, is_joined};
 
 on_both! {
@@ -340,7 +341,8 @@ fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster
 /// were forgotten entirely. The address books still contain the unreachable nodes.
 #[test]
 fn hpv_partitions_merge_within_ten_cycles_after_half_an_hour() {
-    for (seed, sizes) in [(0, [20, 20, 0]), (1, [35, 5, 0]), (2, [30, 7, 3]), (3, [36, 3, 1])] {
+    let splits = [(2, [30, 7, 3]), (0, [20, 20, 0]), (1, [35, 5, 0]), (3, [36, 3, 1])];
+    for (seed, sizes) in splits.into_iter().take(tier::pick(1, splits.len())) {
         let mut cluster = Simulated::new(seed);
         form(&mut cluster, 40, &with(HyParViewConfig::default()), 5);
         cluster.rest();
@@ -375,7 +377,7 @@ fn total_cost(cluster: &Simulated, nodes: usize) -> u64 {
 
 #[test]
 fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
-    for seed in 0..4 {
+    for seed in 0..tier::pick(1, 4) {
         let mut cluster = Simulated::with_latency(seed, Latency::zones());
         let xbot = XBotConfig { interval: Duration::from_secs(5), ..XBotConfig::default() };
         let config = with(HyParViewConfig {
@@ -389,7 +391,7 @@ fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
             |cluster: &Simulated| (0..30).map(|node| active(cluster, node).len()).sum::<usize>();
         cluster.wait("full views", |cluster| degree(cluster) >= 116);
         let (first, mut last, mut links) = (total_cost(&cluster, 30), u64::MAX, 0);
-        for _ in 0..10 {
+        for _ in 0..tier::pick(4, 10) {
             // If all views are symmetric, no exchange is in progress.
             cluster.wait("an overlay", |cluster| {
                 is_overlay(cluster, &all, 4) && degree(cluster) >= links

@@ -1,6 +1,7 @@
 //! Many joins at once, and joins between clusters.
 
 use partisan_proto::{ChannelId, Config};
+use partisan_sim::tier;
 use partisan_tests::{Cluster, Simulated, simulated};
 
 on_both! {
@@ -51,7 +52,7 @@ fn two_clusters_merge(cluster: &mut impl Cluster) {
 /// Clusters of 2 to 64 nodes, joined through one contact, in a chain or in a random tree.
 #[test]
 fn up_to_sixty_four_at_once() {
-    for (number, count) in [2, 3, 5, 9, 17, 33, 64].into_iter().enumerate() {
+    for (number, count) in [2, 3, 5, 9, 17, 33, 64].into_iter().enumerate().take(tier::pick(5, 7)) {
         for shape in 0..3 {
             let seed = (3 * number + shape) as u64;
             simulated(seed..seed + 1, |cluster: &mut Simulated| {

@@ -7,6 +7,7 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{ChannelId, Config, Duration, Instant};
 use partisan_sim::Latency;
 use partisan_sim::run::fault::Fault;
+use partisan_sim::tier;
 use partisan_tests::{Cluster, Simulated};
 
 const NODES: usize = 4;
@@ -29,7 +30,7 @@ fn with_delay(delayed: impl Fn(usize, usize) -> bool) {
     let span = |from, to| if delayed(from, to) { DELAY } else { 1 };
     let row = |from| Vec::from_iter((0..NODES).map(|to| span(from, to)));
     let latency = Latency::Regions(Vec::from_iter((0..NODES).map(row)));
-    for seed in 0..8 {
+    for seed in tier::seeds(0..8) {
         let mut cluster = Simulated::with_latency(seed, latency.clone());
         let all = Vec::from_iter(0..NODES);
         cluster.form(NODES, &Config::default());
@@ -98,7 +99,7 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
 /// take at most one hop more.
 #[test]
 fn a_slow_consumer_does_not_delay_others() {
-    for seed in 0..4 {
+    for seed in 0..tier::pick(1, 4) {
         let (_, undisturbed) = storm(seed, None);
         let (mut cluster, delays) = storm(seed, Some(20_000));
         let others = || (0..LISTENERS).filter(|node| *node != SLOW);
