@@ -1,13 +1,17 @@
 //! Broadcasts after the recovery: earlier and new messages reach all nodes, the links of a
 //! broadcast form a tree, and in the end the nodes keep no state of broadcasts.
 
+use std::sync::Arc;
+
 use partisan_proto::Duration;
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::wire::{ControlMessage, Frame, HyParViewMessage};
 
 use super::{LARGE, Scenario, reach};
 use crate::check::broadcast::{self, Ledger};
 use crate::check::{Violation, ViolationKind};
 use crate::measure::broadcast::sum;
+use crate::network::rules::Verdict;
 use crate::run::workload::Work;
 use crate::world::World;
 
@@ -18,10 +22,9 @@ const OLD: Duration = Duration::from_secs(180);
 const NEW: Duration = Duration::from_secs(60);
 /// The pause between two messages of one sender. Its tree is renewed in between.
 const PAUSE: Duration = Duration::from_secs(12);
-/// How often, with this pause in between, a tree is checked if neighbors are exchanged.
-const MOMENTS: u32 = 40;
-/// The same for networks in which a packet takes longer than [`SLOW`].
-const SLOW_MOMENTS: u32 = 4;
+/// How often, with this pause in between, a tree is checked where it may change: after X-BOT has
+/// exchanged neighbors, or in networks in which a packet takes longer than [`SLOW`].
+const MOMENTS: u32 = 4;
 const SLOW: Duration = Duration::from_millis(5);
 /// How often the wait for the nodes to forget all messages may start again.
 const LATE: usize = 5;
@@ -58,24 +61,25 @@ fn report(world: &mut World, problem: Option<Violation>) {
 }
 
 /// Checks that the links form a tree after a few messages from one sender, and that the next
-/// message needs just one copy per node. If neighbors are exchanged, a tree is whole only from a
-/// heartbeat to the next exchange. In a slow network a message may meet a heartbeat that changes the
-/// tree. In both cases one good check among several is enough.
+/// message needs just one copy per node.
+///
+/// A tree is whole only from a heartbeat to the next change of neighbors, and X-BOT may exchange
+/// neighbors many times a second for ever. So no exchange begins during the check. Places that the
+/// last exchanges left free are still filled, and in a slow network a message may meet a heartbeat
+/// that changes the tree. In both cases one good check among a few is enough.
 fn check_tree(world: &mut World, ledger: &Ledger) {
     let Some(part) = broadcast::components(world).into_iter().max_by_key(Vec::len) else {
         return;
     };
     let root = part[0];
+    let exchanges = broadcast::exchanges_neighbors(world);
+    let _suspended = exchanges.then(|| suspend_exchanges(world));
     for _ in 0..4 {
         Work::Broadcast { node: root, count: 1 }.perform(world);
         world.run_for(PAUSE);
     }
     let is_slow = part.iter().any(|node| world.network().longest(root, *node) > SLOW);
-    let moments = match broadcast::exchanges_neighbors(world) {
-        true => MOMENTS,
-        false if is_slow => SLOW_MOMENTS,
-        false => 1,
-    };
+    let moments = if exchanges || is_slow { MOMENTS } else { 1 };
     let mut problem = tree_problem(world, ledger, root);
     for _ in 1..moments {
         if problem.is_some() && world.violations().is_empty() {
@@ -84,6 +88,21 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
         }
     }
     report(world, problem);
+}
+
+/// Drops every proposal of an X-BOT exchange, until the returned value is dropped.
+fn suspend_exchanges(world: &mut World) -> Arc<()> {
+    let guard = Arc::new(());
+    let held = Arc::downgrade(&guard);
+    world.rule(move |sent| match sent.frame {
+        Frame::Control(ControlMessage::HyParView(HyParViewMessage::Optimize(_)))
+            if held.strong_count() > 0 =>
+        {
+            Verdict::Drop
+        }
+        _ => Verdict::Pass,
+    });
+    guard
 }
 
 /// Sends one more message. Returns what is wrong with the sender's tree, or with the number of
