@@ -121,7 +121,7 @@ pub struct XBotConfig {
     /// The links that must become cheaper.
     pub criterion: Criterion,
     /// By how many percent the cost must fall. This prevents exchanges because of measurement
-    /// noise, and small gains that would only make paths longer. Default 30.
+    /// noise, and small gains that would only make paths longer. Default 25.
     pub least_gain: u32,
     /// By how much the cost must fall, in the unit of the oracle. For round-trip times the unit is
     /// microseconds, and smaller differences are mostly noise. Default 1,000.
@@ -198,7 +198,7 @@ impl Default for XBotConfig {
             protected: 1,
             oracle: Oracle::default(),
             criterion: Criterion::default(),
-            least_gain: 30,
+            least_gain: 25,
             least_saving: 1_000,
             cost_memory: Duration::from_secs(300),
             round_timeout: Duration::from_secs(10),
