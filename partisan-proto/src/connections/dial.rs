@@ -205,7 +205,7 @@ impl Connections {
         }
     }
 
-    fn set_dialling(&mut self, slot: Slot, id: Option<ConnectionId>) {
+    pub(super) fn set_dialling(&mut self, slot: Slot, id: Option<ConnectionId>) {
         let Some(peer) = self.peers.get_mut(slot.node) else {
             return;
         };
@@ -217,7 +217,7 @@ impl Connections {
         }
     }
 
-    fn open_to(
+    pub(super) fn open_to(
         &mut self,
         cx: &mut Context<'_>,
         origin: Origin,
@@ -248,6 +248,11 @@ impl Connections {
         if error == DialError::Closed(CloseReason::Refused(Refusal::Secret)) {
             // It may have the other one.
             peer.secret ^= 1;
+        }
+        if error == DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer))
+            && peer.session.is_none()
+        {
+            cx.change(Change::WrongPeer { expected: slot.node, addresses: peer.addresses() });
         }
         let failures = match peer.session.as_mut().and_then(|session| session.lane_mut(slot)) {
             Some(lane) => &mut lane.failures,
@@ -394,7 +399,9 @@ impl Connections {
             Origin::ForContact(id) => {
                 Some(self.contacts.get(&id)?.target.addresses.as_slice().into())
             }
-            Origin::For(_) | Origin::Accepted => Some(self.peers.get(spec.id())?.addresses()),
+            Origin::For(_) | Origin::Identify(_) | Origin::Accepted => {
+                Some(self.peers.get(spec.id())?.addresses())
+            }
         }
     }
 
@@ -414,7 +421,7 @@ impl Connections {
             Origin::ForContact(contact) => {
                 self.forget_contact(contact).map(|dial| (contact, dial.lanes))
             }
-            Origin::For(_) | Origin::Accepted => None,
+            Origin::For(_) | Origin::Identify(_) | Origin::Accepted => None,
         };
         let others = self.contacts.iter().filter(|(_, dial)| dial.is_for(spec));
         let others: Vec<_> = others.map(|(contact, dial)| (*contact, dial.dialling)).collect();

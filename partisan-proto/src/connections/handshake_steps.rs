@@ -32,6 +32,7 @@ impl Connections {
                 let to_address = || self.opening_to_address(last_epoch);
                 name.map_or_else(to_address, |name| self.opening(Slot::membership(name.id())))
             }
+            Origin::Identify(_) => self.opening_to_address(Epoch(0)),
             Origin::Accepted => return,
         };
         let ours = hello(cx.me, cx.config, Role::Connector, &opening, self.nonces.draw());
@@ -97,6 +98,9 @@ impl Connections {
             }
             (frame, _) => frame,
         };
+        if let Some(Origin::Identify(former)) = self.table.get(&id).and_then(Connection::origin) {
+            return self.on_identified(cx, id, former, frame);
+        }
         let Some(step) = self.take_step(id) else {
             return;
         };
@@ -233,7 +237,7 @@ impl Connections {
                 let failures = self.contacts.get(&contact).map_or(0, |dial| dial.failures);
                 (None, (failures % 2) as u8)
             }
-            Some(Origin::Accepted) | None => (None, 0),
+            Some(Origin::Identify(_) | Origin::Accepted) | None => (None, 0),
         };
         let prover = self.prover(cx, id);
         let proof = |number| prover.proof(number, Role::Connector, ours, theirs);
@@ -388,7 +392,7 @@ impl Connections {
                 dial.reached = Some(node);
                 Ok(Slot::membership(node))
             }
-            Some(Origin::For(_) | Origin::Accepted) | None => {
+            Some(Origin::For(_) | Origin::Identify(_) | Origin::Accepted) | None => {
                 Err(Stop::Refuse(Refusal::UnexpectedPeer))
             }
         }
@@ -535,7 +539,7 @@ impl Connections {
                     peer.dialling = peer.dialling.filter(|dial| *dial != id);
                 }
             }
-            Some(Origin::Accepted) | None => {}
+            Some(Origin::Identify(_) | Origin::Accepted) | None => {}
         }
     }
 }

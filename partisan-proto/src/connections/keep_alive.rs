@@ -10,7 +10,8 @@
 //!
 //! In a large full mesh only a few nodes watch each node closely. Otherwise the number of pings
 //! would grow with the number of pairs of nodes. The other nodes wait longer before they ping. A
-//! node that closely watches a peer tells them when the peer falls silent.
+//! node that closely watches a peer tells them when the peer falls silent. When two nodes fall
+//! silent together, every node checks all its peers.
 
 use crate::config::KeepAliveConfig;
 use crate::types::planted::Bug;
@@ -50,7 +51,7 @@ pub(super) enum Watch {
     /// The membership connection of a peer that other nodes watch closely.
     Loose,
     /// As `Loose`, but pinged as soon as with `Close`. The peer watches this node closely, so that
-    /// it should have pinged; or another node has reported the peer silent.
+    /// it should have pinged; or this node has another reason to check the peer.
     Alerted,
     /// The membership connection of a peer that this node watches closely.
     Close,
@@ -122,13 +123,18 @@ impl KeepAlive {
     pub(super) fn on_ping(&mut self, config: &KeepAliveConfig, now: Instant) -> bool {
         let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
         self.peer_pinged = second(now);
+        // A dialing side that watches closely always pings first. Without this condition, two
+        // nodes that checked each other once would go on alerting each other.
+        let took_turns = self.flags & DIALLED == 0 && now.since(self.pinged).as_secs() < since;
         since <= config.idle_timeout.as_secs().saturating_mul(2).saturating_add(1)
+            && !took_turns
             && self.watch_sooner()
     }
 
-    /// Makes a loosely watched peer be checked soon. Returns whether that is a change.
+    /// Makes a loosely watched peer be checked soon. Returns whether that is a change. A peer that
+    /// has a ping to answer is being checked already, and keeps its full time for that.
     pub(super) fn watch_sooner(&mut self) -> bool {
-        let changed = self.watch == Watch::Loose;
+        let changed = self.watch == Watch::Loose && !self.is_unanswered();
         if changed {
             self.watch = Watch::Alerted;
         }

@@ -3,6 +3,8 @@
 //!
 //! [`keep_alive`]: super::keep_alive
 
+use alloc::vec::Vec;
+
 use super::keep_alive::{Due, PongValue, Watch};
 use super::session::Lane;
 use super::{Connections, OpenConnection, Slot, Stage};
@@ -49,17 +51,52 @@ impl Connections {
         membership.is_some_and(|open| open.keep_alive.is_suspected())
     }
 
+    /// A session has ended. In a full mesh the next peers take its place among the closely watched
+    /// ones at once, not only when their long timers fire.
+    pub(super) fn watch_next_peers(&mut self, cx: &mut Context<'_>) {
+        if !cx.config.manager.is_full_mesh() || cx.me.stopping {
+            return;
+        }
+        let connected = self.peers.iter().filter(|(_, peer)| peer.session.is_some());
+        let mut ring: Vec<NodeId> = connected.map(|(node, _)| *node).collect();
+        if ring.len() > WATCH_ALL_MAX {
+            let before = ring.partition_point(|node| *node < cx.me.instance.node);
+            ring.rotate_left(before);
+            ring.drain(WATCH_EACH_SIDE..ring.len() - WATCH_EACH_SIDE);
+        }
+        ring.into_iter().for_each(|node| self.check_soon(cx, node));
+    }
+
     /// A closely watched peer does not answer: asks the other peers to check it as well.
-    fn report_silence(&self, cx: &mut Context<'_>, silent: NodeId) {
+    fn report_silence(&mut self, cx: &mut Context<'_>, silent: NodeId) {
         for node in self.peers.keys().copied().filter(|node| *node != silent) {
             if cx.routes.controls_flow(node) {
                 cx.send(node, ControlMessage::Silent { node: silent });
             }
         }
+        self.on_silence(cx, silent);
     }
 
-    /// A peer reports that a node does not answer it. Pings that node, unless it was heard lately.
+    /// A node does not answer a node that watches it closely: checks it.
+    ///
+    /// If another node fell silent a moment ago, checks all peers. All watchers of some peer may be
+    /// silent too, and then no report of that peer comes. The silent nodes around it have live ones
+    /// at each end, in the order of identifiers, and each of those reports two nodes.
     pub(crate) fn on_silence(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let config = &cx.config.connections.keep_alive;
+        let pings = config.ping_timeout.saturating_mul(config.max_attempts.into());
+        let together = config.idle_timeout.saturating_add(pings).saturating_mul(2);
+        let before = self.last_silent.replace((node, cx.now));
+        if before.is_some_and(|(other, at)| other != node && cx.now.since(at) <= together) {
+            let peers: Vec<NodeId> = self.peers.keys().copied().collect();
+            peers.into_iter().for_each(|peer| self.check_soon(cx, peer));
+        } else {
+            self.check_soon(cx, node);
+        }
+    }
+
+    /// Pings a loosely watched peer as soon as a closely watched one would be pinged.
+    fn check_soon(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(id) = cx.routes.membership_connection(node) else {
             return;
         };

@@ -22,6 +22,7 @@ mod handshake_steps;
 mod info;
 mod keep_alive;
 mod liveness;
+mod moved;
 mod proof;
 mod round_trips;
 mod session;
@@ -52,7 +53,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::types::{
     Address, ChannelId, CloseReason, CommandError, ConnectionId, Epoch, Incarnation, Instance,
-    Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
+    Instant, Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
 };
 use crate::wire::{ControlMessage, Frame};
 
@@ -73,6 +74,8 @@ pub struct Connections {
     counters: Counts,
     /// How connections turn to TLS, if the driver can speak it.
     encryption: Option<Arc<Encryption>>,
+    /// The node that was last found or reported silent, and when.
+    last_silent: Option<(NodeId, Instant)>,
 }
 
 /// One lane of one channel to one node.
@@ -135,6 +138,8 @@ enum Origin {
     Accepted,
     For(Slot),
     ForContact(ContactId),
+    /// To learn which node listens at the addresses that this node had.
+    Identify(NodeId),
 }
 
 #[derive(Debug)]
@@ -213,6 +218,7 @@ impl Connections {
             contacts: OrderedMap::new(),
             counters: Counts::default(),
             encryption: None,
+            last_silent: None,
         }
     }
 
@@ -345,7 +351,7 @@ impl Connections {
             Stage::Handshaking(handshaking) => handshaking.origin,
         };
         match origin {
-            Origin::Accepted => {}
+            Origin::Accepted | Origin::Identify(_) => {}
             Origin::For(slot) => self.dial_failed(cx, slot, error),
             Origin::ForContact(contact) => self.contact_failed(cx, contact, error),
         }
@@ -435,9 +441,15 @@ impl Connections {
             Change::DropContact { contact } => self.drop_contact(cx, *contact),
             Change::Reborn { reason } => self.end_everything(cx, *reason),
             Change::Stopping => self.end_everything(cx, CloseReason::Stopped),
+            Change::Identify { former, addresses } => self.identify(cx, *former, addresses),
+            Change::ProbeAt { instance, spec, addresses } => {
+                self.probe_at(cx, (*instance, spec), addresses);
+            }
+            Change::PeerDown { .. } => self.watch_next_peers(cx),
             Change::Knock { .. }
             | Change::PeerUp { .. }
-            | Change::PeerDown { .. }
+            | Change::WrongPeer { .. }
+            | Change::Identified { .. }
             | Change::Partitioned
             | Change::LaneOpened { .. }
             | Change::LaneClosed { .. }

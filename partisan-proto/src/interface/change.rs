@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use crate::interface::{Contact, DialError};
 use crate::types::{
-    ChannelId, CloseReason, ConnectionId, Duration, Epoch, ExitReason, Incarnation, Instance,
-    NodeId, NodeSpec, Refusal, Serial,
+    Address, ChannelId, CloseReason, ConnectionId, Duration, Epoch, ExitReason, Incarnation,
+    Instance, NodeId, NodeName, NodeSpec, Refusal, Serial,
 };
 use crate::wire::{Destination, RelayedFrame};
 
@@ -245,6 +245,41 @@ pub enum Change {
     },
     /// This node is stopping. Say goodbye to all peers.
     Stopping,
+
+    // About nodes that have moved.
+    /// From `connections`: a peer was dialed, and another node refused the dial.
+    WrongPeer {
+        /// The peer that was expected.
+        expected: NodeId,
+        /// The addresses that were dialed.
+        addresses: Arc<[Address]>,
+    },
+    /// From the manager: ask once which node listens at these addresses. No session begins.
+    /// [`Change::Identified`] follows if a node with this cluster name answers.
+    Identify {
+        /// The node that had the addresses before. It may be this node.
+        former: NodeId,
+        /// The addresses.
+        addresses: Arc<[Address]>,
+    },
+    /// From `connections`: the answer to [`Change::Identify`]. The node has proven nothing, so the
+    /// name is only a hint for [`Change::ProbeAt`].
+    Identified {
+        /// The node that had the addresses before.
+        former: NodeId,
+        /// The name of the node that answered.
+        name: Box<NodeName>,
+    },
+    /// From the manager: as [`Change::Probe`], but dial other addresses than those of the spec, this
+    /// one time. Nothing happens if the peer is connected or has answered another dial.
+    ProbeAt {
+        /// The known incarnation of the peer.
+        instance: Instance,
+        /// The known description of the peer.
+        spec: Arc<NodeSpec>,
+        /// The addresses to dial.
+        addresses: Arc<[Address]>,
+    },
 }
 
 /// A numbered message or an acknowledgement that other nodes relay.

@@ -11,8 +11,10 @@
 pub mod client_server;
 mod commands;
 pub mod fixed;
+mod former;
 pub mod hyparview;
 pub mod joining;
+mod outdated;
 pub mod pluggable;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -95,12 +97,6 @@ pub struct ViewCounters {
     pub walk_hops: u64,
     /// Shuffles that this node began: samples of its views, sent on a walk.
     pub shuffles: u64,
-}
-
-/// Whether the node heard of another live node with its name within the last 10 s. The other node
-/// may then still be alive.
-pub(crate) fn is_recent(duplicate: Option<Instant>, now: Instant) -> bool {
-    duplicate.is_some_and(|heard| now.since(heard) < Duration::from_secs(10))
 }
 
 /// A membership manager, like the peer service managers of Partisan, without I/O.

@@ -44,6 +44,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::commands::MembershipCommands;
+use super::former::Former;
 use super::joining::{Joining, met_itself};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::HyParViewConfig;
@@ -88,6 +89,7 @@ pub struct HyParView {
     /// Whether these contacts are being dialed.
     recalling: bool,
     strays: Strays,
+    former: Former,
     /// The nodes that recently joined through this node, if there are any.
     crowd: Option<Box<Crowd>>,
     /// The neighbor that the last request offered in exchange.
@@ -142,6 +144,7 @@ impl HyParView {
             contacts: Vec::new(),
             recalling: false,
             strays: Strays::default(),
+            former: Former::default(),
             crowd: None,
             offered: None,
             last_eviction: None,
@@ -331,6 +334,7 @@ impl HyParView {
     /// Sets the timers and stores changes, after each event.
     fn settle(&mut self, cx: &mut Context<'_>) {
         self.own.incarnation = cx.me.instance.incarnation;
+        self.unsaved |= !self.is_isolated() && self.former.forget();
         if !cx.me.stopping {
             self.set_timers(cx);
             self.save_later(cx);
@@ -366,6 +370,7 @@ impl Manager for HyParView {
         cx.set_timer(Timer::Shuffle, first);
         self.start_exchanges(cx);
         self.restart_search(cx);
+        self.dial_former_address(cx);
         self.save(cx);
         self.settle(cx);
     }
@@ -487,7 +492,7 @@ impl Manager for HyParView {
     fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
         (self.own.incarnation, self.joined, self.ended).hash(&mut hasher);
-        (self.recalling, &self.strays).hash(&mut hasher);
+        (self.recalling, &self.strays, &self.former).hash(&mut hasher);
         (self.unsaved, self.stored_alone).hash(&mut hasher);
         (self.last_eviction, self.last_merge, self.heard_of_others).hash(&mut hasher);
         self.peers.hash(&mut hasher);

@@ -8,6 +8,11 @@
 //! a while which incarnations of the removed node are over, so stale views and shuffles cannot
 //! bring it back. The removed node may join again at any time, as a later incarnation. It learns of
 //! its removal from any node that it meets, and goes on alone.
+//!
+//! If the clock of the removed node went back, reserves may hold a greater incarnation that is in
+//! fact an earlier one. So a removal takes the node out of the reserves whatever its incarnation
+//! there, and other nodes cannot put it back for a while. A node that has joined again keeps its
+//! neighbors, and returns to the reserves with later shuffles.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
@@ -16,7 +21,7 @@ use super::HyParView;
 use super::passive::Known;
 use super::peers::State;
 use crate::interface::{Change, Context, Notification, Timer};
-use crate::membership::is_recent;
+use crate::membership::outdated::{Reaction, Stay};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Bounded, CloseReason, Duration, Incarnation, Instance, Instant, NodeId, Refusal,
@@ -62,7 +67,7 @@ impl Removals {
     }
 
     /// Whether a removal of this node was recorded lately.
-    fn is_recent(&self, node: NodeId, now: Instant) -> bool {
+    pub(super) fn is_recent(&self, node: NodeId, now: Instant) -> bool {
         self.by_node.get(&node).is_some_and(|removal| now.since(removal.at) < REPEAT_PAUSE)
     }
 
@@ -215,12 +220,8 @@ impl HyParView {
         from: Option<NodeId>,
     ) {
         let over = |incarnation: Incarnation| incarnation <= upto;
-        if self.passive.get(node).is_some_and(|known| over(known.incarnation)) {
-            self.passive.remove(node);
-        }
-        if self.book.get(node).is_some_and(|known| over(known.incarnation)) {
-            self.book.forget(node);
-        }
+        self.passive.remove(node);
+        self.book.forget(node);
         let Some(peer) = self.peers.get(node).filter(|peer| over(peer.incarnation)) else {
             return;
         };
@@ -323,6 +324,7 @@ impl HyParView {
         self.checks = None;
         self.contacts.clear();
         self.strays = Default::default();
+        self.former.forget();
         self.crowd = None;
         self.search = Default::default();
         self.shuffled.1.clear();
@@ -333,23 +335,23 @@ impl HyParView {
 
     /// A peer refused this incarnation.
     pub(super) fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let own = cx.me.instance.incarnation;
-        if own == Incarnation::MAX && !matches!(refusal, Refusal::DuplicateName) {
-            // No later incarnation exists. The dial is repeated later.
-            return;
-        }
-        match refusal {
-            // While another node with this name is alive, each of the two would keep taking a later
-            // incarnation than the other.
-            Refusal::StaleIncarnation(known)
-                if known >= own && !is_recent(self.duplicate, cx.now) =>
-            {
-                self.duplicate = None;
-                self.catch_up(cx, known);
+        let stay = Stay {
+            has_ended: self.has_left(),
+            has_members: !self.is_isolated() || !self.passive.is_empty(),
+            stored: self.stored,
+            duplicate: self.duplicate,
+        };
+        match stay.on_refusal(cx, refusal) {
+            Some(Reaction::CatchUp(known)) => self.catch_up(cx, known),
+            Some(Reaction::Outlast(upto)) => {
+                self.catch_up(cx, upto);
+                // Neighbors go on telling of that removal.
+                self.joined = cx.me.instance.incarnation;
             }
-            Refusal::Removed(upto) if upto >= self.joined => self.on_removed(cx, upto),
-            Refusal::DuplicateName => self.notify_duplicate(cx, None),
-            _ => {}
+            Some(Reaction::EndToo(known)) => self.start_alone(cx, known, CloseReason::Left),
+            Some(Reaction::Removed(upto)) => self.on_removed(cx, upto),
+            Some(Reaction::Duplicate) => self.notify_duplicate(cx, None),
+            None => {}
         }
     }
 
@@ -357,6 +359,7 @@ impl HyParView {
     /// sessions belong to the old incarnation, so this node ends them and connects again.
     fn catch_up(&mut self, cx: &mut Context<'_>, known: Incarnation) {
         cx.catch_up(known);
+        self.duplicate = None;
         self.unsaved = true;
         self.forget_rounds(cx);
         let peers: Vec<NodeId> = self.peers.iter().map(|peer| peer.node).collect();

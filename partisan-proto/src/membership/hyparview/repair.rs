@@ -253,6 +253,7 @@ impl HyParView {
         }
         if self.is_isolated() && self.search.failed_searches > 0 {
             self.dial_old_contacts(cx);
+            self.dial_former_address(cx);
         }
         // A failed search in a hurry says little: other nodes are still joining.
         let more = u8::from(!hasty);

@@ -180,7 +180,7 @@ impl HyParView {
     fn integrate(&mut self, cx: &mut Context<'_>, nodes: Vec<Introduction>, sent: Vec<NodeId>) {
         let sent = sent.into();
         for node in nodes {
-            if node.spec.id() != cx.me.instance.node {
+            if self.is_believed(cx, node.spec.id()) {
                 self.reserve_for(node.into(), &sent);
             }
         }
@@ -190,7 +190,7 @@ impl HyParView {
     pub(super) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, nodes: Introductions) {
         for node in nodes {
             let known = Known::from(node);
-            if known.node != cx.me.instance.node && !self.report_if_removed(cx, from, &known) {
+            if !self.report_if_removed(cx, from, &known) && self.is_believed(cx, known.node) {
                 self.reserve(known);
             }
         }
@@ -205,7 +205,7 @@ impl HyParView {
     ) {
         for (place, node) in nodes.into_iter().enumerate() {
             let known = Known::from(node);
-            if known.node == cx.me.instance.node || self.report_if_removed(cx, from, &known) {
+            if self.report_if_removed(cx, from, &known) || !self.is_believed(cx, known.node) {
                 continue;
             }
             match place {
@@ -213,6 +213,12 @@ impl HyParView {
                 _ => self.reserve(known),
             }
         }
+    }
+
+    /// Whether a node that another one names may go into the passive view. Shortly after a removal,
+    /// messages that name the removed node are still on their way.
+    fn is_believed(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        node != self.me && !self.removals.is_recent(node, cx.now)
     }
 
     /// Takes a node into the passive view, unless it is a neighbor or was removed. The address book

@@ -11,17 +11,19 @@ use super::HyParView;
 use super::passive::Known;
 use super::peers::Peer;
 use crate::interface::{Action, Contact, Context, Me, Snapshot, Timer};
+use crate::membership::former::Former;
 use crate::types::{Channels, ConfigError, Incarnation, NodeSpec, SnapshotError};
 use crate::wire::{Entry, Presence};
 
 impl HyParView {
     /// Restores the stored state: former neighbors first, then the passive view, then the address
     /// book.
-    pub(super) fn restore(&mut self, me: &Me, snapshot: Snapshot) -> Result<(), ConfigError> {
+    pub(super) fn restore(&mut self, me: &Me, mut snapshot: Snapshot) -> Result<(), ConfigError> {
         if snapshot.name != *me.spec.name() {
             let found = snapshot.name.as_str().into();
             return Err(SnapshotError::OtherNode { found }.into());
         }
+        self.former = Former::restore(me, &mut snapshot);
         self.stored = snapshot.incarnation;
         self.joined = snapshot.joined;
         for Entry { node, removed, presence } in snapshot.entries {
@@ -82,6 +84,7 @@ impl HyParView {
             entries.push(Entry { node: self.me, removed: self.ended, presence: None });
         }
         entries.extend(self.contacts.iter().filter_map(|contact| contact_entry(cx, contact)));
+        self.former.store(cx.me, &mut entries);
         let snapshot = Snapshot {
             name: cx.me.spec.name().clone(),
             incarnation: cx.me.instance.incarnation,

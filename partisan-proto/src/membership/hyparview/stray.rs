@@ -14,7 +14,7 @@ use super::HyParView;
 use super::passive::Known;
 use super::peers::{Purpose, State};
 use crate::interface::{Change, Contact, ContactId, Context, DialError};
-use crate::types::{CloseReason, NodeId, Refusal};
+use crate::types::{Address, CloseReason, NodeId, Refusal};
 
 /// The addresses that are dialed for any node: the number of each dial, and the node that was
 /// expected.
@@ -65,11 +65,23 @@ impl HyParView {
             Refusal::StaleIncarnation(latest) => latest == known.incarnation,
             _ => false,
         };
-        if !answered || cx.me.stopping {
-            return;
+        if answered {
+            self.dial_any_node(cx, known.node, known.spec.addresses().to_vec());
         }
-        if let Some(contact) = self.strays.begin(known.node) {
-            let target = Contact { name: None, addresses: known.spec.addresses().to_vec() };
+    }
+
+    /// If this node has moved and has no neighbor yet, dials its former address for any node.
+    pub(super) fn dial_former_address(&mut self, cx: &mut Context<'_>) {
+        if let Some(addresses) = self.former.addresses() {
+            self.dial_any_node(cx, self.me, addresses.to_vec());
+        }
+    }
+
+    fn dial_any_node(&mut self, cx: &mut Context<'_>, expected: NodeId, addresses: Vec<Address>) {
+        if !cx.me.stopping
+            && let Some(contact) = self.strays.begin(expected)
+        {
+            let target = Contact { name: None, addresses };
             let (lanes, failures) = (false, 0);
             cx.change(Change::DialContact { contact, target, lanes, failures });
         }

@@ -10,6 +10,7 @@ pub mod scamp;
 pub mod strategy;
 
 mod commands;
+mod moved;
 
 #[cfg(test)]
 mod tests;
@@ -20,8 +21,10 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::commands::MembershipCommands;
+use super::former::Former;
 use super::joining::{Joining, met_itself};
-use super::{JoinInfo, Manager, Member, MembershipCounters, Views, is_recent};
+use super::outdated::{Reaction, Stay};
+use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
     Action, Change, Command, ContactId, Context, Me, Notification, Snapshot, Timer,
@@ -30,7 +33,7 @@ use crate::types::{
     CloseReason, CommandError, ConfigError, ConnectionId, Incarnation, Instance, Instant,
     JoinError, NodeId, NodeSpec, Random, Refusal, Seed, SnapshotError, Ticket,
 };
-use crate::wire::{ControlMessage, StableHasher};
+use crate::wire::{ControlMessage, Entry, StableHasher};
 use full::Full;
 use scamp::{Scamp, Version};
 use strategy::{Outcome, Outcomes, Saved, Strategy};
@@ -57,6 +60,10 @@ pub struct Pluggable {
     left: bool,
     /// Whether joins waited at the last round for the nodes that a contact had named.
     was_referred: bool,
+    former: Former,
+    /// When this node last knew that it has moved and had met no member.
+    moved: Option<Instant>,
+    asked: moved::Asked,
 }
 
 impl Pluggable {
@@ -95,15 +102,21 @@ impl Pluggable {
     ) -> Result<Self, ConfigError> {
         let mut saved = Saved::default();
         let mut stored = Incarnation::NONE;
-        if let Some(snapshot) = snapshot {
+        let mut former = Former::default();
+        if let Some(mut snapshot) = snapshot {
             if snapshot.name != *me.spec.name() {
                 let found = snapshot.name.as_str().into();
                 return Err(SnapshotError::OtherNode { found }.into());
             }
+            former = Former::restore(me, &mut snapshot);
             stored = snapshot.incarnation;
             saved.joined = snapshot.joined;
             saved.entries = snapshot.entries;
         }
+        let is_own_removal =
+            |entry: &Entry| entry.node == me.instance.node && entry.removed != Incarnation::NONE;
+        let left = saved.entries.iter().any(is_own_removal)
+            && saved.entries.iter().all(|entry| entry.presence.is_none());
         Ok(Self {
             strategy: strategy(saved),
             joining: Joining::new(config.max_joins, true),
@@ -114,8 +127,11 @@ impl Pluggable {
             unsaved: true,
             duplicate: None,
             told_duplicate: false,
-            left: false,
+            left,
             was_referred: false,
+            former,
+            moved: None,
+            asked: moved::Asked::new(),
         })
     }
 
@@ -218,7 +234,8 @@ impl Pluggable {
         if !core::mem::take(&mut self.unsaved) {
             return;
         }
-        let Saved { joined, entries } = self.strategy.saved();
+        let Saved { joined, mut entries } = self.strategy.saved();
+        self.former.store(cx.me, &mut entries);
         let snapshot = Snapshot {
             name: cx.me.spec.name().clone(),
             incarnation: cx.me.instance.incarnation,
@@ -244,6 +261,8 @@ impl Pluggable {
         cx.begin_stay_after(ended);
         cx.change(Change::Reborn { reason });
         (self.duplicate, self.told_duplicate, self.left) = (None, false, true);
+        self.former.forget();
+        self.moved = None;
         let mut outcomes = Outcomes::new();
         self.strategy.begin_anew(cx, &mut outcomes, ended);
         for outcome in &outcomes {
@@ -259,29 +278,21 @@ impl Pluggable {
 
     /// A peer refused this incarnation.
     fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let own = cx.me.instance.incarnation;
-        if own == Incarnation::MAX && !matches!(refusal, Refusal::DuplicateName) {
-            // No later incarnation exists. The dial is repeated later.
-            return;
-        }
-        match refusal {
-            // While another node with this name is alive, each of the two would keep taking a later
-            // incarnation than the other.
-            Refusal::StaleIncarnation(known)
-                if known >= own && !is_recent(self.duplicate, cx.now) =>
-            {
-                if self.left {
-                    // The clock went back before this node left. The peer still counts it as a member in
-                    // an incarnation of before, which is over as well.
-                    self.start_alone(cx, known, CloseReason::Left);
-                    return self.joining.renew(cx);
-                }
-                self.catch_up(cx, known);
+        let stay = Stay {
+            has_ended: self.left,
+            has_members: self.strategy.members().len() > 1,
+            stored: self.stored,
+            duplicate: self.duplicate,
+        };
+        match stay.on_refusal(cx, refusal) {
+            Some(Reaction::CatchUp(known) | Reaction::Outlast(known)) => self.catch_up(cx, known),
+            Some(Reaction::EndToo(known)) => {
+                self.start_alone(cx, known, CloseReason::Left);
+                self.joining.renew(cx);
             }
-            Refusal::Removed(upto) if self.joined_after(cx, upto) => self.catch_up(cx, upto),
-            Refusal::Removed(upto) if upto >= own => self.on_removed(cx, upto),
-            Refusal::DuplicateName => self.notify_duplicate(cx, None),
-            _ => {}
+            Some(Reaction::Removed(upto)) => self.on_removed(cx, upto),
+            Some(Reaction::Duplicate) => self.notify_duplicate(cx, None),
+            None => {}
         }
     }
 
@@ -292,18 +303,6 @@ impl Pluggable {
         cx.change(Change::Verify);
         self.unsaved = true;
         self.step(cx, |strategy, cx, out| strategy.announce(cx, out));
-    }
-
-    /// Whether this node joined after a removal that covers its incarnation only because its clock went
-    /// back. With partial views the contact may not know of the removal, so that the node learns of it
-    /// much later. A node that started with stored state cannot tell: the state may be an old copy from
-    /// the stay that was removed.
-    fn joined_after(&self, cx: &Context<'_>, removed: Incarnation) -> bool {
-        removed > cx.me.instance.incarnation
-            && self.stored == Incarnation::NONE
-            && !is_recent(self.duplicate, cx.now)
-            && !self.strategy.knows_all()
-            && self.strategy.members().len() > 1
     }
 
     /// Another node has this node's name. If a peer refused this node for that, the peer is
@@ -348,6 +347,7 @@ impl Pluggable {
         contact: Option<ContactId>,
     ) {
         let instance = peer.0;
+        self.unsaved |= self.former.forget();
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
         }
@@ -391,6 +391,7 @@ impl Manager for Pluggable {
         }
         self.step(cx, |strategy, cx, out| strategy.start(cx, out));
         self.starting = false;
+        self.look_for_moved(cx);
         let first = self.random.up_to(self.config.gossip_interval);
         cx.set_timer(Timer::Gossip, first);
         self.settle(cx);
@@ -432,31 +433,12 @@ impl Manager for Pluggable {
                 let (node, error) = (*node, *error);
                 self.step(cx, |strategy, cx, out| strategy.probe_failed(cx, out, node, error));
             }
-            Change::RoundTrip { .. }
-            | Change::Partitioned
-            | Change::LaneOpened { .. }
-            | Change::LaneClosed { .. }
-            | Change::Relay(_)
-            | Change::Relayed { .. }
-            | Change::RelayTooLarge { .. }
-            | Change::ProcessEnded { .. } => {
-                return;
+            Change::WrongPeer { expected, addresses } => {
+                return self.identify(cx, *expected, addresses.clone());
             }
-            // Changes that the manager itself makes.
-            Change::Admit { .. }
-            | Change::TurnAway { .. }
-            | Change::Keep { .. }
-            | Change::Release { .. }
-            | Change::Probe { .. }
-            | Change::Measure { .. }
-            | Change::NeighborUp { .. }
-            | Change::NeighborDown { .. }
-            | Change::NeighborSwapped { .. }
-            | Change::Verify
-            | Change::DialContact { .. }
-            | Change::DropContact { .. }
-            | Change::MembersChanged
-            | Change::Reborn { .. } => return,
+            Change::Identified { former, name } => return self.on_identified(cx, *former, name),
+            // Other changes do not concern this manager.
+            _ => return,
         }
         self.settle(cx);
     }
@@ -479,6 +461,7 @@ impl Manager for Pluggable {
             Timer::Gossip => {
                 self.step(cx, |strategy, cx, out| strategy.round(cx, out));
                 self.ask_contacts_again(cx);
+                self.look_for_moved(cx);
                 cx.change(Change::Verify);
                 cx.set_timer(Timer::Gossip, self.config.gossip_interval);
             }
@@ -523,6 +506,7 @@ impl Manager for Pluggable {
         hasher.write_usize(self.joining.waiting());
         self.unsaved.hash(&mut hasher);
         (self.duplicate, self.told_duplicate, self.was_referred).hash(&mut hasher);
+        (&self.former, self.moved, &self.asked).hash(&mut hasher);
         hasher.finish()
     }
 }

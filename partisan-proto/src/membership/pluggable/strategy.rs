@@ -153,6 +153,13 @@ pub trait Strategy: fmt::Debug + Send {
     ) {
     }
 
+    /// This node has moved, and a node that is no member here listens at an address that a member
+    /// had. The spec has only its name, which is not proven, and the address. Returns the node as
+    /// which it is probed. `None` by default: a strategy that knows all members needs no stranger.
+    fn stranger(&mut self, _spec: Arc<NodeSpec>) -> Option<Member> {
+        None
+    }
+
     /// [`Timer::Strategy`](crate::Timer::Strategy), which the strategy set, is due. Does nothing by
     /// default.
     fn fire(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes) {}

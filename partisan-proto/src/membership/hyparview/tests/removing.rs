@@ -128,6 +128,9 @@ fn stale_news_does_not_bring_back_a_removed_node_but_a_later_incarnation_may_joi
         let shuffle = Shuffle { number: 1, hops: 1, path, nodes };
         receive(machine, 1, HyParViewMessage::Shuffle(Box::new(shuffle)));
     };
+    tell(&mut machine, INCARNATION + 1);
+    assert!(!knows(&machine, 7), "news that crossed the removal may be from an earlier clock");
+    machine.pass(REPEAT_PAUSE);
     tell(&mut machine, INCARNATION);
     assert!(!knows(&machine, 7));
     tell(&mut machine, INCARNATION + 1);

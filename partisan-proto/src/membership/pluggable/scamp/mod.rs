@@ -364,6 +364,17 @@ impl Strategy for Scamp {
         }
     }
 
+    /// When all nodes have moved, the view may contain none of those that are at its addresses now.
+    /// So the stranger counts as a lost node, through which this node subscribes. It is dialed as
+    /// the first possible incarnation, so that a node that has left a cluster refuses.
+    fn stranger(&mut self, spec: Arc<NodeSpec>) -> Option<Member> {
+        let (node, first) = (spec.id(), Incarnation::NONE.next());
+        let incarnation = self.past.incarnation(node).unwrap_or(first);
+        let member = Member { incarnation, spec };
+        let is_removed = self.removals.upto(node) >= incarnation;
+        (!is_removed && self.past.remember(node, member.clone())).then_some(member)
+    }
+
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance) {
         let node = instance.node;
         self.sessions.remove(&node);

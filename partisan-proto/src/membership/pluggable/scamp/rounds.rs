@@ -3,11 +3,11 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Held, Scamp};
+use super::Scamp;
 use crate::interface::{Change, Context};
 use crate::membership::pluggable::strategy::Outcomes;
 use crate::types::ordered::OrderedMap;
-use crate::types::{CloseReason, Incarnation, Instance, NodeId, NodeSpec};
+use crate::types::{CloseReason, Incarnation, Instance, Member, NodeId, NodeSpec};
 use crate::wire::ScampMessage;
 
 /// The most lost nodes that are remembered and dialed now and then.
@@ -32,11 +32,14 @@ struct Lost {
 }
 
 impl Past {
-    fn remember(&mut self, node: NodeId, held: Held) {
-        let Held { incarnation, spec, .. } = held;
-        if self.0.len() < MAX_PAST {
+    /// Returns whether there is room for the node.
+    pub(super) fn remember(&mut self, node: NodeId, member: Member) -> bool {
+        let Member { incarnation, spec } = member;
+        let has_room = self.0.len() < MAX_PAST || self.0.contains_key(&node);
+        if has_room {
             self.0.insert(node, Lost { incarnation, spec, tries: 0 });
         }
+        has_room
     }
 
     /// Returns whether the node was remembered.
@@ -92,7 +95,7 @@ impl Scamp {
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
         for node in dead {
             if let Some(held) = self.drop_held(cx, out, node, CloseReason::NotWanted) {
-                self.past.remember(node, held);
+                self.past.remember(node, Member { incarnation: held.incarnation, spec: held.spec });
             }
         }
     }

@@ -140,7 +140,7 @@ fn changes_in_a_row_are_stored_together() {
     }
     assert_eq!(writes, 1);
     let later = machine.pass(Duration::from_millis(100));
-    assert_eq!(stored(&later).entries.len(), 51);
+    assert_eq!(stored(&later).entries.len(), 52, "the members, and the own addresses");
     assert_eq!(later.persisted().len(), 1);
     let rest = machine.pass(Duration::from_secs(60));
     assert_eq!(rest.persisted().len(), 0);
