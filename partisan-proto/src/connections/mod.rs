@@ -352,7 +352,10 @@ impl Connections {
         };
         match origin {
             Origin::Accepted | Origin::Identify(_) => {}
-            Origin::For(slot) => self.dial_failed(cx, slot, error),
+            Origin::For(slot) => {
+                self.dial_failed(cx, slot, error);
+                self.end_if_drained(cx, slot.node);
+            }
             Origin::ForContact(contact) => self.contact_failed(cx, contact, error),
         }
     }

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::handshake::Step;
 use super::keep_alive::KeepAlive;
 use super::{
     Connection, ConnectionInfo, Connections, Lanes, OpenConnection, Origin, Peer, PeerRoutes, Slot,
@@ -248,7 +249,7 @@ impl Connections {
         if first {
             cx.notify(Notification::ChannelUp { node, channel });
         }
-        if session.is_complete() && !session.was_complete {
+        if session.is_complete() && !session.was_complete && session.goodbye.is_none() {
             session.was_complete = true;
             cx.notify(Notification::FullyConnected { node });
             cx.change(Change::FullyConnected { node });
@@ -274,12 +275,20 @@ impl Connections {
         let dialled = session.dialled;
         mark_lost(cx, session, slot);
         cx.change(Change::LaneClosed { node: slot.node, connection });
-        let any_open = session.lanes.iter().any(|lane| lane.connection().is_some());
         match said_goodbye {
-            Some(goodbye) if !any_open => self.end_session(cx, slot.node, goodbye),
-            Some(_) => {}
+            Some(_) => self.end_if_drained(cx, slot.node),
             None if dialled => self.dial_later(cx, slot, 0),
             None => {}
+        }
+    }
+
+    /// Ends a session after its goodbye, once no connection can bring another message.
+    pub(super) fn end_if_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if let Some(session) = self.peers.get(node).and_then(|peer| peer.session.as_ref())
+            && let Some(reason) = session.goodbye
+            && session.lanes.iter().all(|lane| lane.state == LaneState::Missing)
+        {
+            self.end_session(cx, node, reason);
         }
     }
 
@@ -414,8 +423,17 @@ impl Connections {
         cx.routes.down(node);
         cx.set_timer(Timer::EndGoodbye(node), wait);
         for id in dialling {
-            self.close(cx, id, CloseReason::SessionOver, false);
+            if !self.may_be_open_at_peer(id) {
+                self.close(cx, id, CloseReason::SessionOver, false);
+            }
         }
+    }
+
+    /// Whether a dialed connection lacks only the last step of its handshake. The acceptor opens a
+    /// lane first, so its messages may be right behind that step.
+    fn may_be_open_at_peer(&self, id: ConnectionId) -> bool {
+        let stage = self.table.get(&id).map(|connection| &connection.stage);
+        matches!(stage, Some(Stage::Handshaking(it)) if matches!(it.step, Step::ExpectAccept(..)))
     }
 
     /// The peer said goodbye, but did not close its connections in time.

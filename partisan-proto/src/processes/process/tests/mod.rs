@@ -2,6 +2,7 @@
 
 mod aliases;
 mod broadcasts;
+mod goodbyes;
 mod links;
 mod membership;
 mod monitors;
