@@ -16,6 +16,7 @@ use crate::world::World;
 /// Adds the safety checkers for a manager.
 pub(super) fn watch(manager: &ManagerConfig, world: &mut World, ledger: &Ledger) {
     check::watch_with(world, ledger);
+    world.check(check::Honesty::default());
     match manager {
         ManagerConfig::Static(_) => world.check(fixed::NoStrangers::default()),
         ManagerConfig::HyParView(_) => world.check(hyparview::SoundViews::default()),

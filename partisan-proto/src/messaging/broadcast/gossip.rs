@@ -100,13 +100,19 @@ impl Engine {
         }
     }
 
-    /// Sends a message to a neighbor. Returns `false` if the lane is full or not open.
+    /// Sends a message to a neighbor. Returns `false` if the lane is full or not open, or the
+    /// neighbor would take the message for forged.
     pub(super) fn push(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         message: &Arc<BroadcastMessage>,
     ) -> bool {
+        // The neighbor's clock was set back. An announcement makes it take a later incarnation.
+        let origin = message.id.origin;
+        if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
+            return false;
+        }
         match self.lane(cx, node, message) {
             Ok(lane) => {
                 self.counters.payloads += 1;

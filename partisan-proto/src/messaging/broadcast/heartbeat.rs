@@ -274,7 +274,12 @@ impl Engine {
         let id = if own { TreeId::Own(root) } else { TreeId::Shared };
         match self.freshness(cx, heartbeat) {
             Freshness::Older => {}
-            Freshness::Newer if root.node == me.node => self.counters.forged += 1,
+            // Neighbors still pass on the heartbeats of other incarnations of this node, and those
+            // from the time when it was the root.
+            Freshness::Newer if root.node == me.node => {
+                let is_forged = root == me && number > self.root_state.last_number;
+                self.counters.forged += u64::from(is_forged);
+            }
             Freshness::Newer if self.is_outdated(cx, root) => {}
             Freshness::Newer => {
                 self.forget_older_incarnations(root);

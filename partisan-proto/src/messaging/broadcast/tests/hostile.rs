@@ -86,6 +86,19 @@ fn messages_that_claim_to_come_from_the_receiver_are_forged() {
 }
 
 #[test]
+fn heartbeats_that_a_node_may_have_sent_itself_are_not_forged() {
+    let mut net = row();
+    let me = net.peers[1].me.instance;
+    for incarnation in [me.incarnation.0 - 1, me.incarnation.0 + 1] {
+        let root = Instance { incarnation: Incarnation(incarnation), ..me };
+        let heartbeat = Heartbeat { root, own: true, number: 7, hops: 1, parent: false };
+        net.forge(0, 1, PlumtreeMessage::Heartbeats(Bounded::from_first([heartbeat])));
+    }
+    assert_eq!(net.peers[1].engine().counters.forged, 0);
+    assert!(net.peers[1].engine().own.is_empty());
+}
+
+#[test]
 fn announcements_of_invented_messages_are_bounded_and_expire() {
     let mut net = Net::with(3, config(|broadcast| broadcast.max_missing = 64));
     net.connect_all(&[(0, 1), (1, 2), (2, 0)]);
