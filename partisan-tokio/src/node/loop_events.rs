@@ -66,7 +66,11 @@ impl EventLoop {
             LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
             LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
             LoopEvent::Congested(connection) => self.feed(Event::Congested { connection }),
-            LoopEvent::Drained(connection) => self.feed(Event::Drained { connection }),
+            LoopEvent::Drained(connection) => {
+                self.feed(Event::Drained { connection });
+                // Broadcasts wait for room on any lane.
+                self.shared.version.send_modify(|version| *version += 1);
+            }
         }
     }
 

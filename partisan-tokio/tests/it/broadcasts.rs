@@ -10,7 +10,8 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Fetched, HandlerName, MessageId};
 use partisan_tokio::{
     Broadcast, BroadcastHandler, Broadcasts, CommandError, Config, DriverConfig, HandlerError,
-    Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,
+    LocalCluster, Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,
+    SimulatedNetwork,
 };
 
 async fn next(broadcasts: &mut Broadcasts) -> ReceivedBroadcast {
@@ -85,23 +86,29 @@ async fn invalid_broadcasts_are_refused_with_the_reason() {
     assert!(matches!(a.broadcast("default", "x").await, Err(SendError::Stopped)));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
-    let small =
-        DriverConfig { mailbox_messages: 4, loop_bytes: 64 << 10, ..DriverConfig::default() };
-    let b = settings("b@127.0.0.1").driver(small);
-    let (a, b) = pair_of(settings("a@127.0.0.1"), b).await;
-    b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await.unwrap();
-    let mut slow = subscribe(&b);
+    let network = Some(SimulatedNetwork::new(1));
+    let small = DriverConfig {
+        network,
+        mailbox_messages: 4,
+        loop_bytes: 64 << 10,
+        ..DriverConfig::default()
+    };
+    let cluster = LocalCluster::builder(2).driver(small).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let (a, b) = (cluster.node(0).clone(), cluster.node(1));
+    let mut slow = subscribe(b);
     let payload = |number: u32| {
         let mut payload = number.to_be_bytes().to_vec();
         payload.resize(100_000, 0);
         Bytes::from(payload)
     };
-    // While nothing is received, a limited number of broadcasts is accepted. Then the sender gets
-    // an error.
+    // While nothing is received, a limited number of broadcasts is accepted. Then the sender waits.
     let mut number = 0;
-    while a.broadcast_bytes("default", Bytes::new(), payload(number)).await.is_ok() {
+    let send = |number| a.broadcast_bytes("default", Bytes::new(), payload(number));
+    while let Ok(sent) = tokio::time::timeout(Duration::from_secs(1), send(number)).await {
+        sent.unwrap();
         number += 1;
         assert!(number < 1_000, "100 MB for a queue of four messages");
     }
@@ -111,16 +118,9 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
     assert!(b.is_connected(a.id()), "the control traffic goes on");
     let count = number + 50;
     let sender = tokio::spawn(async move {
-        while number < count {
-            match a.broadcast_bytes("default", Bytes::new(), payload(number)).await {
-                Ok(_) => number += 1,
-                Err(SendError::Command(CommandError::QueueFull(_))) => {
-                    tokio::task::yield_now().await;
-                }
-                Err(error) => panic!("{error}"),
-            }
+        for number in number..count {
+            a.broadcast_bytes("default", Bytes::new(), payload(number)).await.unwrap();
         }
-        a
     });
     let mut numbers: Vec<u32> = Vec::new();
     while numbers.len() < count as usize {
@@ -269,4 +269,36 @@ async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
     let _again = again.expect("its place is free");
     put(&nodes[0], "three").await;
     eventually(|| kept.lock().unwrap().iter().any(|text| text == "three")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn broadcasts_wait_for_a_slow_link_and_for_a_subscriber_that_pauses() {
+    const TASKS: usize = 16;
+    const EACH: usize = 40;
+    for pauses in [false, true] {
+        let network = SimulatedNetwork::new(1);
+        let driver = DriverConfig { network: Some(network.clone()), ..DriverConfig::default() };
+        let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
+        cluster.join_all(DEADLINE).await.unwrap();
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        network.slow(sender.id(), receiver.id(), Some(10 << 20));
+        let mut heard = subscribe(receiver);
+        let payload = Bytes::from(vec![0; 24 << 10]);
+        let mut tasks = tokio::task::JoinSet::new();
+        for _ in 0..TASKS {
+            let (sender, payload) = (sender.clone(), payload.clone());
+            tasks.spawn(async move {
+                for _ in 0..EACH {
+                    sender.broadcast_bytes("default", Bytes::new(), payload.clone()).await.unwrap();
+                }
+            });
+        }
+        if pauses {
+            crate::support::pass(Duration::from_secs(3)).await;
+        }
+        for _ in 0..TASKS * EACH {
+            next(&mut heard).await;
+        }
+        tasks.join_all().await;
+    }
 }

@@ -117,19 +117,22 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
     let mut sent = 0_u64;
-    let error = loop {
+    let waiting = loop {
+        let sender = a.clone();
+        let mut sending = tokio::spawn(async move { sender.broadcast("default", &sent).await });
+        let patience = if sent < HOLDS { DEADLINE } else { Duration::from_millis(200) };
+        let outcome = tokio::time::timeout(patience, &mut sending).await;
         let doubled: u32 = a.rpc(b.id(), "double", &21_u32, DEADLINE).await.unwrap();
         assert_eq!(doubled, 42);
-        match a.broadcast("default", &sent).await {
-            Ok(_) => sent += 1,
-            Err(error) => break error,
-        }
+        let Ok(outcome) = outcome else { break sending };
+        outcome.unwrap().unwrap();
+        sent += 1;
     };
-    assert!(error.is_full() && sent >= HOLDS, "{error} after {sent}");
+    assert!(sent >= HOLDS, "waits after {sent}");
     for number in 0..sent {
         assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), number);
     }
-    soon(async { while a.broadcast("default", &sent).await.is_err() {} }).await;
+    soon(waiting).await.unwrap().unwrap();
     assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), sent);
 }
 

@@ -2,7 +2,7 @@
 //! one that panics or blocks does no harm to others. The protocol has its own deadlines for the
 //! answers.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -115,7 +115,7 @@ enum Job {
 #[derive(Debug)]
 pub(crate) struct Answerers {
     deadline: Duration,
-    stores: Mutex<HashMap<HandlerId, mpsc::Sender<Job>>>,
+    stores: Mutex<BTreeMap<HandlerId, mpsc::Sender<Job>>>,
     oracle: Mutex<Option<mpsc::Sender<Job>>>,
 }
 
@@ -290,7 +290,7 @@ async fn serve_store(
     answering: Answering,
 ) {
     let mut exchanges = JoinSet::new();
-    let mut under_way: HashMap<ExchangeId, AbortHandle> = HashMap::new();
+    let mut under_way: BTreeMap<ExchangeId, AbortHandle> = BTreeMap::new();
     loop {
         let job = tokio::select! {
             biased;

@@ -57,6 +57,9 @@ impl Node {
     /// Sends a message to all nodes of the cluster, best effort: see [`Command::Broadcast`]. It is
     /// serialized with postcard; receivers read it with [`ReceivedBroadcast::decode`].
     ///
+    /// This waits while no neighbor has room for the message. Use [`tokio::time::timeout`] to limit
+    /// the wait; a canceled broadcast may have been sent.
+    ///
     /// # Errors
     /// [`SendError`].
     pub async fn broadcast<T: Serialize + ?Sized + Sync>(
@@ -69,7 +72,7 @@ impl Node {
     }
 
     /// Sends a payload unchanged to all nodes of the cluster. Handlers that store their messages
-    /// find them by `key`; it may be empty for others.
+    /// find them by `key`; it may be empty for others. This waits as [`Node::broadcast`] does.
     ///
     /// # Errors
     /// [`SendError`].
@@ -81,12 +84,26 @@ impl Node {
     ) -> Result<MessageId, SendError> {
         let unknown = || SendError::UnknownHandler(handler.into());
         let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
-        let broadcast = partisan_proto::Broadcast { handler, key, payload };
-        match self.command(Command::Broadcast(broadcast)).await {
-            Ok(Answer::Broadcast(id)) => Ok(id),
-            Ok(_) => Err(CommandError::NotSupported("broadcasts").into()),
-            Err(NodeError::Command(error)) => Err(error.into()),
-            Err(_) => Err(SendError::Stopped),
+        self.broadcast_when_possible(partisan_proto::Broadcast { handler, key, payload }).await
+    }
+
+    /// Broadcasts a message as soon as a neighbor has room for it.
+    pub(crate) async fn broadcast_when_possible(
+        &self,
+        broadcast: partisan_proto::Broadcast,
+    ) -> Result<MessageId, SendError> {
+        loop {
+            // Subscribed before the attempt, so that a change after the attempt is noticed.
+            let mut version = self.shared.version.subscribe();
+            match self.command(Command::Broadcast(broadcast.clone())).await {
+                Ok(Answer::Broadcast(id)) => return Ok(id),
+                Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
+                Err(NodeError::Command(CommandError::QueueFull(_))) => {
+                    version.changed().await.map_err(|_| SendError::Stopped)?;
+                }
+                Err(NodeError::Command(error)) => return Err(error.into()),
+                Err(_) => return Err(SendError::Stopped),
+            }
         }
     }
 

@@ -1,11 +1,16 @@
 //! Requests about the overlay: neighbors, views, trees, broadcasts.
 
+use std::time::Duration;
+
 use partisan_tokio::{Node, NodeId, NodeName};
 
 use crate::requests::{TreeRow, ViewRow};
 
 /// The broadcast handler for texts.
 pub(super) const HANDLER: &str = "default";
+
+/// How long a broadcast waits for room.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Whether the node knows every member of its cluster. Then a name that it does not know is wrong.
 pub(super) fn knows_all(node: &Node) -> bool {
@@ -45,7 +50,9 @@ pub(super) async fn tree(node: &Node, root: &NodeName) -> Result<TreeRow, String
 }
 
 pub(super) async fn broadcast(node: &Node, text: &str) -> Result<String, String> {
-    node.broadcast(HANDLER, text).await.map_err(|error| error.to_string())?;
+    let sent = tokio::time::timeout(PATIENCE, node.broadcast(HANDLER, text)).await;
+    let sent = sent.map_err(|_| "no neighbor has room for the broadcast; try again later")?;
+    sent.map_err(|error| error.to_string())?;
     let neighbors = match node.neighbors().len() {
         0 => return Ok("told nobody: the node has no neighbour".into()),
         1 => "1 neighbour passes it on".to_owned(),
