@@ -19,6 +19,7 @@ pub struct DeliveryConfig {
     /// How long the node keeps a message and sends it again while the receiver does not acknowledge
     /// it. After this time the message fails, and the node tells the application. A message can
     /// have a shorter time of its own. At most one hour. Default 60 s. (Partisan tries forever.)
+    /// Nodes that share a label need the same value: each waits this long for the others' messages.
     #[serde(with = "duration_text")]
     pub expire_after: Duration,
     /// How long the node waits for an acknowledgement before it sends a message again on the same

@@ -302,6 +302,9 @@ pub struct Acknowledgement {
     /// ascending.
     pub also: Bounded<(u64, u64), MAX_RANGES>,
     /// For monotonic channels: the `place` of each group and the number of its newest message.
+    ///
+    /// The place `u64::MAX` is no group. It stands before the number of a reliable message whose
+    /// process has ended. Earlier releases ignore it, as they do every place that they do not know.
     pub newest: Bounded<(u64, u64), MAX_RANGES>,
 }
 

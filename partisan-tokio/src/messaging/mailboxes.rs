@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use partisan_proto::messaging::delivery::Receivers;
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{CommandError, Incarnation, ProcessName, Serial, Target};
 
@@ -44,6 +45,20 @@ impl Waiting {
     }
 }
 
+/// Whether the application uses the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InboxUse {
+    /// It may still open it, so senders wait for room.
+    Awaited,
+    /// It has opened it at some time since the start.
+    Opened,
+    /// It has not opened it in time, so messages that find no room are dropped.
+    Abandoned,
+    /// As `Abandoned`, but the core has acknowledged messages that are not delivered yet. Until they
+    /// are, none is dropped.
+    Reprieved,
+}
+
 /// All mailboxes of a node, including those of its processes.
 #[derive(Debug)]
 pub(crate) struct Mailboxes {
@@ -53,8 +68,7 @@ pub(crate) struct Mailboxes {
     birth: Incarnation,
     inbox: Arc<MailboxQueue>,
     inbox_taken: AtomicBool,
-    /// Whether the inbox was opened at any time since the start.
-    inbox_opened: AtomicBool,
+    inbox_use: Mutex<InboxUse>,
     /// Names refer to mailboxes, or to processes, whose queues have an owner.
     named: RwLock<HashMap<Box<str>, Arc<MailboxQueue>, BuildFixedHasher>>,
     processes: RwLock<HashMap<u64, Arc<MailboxQueue>, BuildIdHasher>>,
@@ -77,7 +91,7 @@ impl Mailboxes {
             birth,
             inbox: Arc::new(MailboxQueue::new(None, most, Arc::clone(&flow))),
             inbox_taken: AtomicBool::new(false),
-            inbox_opened: AtomicBool::new(false),
+            inbox_use: Mutex::new(InboxUse::Awaited),
             named: RwLock::default(),
             processes: RwLock::default(),
             closed: AtomicBool::new(false),
@@ -106,7 +120,18 @@ impl Mailboxes {
     /// Called some time after the start. If the application has not opened the inbox, senders stop
     /// waiting for it.
     pub(crate) fn abandon_inbox(&self) {
-        if !self.inbox_taken.load(Ordering::Acquire) && !self.inbox_opened.load(Ordering::Acquire) {
+        let mut inbox_use = self.inbox_use.lock();
+        if *inbox_use == InboxUse::Awaited {
+            *inbox_use = InboxUse::Abandoned;
+            self.inbox.abandon();
+        }
+    }
+
+    /// Called when the event loop has delivered all messages that the core has acknowledged.
+    pub(crate) fn end_reprieve(&self) {
+        let mut inbox_use = self.inbox_use.lock();
+        if *inbox_use == InboxUse::Reprieved {
+            *inbox_use = InboxUse::Abandoned;
             self.inbox.abandon();
         }
     }
@@ -121,7 +146,7 @@ impl Mailboxes {
         if self.inbox_taken.swap(true, Ordering::AcqRel) {
             return Err(NodeError::InboxTaken);
         }
-        self.inbox_opened.store(true, Ordering::Release);
+        *self.inbox_use.lock() = InboxUse::Opened;
         self.inbox.adopt();
         let queue = Arc::clone(&self.inbox);
         Ok(Mailbox::new(queue, None, Arc::downgrade(self)))
@@ -342,6 +367,25 @@ impl Mailboxes {
         for (_, queue) in self.processes.write().drain() {
             queue.close(&RequestError::Stopped);
         }
+    }
+}
+
+impl Receivers for Mailboxes {
+    fn accepts(&self, destination: &Destination) -> bool {
+        if *destination != Destination::Inbox {
+            return self.find(destination).is_some();
+        }
+        let mut inbox_use = self.inbox_use.lock();
+        if matches!(*inbox_use, InboxUse::Awaited | InboxUse::Opened) {
+            return true;
+        }
+        let (messages, bytes) = self.inbox.waiting();
+        let has_room = messages < self.most_messages && bytes < self.most_bytes;
+        if has_room {
+            *inbox_use = InboxUse::Reprieved;
+            self.inbox.adopt();
+        }
+        has_room
     }
 }
 

@@ -168,7 +168,7 @@ pub(crate) struct EventLoop {
 
 impl EventLoop {
     pub(crate) fn new(
-        core: partisan_proto::Node,
+        mut core: partisan_proto::Node,
         out: Outbox,
         shared: Arc<Shared>,
         around: Arc<Surroundings>,
@@ -176,6 +176,7 @@ impl EventLoop {
         store: Option<Store>,
         requests: mpsc::WeakSender<Request>,
     ) -> Self {
+        core.set_receivers(shared.mailboxes.clone());
         let flow = shared.mailboxes.flow().listen();
         Self {
             instance: core.instance(),
@@ -364,6 +365,7 @@ impl EventLoop {
     /// Performs all actions, and publishes the counters.
     pub(crate) fn settle(&mut self) {
         self.perform_all();
+        self.shared.mailboxes.end_reprieve();
         *self.shared.protocol_counters.lock() = self.core.counters();
     }
 

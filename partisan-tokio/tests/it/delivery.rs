@@ -1,11 +1,13 @@
 //! Reliable messages between real nodes.
 
-use crate::support::{DEADLINE, config, contact, fully_connected, pair_of, settings, soon};
+use std::time::Duration;
+
+use crate::support::{DEADLINE, config, contact, fully_connected, pair_of, pass, settings, soon};
 use bytes::Bytes;
 use partisan_proto::{ChannelOptions, SendReliable};
 use partisan_tokio::{
-    ChannelName, Channels, CommandError, DriverConfig, LabelId, LabelName, Node, NodeError,
-    SendError, SendOptions, Settings,
+    ChannelName, Channels, CommandError, Destination, DriverConfig, LabelId, LabelName,
+    LocalCluster, Node, NodeError, SendError, SendOptions, Settings, SimulatedNetwork,
 };
 
 fn label() -> LabelName {
@@ -123,7 +125,7 @@ async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another
     let small = DriverConfig { mailbox_messages: 100, ..DriverConfig::default() };
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1").driver(small)).await;
     let (mut inbox, mut unread) = (b.inbox().unwrap(), b.register("unread").unwrap());
-    let destination = partisan_proto::wire::Destination::name("unread").unwrap();
+    let destination = Destination::name("unread").unwrap();
     for round in 0..60 {
         let mut begun = Vec::new();
         let sent = round * 50..(round + 1) * 50;
@@ -234,4 +236,89 @@ async fn ordered_messages_arrive_once_and_in_order_even_if_connections_are_lost(
     }
     assert_eq!(numbers(&mut inbox, 200).await, (0..200).collect::<Vec<_>>());
     assert!(inbox.try_recv().is_none());
+}
+
+async fn simulated_pair(network: &SimulatedNetwork) -> LocalCluster {
+    let mut config = partisan_tokio::Config::default();
+    config.delivery.labels = vec![label()];
+    let network = Some(network.clone());
+    let driver = DriverConfig { network, mailbox_messages: 64, ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(2).config(config).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_wait_for_a_name_that_is_registered_after_a_restart() {
+    let mut cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
+    cluster.kill(1).await;
+    let mut handles = Vec::new();
+    for number in 0..20 {
+        let destination = Destination::name("orders").unwrap();
+        let send = SendReliable { destination, ordered: true, ..message(cluster.node(1), number) };
+        handles.push(cluster.node(0).begin_reliable(send).await.unwrap());
+    }
+    cluster.restart(1).await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    pass(Duration::from_millis(200)).await;
+    let mut orders = cluster.node(1).register("orders").unwrap();
+    assert!(numbers(&mut orders, 20).await.into_iter().eq(0..20));
+    for handle in handles {
+        handle.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sender_is_told_that_a_process_has_ended() {
+    let cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
+    let receiver = cluster.node(1);
+    let process = receiver.spawn(|mut process| async move { _ = process.receive().await });
+    let destination = Destination::of(&process.await.unwrap().into());
+    let send = SendReliable { destination, ..message(receiver, 1) };
+    cluster.node(0).send_reliable(send.clone()).await.unwrap();
+    pass(Duration::from_secs(1)).await;
+    for sender in cluster.nodes() {
+        let failed = sender.send_reliable(send.clone()).await;
+        assert_eq!(failed, Err(CommandError::NoReceiver(receiver.id()).into()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inbox_that_was_never_opened_keeps_all_that_it_acknowledges() {
+    let cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
+    pass(Duration::from_secs(61)).await;
+    let mut handles = Vec::new();
+    for number in 0..1_500 {
+        let expires = Some(Duration::from_secs(2));
+        let send = SendReliable { expires, ..message(cluster.node(1), number) };
+        handles.push(cluster.node(0).begin_reliable(send).await.unwrap());
+    }
+    let mut acknowledged = 0;
+    for handle in handles {
+        acknowledged += usize::from(handle.await.is_ok());
+    }
+    let mut inbox = cluster.node(1).inbox().unwrap();
+    assert_eq!(std::iter::from_fn(|| inbox.try_recv()).count(), acknowledged);
+    assert!((64..1_500).contains(&acknowledged), "{acknowledged}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn causal_messages_arrive_again_after_a_cut_that_outlasts_their_expiry() {
+    let network = SimulatedNetwork::new(1);
+    let cluster = simulated_pair(&network).await;
+    let (sender, receiver) = (cluster.node(0), cluster.node(1));
+    let mut inbox = receiver.inbox().unwrap();
+    let label = Some(LabelId::of(&label()));
+    let causal = |number| SendReliable { label, ..message(receiver, number) };
+    network.cut(sender.id(), receiver.id());
+    for number in 100..172 {
+        drop(sender.begin_reliable(causal(number)).await.unwrap());
+        pass(Duration::from_secs(1)).await;
+    }
+    network.heal();
+    sender.wait_until(DEADLINE, |view| view.is_fully_connected(receiver.id())).await.unwrap();
+    for number in 0..10 {
+        soon(sender.send_reliable(causal(number))).await.unwrap();
+    }
+    assert!(numbers(&mut inbox, 10).await.into_iter().eq(0..10));
 }

@@ -1,11 +1,11 @@
 //! The causal order of one label: which messages precede others, and which wait for others.
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
+use super::stamp::{Before, Stamp, age};
 use crate::interface::Context;
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
@@ -20,51 +20,19 @@ pub(super) struct Waiting {
     pub(super) header: CausalHeader,
     pub(super) arrival: Arrival,
     pub(super) since: Instant,
+    /// When its header arrived. The ages in the header count from then.
+    pub(super) dated: Instant,
 }
 
-/// The place of a sent message in its order. The sender keeps it until the acknowledgement.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Stamp {
-    /// The incarnations of this node and of the receiver.
-    pub(super) from: Instance,
-    pub(super) to: Instance,
-    pub(super) label: LabelId,
-    pub(super) number: u64,
-    /// A message that the receiver must deliver first. In a stream to one node there is no other,
-    /// so this one needs no allocation.
-    after: Option<Dependency>,
-    more: Option<Box<Dependencies>>,
-}
-
-/// Earlier messages to the same receiver, and to others.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Dependencies {
-    after: Vec<Dependency>,
-    elsewhere: Vec<Elsewhere>,
-}
-
-impl Stamp {
-    /// The message, as later ones name it.
-    pub(super) const fn message(&self) -> Dependency {
-        Dependency { origin: self.from, number: self.number }
-    }
-
-    /// The messages that the receiver must deliver first.
-    pub(super) fn after_mut(&mut self) -> impl Iterator<Item = &mut Dependency> {
-        self.after.iter_mut().chain(self.more.iter_mut().flat_map(|more| &mut more.after))
-    }
-
-    /// The stamp as it is transmitted.
-    #[inline]
-    pub(super) fn header(&self) -> CausalHeader {
-        let (after, elsewhere) = match self.more.as_deref() {
-            None => (self.after.map_or_else(Bounded::new, Bounded::of_one), Bounded::new()),
-            Some(more) => (
-                Bounded::from_first(self.after.iter().chain(&more.after).copied()),
-                Bounded::from_first(more.elsewhere.iter().copied()),
-            ),
-        };
-        CausalHeader { label: self.label, number: self.number, after, elsewhere }
+impl Waiting {
+    /// Whether the headers show that `earlier` precedes this message, at the receiver `me`.
+    fn follows(&self, earlier: &Self, me: Instance) -> bool {
+        let CausalHeader { number, after, elsewhere, .. } = &self.header;
+        let covers =
+            |it: &Dependency| it.origin == earlier.from && it.number >= earlier.header.number;
+        (earlier.from == self.from && earlier.header.number < *number)
+            || after.iter().any(covers)
+            || elsewhere.iter().any(|expired| expired.to == me && covers(&expired.message))
     }
 }
 
@@ -113,19 +81,16 @@ impl Causal {
         to: Instance,
     ) -> Stamp {
         self.sent += 1;
-        let mut stamp = Stamp { from, to, label, number: self.sent, after: None, more: None };
+        let mut stamp = Stamp::new(from, to, label, self.sent);
         for ((receiver, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
             if *receiver != to {
-                let elsewhere = Elsewhere { to: *receiver, message, age: age(now, dated.at) };
-                stamp.more.get_or_insert_default().elsewhere.push(elsewhere);
-            } else if stamp.after.is_some() {
-                stamp.more.get_or_insert_default().after.push(message);
+                stamp.add_elsewhere(*receiver, Before { message, at: dated.at });
             } else {
-                stamp.after = Some(message);
+                stamp.add_after(Before { message, at: dated.at });
             }
         }
-        if stamp.more.is_some() || stamp.after.is_some_and(|before| before.origin != from) {
+        if stamp.after().any(|before| before.message.origin != from) {
             self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == from);
         }
         self.barrier.insert((to, from), Dated { number: self.sent, at: now });
@@ -157,13 +122,13 @@ impl Causal {
     }
 
     /// Notes that a message of this node failed. The messages that it replaced return to the
-    /// barrier.
-    pub(super) fn failed(&mut self, now: Instant, to: Instance, me: Instance, of: &CausalHeader) {
-        let known = self.barrier.get(&(to, me));
-        if known.is_some_and(|dated| dated.number == of.number) {
-            self.barrier.remove(&(to, me));
-            for before in of.after.iter() {
-                self.learn(to, before.origin, Dated { number: before.number, at: now });
+    /// barrier, with their own dates, so that they become old.
+    pub(super) fn failed(&mut self, stamp: &Stamp) {
+        let key = (stamp.to, stamp.from);
+        if self.barrier.get(&key).is_some_and(|dated| dated.number == stamp.number) {
+            self.barrier.remove(&key);
+            for Before { message, at } in stamp.after() {
+                self.learn(stamp.to, message.origin, Dated { number: message.number, at });
             }
         }
     }
@@ -206,44 +171,65 @@ impl Causal {
         }
     }
 
-    /// Notes a message as delivered if neither it nor any other one has to wait. Returns whether it
-    /// did.
-    pub(super) fn pass(&mut self, cx: &Context<'_>, from: Instance, header: &CausalHeader) -> bool {
-        let passes = self.waiting.is_empty() && self.is_ready(cx, header, cx.now);
-        if passes {
-            self.deliver(cx, from, header);
-        }
-        passes
+    /// Whether neither a message nor any other one has to wait.
+    pub(super) fn can_pass(&self, cx: &Context<'_>, header: &CausalHeader) -> bool {
+        self.waiting.is_empty() && self.is_ready(cx, header, cx.now)
     }
 
     /// Accepts a message that arrived, or returns `false` if too many messages wait. A message that
     /// need not wait is always accepted, because others may wait for it.
-    pub(super) fn take(&mut self, cx: &Context<'_>, waiting: Waiting, most: usize) -> bool {
-        let taken = self.waiting.len() < most || self.is_ready(cx, &waiting.header, waiting.since);
-        if taken {
-            self.waiting.push_back(waiting);
+    pub(super) fn take(&mut self, cx: &Context<'_>, mut waiting: Waiting, most: usize) -> bool {
+        if !self.is_ready(cx, &waiting.header, waiting.since) {
+            if self.waiting.len() >= most {
+                return false;
+            }
+            waiting.arrival.unshare();
         }
-        taken
+        self.waiting.push_back(waiting);
+        true
     }
 
-    /// The next message to deliver. The flag is `false` if the message has waited too long, so that
-    /// it is delivered although another one is missing.
+    /// Handles a waiting message that arrived again. Returns whether it names other messages now,
+    /// because some have failed or expired.
+    pub(super) fn update(&mut self, now: Instant, from: Instance, header: CausalHeader) -> bool {
+        let is_it = |one: &&mut Waiting| one.header.number == header.number && one.from == from;
+        let found = self.waiting.iter_mut().find(is_it);
+        let Some(waiting) = found.filter(|one| one.header.after != header.after) else {
+            return false;
+        };
+        (waiting.header, waiting.dated) = (header, now);
+        true
+    }
+
+    /// Takes out the next message to deliver. The flag is `false` if a message has waited too long,
+    /// so that this one is delivered although another one is missing.
     pub(super) fn next(&mut self, cx: &Context<'_>, patience: Duration) -> Option<(Waiting, bool)> {
         self.looked = cx.now;
         let is_ready = |one: &Waiting| self.is_ready(cx, &one.header, one.since);
-        let (place, patient) = match self.waiting.iter().position(is_ready) {
-            Some(place) => (place, true),
-            None => {
-                let first = self.waiting.front()?;
-                if first.since + patience > cx.now {
-                    return None;
-                }
-                (0, false)
-            }
-        };
-        let waiting = self.waiting.remove(place)?;
-        self.deliver(cx, waiting.from, &waiting.header);
-        Some((waiting, patient))
+        let ready = self.waiting.iter().position(is_ready);
+        if ready.is_none() && self.waiting.front()?.since + patience > cx.now {
+            return None;
+        }
+        let place = self.first_before(ready.unwrap_or(0), cx.me.instance);
+        Some((self.waiting.remove(place)?, ready.is_some()))
+    }
+
+    /// The place of the first waiting message that precedes the one at `place`, or else `place`. A
+    /// message that stops waiting for an earlier one must not overtake it if that is here.
+    fn first_before(&self, mut place: usize, me: Instance) -> usize {
+        // Each step ends at the first message of an origin. Only forged headers lead back to one.
+        let mut origins = Vec::new();
+        loop {
+            let one = &self.waiting[place];
+            let earlier = self.waiting.iter().enumerate();
+            let earlier = earlier
+                .filter(|(_, other)| one.follows(other, me) && !origins.contains(&other.from));
+            let Some((first, other)) = earlier.min_by_key(|(_, other)| other.header.number) else {
+                return place;
+            };
+            origins.push(other.from);
+            place = first;
+        }
     }
 
     fn is_ready(&self, cx: &Context<'_>, header: &CausalHeader, since: Instant) -> bool {
@@ -268,17 +254,24 @@ impl Causal {
         delivered || origin == cx.me.instance || later()
     }
 
-    /// Notes a delivered message. The messages that precede it also precede the next messages of
-    /// this node.
-    fn deliver(&mut self, cx: &Context<'_>, from: Instance, header: &CausalHeader) {
+    /// Notes a delivered message whose header arrived at `dated`. The messages that precede it also
+    /// precede the next messages of this node.
+    pub(super) fn deliver(
+        &mut self,
+        cx: &Context<'_>,
+        from: Instance,
+        header: &CausalHeader,
+        dated: Instant,
+    ) {
         let (now, me, number) = (cx.now, cx.me.instance, header.number);
         let last = self.delivered.entry(from).or_insert(Dated { number, at: now });
         (last.number, last.at) = (last.number.max(number), now);
         for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
-            if to == me || Bug::ForgetsCausalPast.is_planted() {
+            // This node knows best which of its own messages can still arrive.
+            if to == me || message.origin == me || Bug::ForgetsCausalPast.is_planted() {
                 continue;
             }
-            let at = back(now, Duration::from_millis(age.into()));
+            let at = back(dated, Duration::from_millis(age.into()));
             self.learn(to, message.origin, Dated { number: message.number, at });
         }
     }
@@ -313,11 +306,6 @@ impl Causal {
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
-}
-
-/// The time since `at`, in milliseconds.
-fn age(now: Instant, at: Instant) -> u32 {
-    u32::try_from(now.since(at).as_millis()).unwrap_or(u32::MAX)
 }
 
 /// The time `span` ago.

@@ -2,13 +2,16 @@
 
 use alloc::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::numbers::Numbers;
+use super::receivers::NO_RECEIVER;
 use super::reused_numbers::ContentHashes;
 use crate::interface::Delivery;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
 use crate::types::{Bounded, ChannelId, Duration, Epoch, Instance, Instant};
-use crate::wire::{Acknowledgement, InOrder, MAX_RANGES, NewestHeader, Terms};
+use crate::wire::{Acknowledgement, Destination, InOrder, MAX_RANGES, NewestHeader, Terms};
 
 /// The most gaps among the messages of one session, and among those since an acknowledgement.
 const MAX_GAPS: usize = 1 << 16;
@@ -32,6 +35,17 @@ pub(super) struct Arrival {
     pub(super) delivery: Delivery,
     /// The order that it keeps, and the identifier that the application gave it.
     pub(super) terms: Terms,
+}
+
+impl Arrival {
+    /// Copies a message that has to wait. It would keep the driver's whole read buffer alive.
+    pub(super) fn unshare(&mut self) {
+        let Delivery { destination, payload, .. } = &mut self.delivery;
+        *payload = Bytes::copy_from_slice(payload);
+        if let Some(name) = destination.as_name().and_then(Destination::name) {
+            *destination = name;
+        }
+    }
 }
 
 /// An ordered message that waits for another one.
@@ -77,8 +91,12 @@ pub(super) struct Incoming {
     newest: OrderedMap<u64, Latest>,
     /// The places that received messages since the last acknowledgement.
     seen: OrderedSet<u64>,
+    /// The messages since the last acknowledgement whose process has ended.
+    rejected: OrderedSet<u64>,
     /// Whether an acknowledgement is due.
     owed: bool,
+    /// When the first and the last message arrived.
+    began: Option<Instant>,
     heard: Instant,
     content_hashes: ContentHashes,
     /// The last session with the node.
@@ -113,7 +131,9 @@ impl Incoming {
             untidied: 0,
             newest: OrderedMap::new(),
             seen: OrderedSet::new(),
+            rejected: OrderedSet::new(),
             owed: false,
+            began: None,
             heard: Instant::default(),
             content_hashes: ContentHashes::default(),
             epoch: None,
@@ -131,7 +151,13 @@ impl Incoming {
             let (owed, ids) = (self.owed, core::mem::take(&mut self.ids));
             *self = Self { owed, ids, ..Self::new(from) };
         }
+        self.began.get_or_insert(now);
         self.heard = now;
+    }
+
+    /// Whether the first message from this incarnation arrived within the given time.
+    pub(super) fn began_since(&self, now: Instant, within: Duration) -> bool {
+        self.began.is_some_and(|began| now < began + within)
     }
 
     /// Whether a message from this incarnation arrived within the given time.
@@ -241,7 +267,8 @@ impl Incoming {
     }
 
     /// Keeps a message that waits for another one.
-    pub(super) fn hold(&mut self, sequence: u64, after: u64, since: Instant, arrival: Arrival) {
+    pub(super) fn hold(&mut self, sequence: u64, after: u64, since: Instant, mut arrival: Arrival) {
+        arrival.unshare();
         self.held.insert(sequence, Held { after, since, arrival });
         self.after.insert((after, sequence));
     }
@@ -308,6 +335,19 @@ impl Incoming {
         self.waiting.insert(sequence);
     }
 
+    /// Notes that a message was dropped, so it is new if it arrives again.
+    pub(super) fn dropped(&mut self, sequence: u64) {
+        self.waiting.remove(&sequence);
+    }
+
+    /// Notes that the next acknowledgement must tell that a message has no receiver. Beyond the
+    /// bound, a retransmission is told.
+    pub(super) fn reject(&mut self, sequence: u64) {
+        if self.rejected.len() < MAX_GAPS {
+            self.rejected.insert(sequence);
+        }
+    }
+
     /// Drops all waiting messages and sends no acknowledgements for now, so the senders retransmit.
     pub(super) fn pause(&mut self) {
         self.waiting.clear();
@@ -315,6 +355,7 @@ impl Incoming {
         self.after.clear();
         self.released.clear();
         self.seen.clear();
+        self.rejected.clear();
         self.owed = false;
     }
 
@@ -387,13 +428,18 @@ impl Incoming {
         } else {
             Bounded::from_first(core::iter::from_fn(|| self.fresh.take_range()))
         };
-        self.owed = self.fresh.gaps() > 0;
         let upto = self.to_acknowledge().upto();
         let of = |place: u64| Some((place, self.newest.get(&place)?.number));
-        let newest = Bounded::from_first(self.seen.iter().copied().filter_map(of));
+        let mut newest = Bounded::from_first(self.seen.iter().copied().filter_map(of));
         // Places without room here go into the next acknowledgement.
         let told = newest.last().map_or(0, |(place, _)| *place);
         self.seen.remove_below(&told.saturating_add(u64::from(!newest.is_empty())));
+        while let Some(sequence) = self.rejected.first().copied()
+            && newest.push((NO_RECEIVER, sequence)).is_ok()
+        {
+            self.rejected.remove(&sequence);
+        }
+        self.owed = self.fresh.gaps() > 0 || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
     }
 }

@@ -17,6 +17,10 @@
 //! message may have arrived all the same. The price is one acknowledgement for all messages that
 //! arrive in one turn of the driver, and one timer for each peer.
 //!
+//! **Receivers.** A message is acknowledged only if its mailbox takes it ([`Receivers`]). While a name
+//! is not registered, the sender retransmits the message, and later ones of its order wait. A
+//! message for a process that has ended fails at once ([`CommandError::NoReceiver`]).
+//!
 //! **Causal messages** are acknowledged, too. Of two messages with the same label for the same
 //! node, the receiver delivers the one that causally precedes the other first. Each message names
 //! the messages that its receiver must deliver before it, and those that other nodes must deliver.
@@ -25,8 +29,11 @@
 //! because they contain only messages that are not known to be delivered. A message to a node
 //! stands for all earlier ones to that node, and acknowledgements remove it.
 //!
-//! A causal message may wait for one that is lost forever, because its sender ended. So no message
-//! waits longer than `delivery.causal_patience`, and dependencies are removed after that time.
+//! A causal message may wait for one that never arrives. If a message fails, its sender's later ones
+//! skip it: they name the messages that it stood for instead. Other nodes stop naming it shortly
+//! after `delivery.expire_after`, which all nodes must therefore have in common. In both cases the
+//! message that waits is transmitted again at once. If its sender has ended or given up, too, it
+//! waits for `delivery.causal_patience`. Messages that waited are delivered in their causal order.
 //!
 //! **Restarts.** An acknowledged message is delivered once for each start of its receiver. Only the
 //! application knows whether it had processed a message before it died, so a message that was not
@@ -91,15 +98,20 @@ mod newest;
 mod numbers;
 mod outgoing;
 mod past;
+mod receivers;
 mod receiving;
 mod reused_numbers;
 mod sending;
+mod stamp;
 #[cfg(test)]
 mod tests;
 mod times;
 
+pub use receivers::Receivers;
+
 pub(crate) use reused_numbers::hash_payload;
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::Hash;
 
@@ -135,10 +147,10 @@ pub struct DeliveryCounters {
     pub delivered: u64,
     /// Messages that had been delivered here before.
     pub duplicates: u64,
-    /// Messages that arrived before earlier ones when there was no room for that. Their senders
-    /// retransmit them. Also relayed messages of an earlier incarnation of their sender.
+    /// Arrivals of messages that had no receiver here, or came before earlier ones when there was no
+    /// room for that. Their senders retransmit them, or are told. Also relayed messages of an earlier incarnation of their sender.
     pub refused: u64,
-    /// Ordered messages that arrived after a later one of their order. Their sender had given them
+    /// Ordered and causal messages that arrived after a later one of their order. Their sender had given them
     /// up, so they are not delivered.
     pub overtaken: u64,
     /// Causal messages with a label that is not configured here.
@@ -161,6 +173,8 @@ pub(crate) struct Deliveries {
     places: usize,
     /// The highest number that may have been used, for any receiver. New numbers are higher.
     used: u64,
+    /// `None` if the driver accepts all messages.
+    receivers: Option<Arc<dyn Receivers>>,
     counters: DeliveryCounters,
 }
 
@@ -175,6 +189,7 @@ impl Deliveries {
             bytes: 0,
             places: 0,
             used: 0,
+            receivers: None,
             counters: DeliveryCounters::default(),
         }
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::Deliveries;
 use super::outgoing::Outgoing;
+use super::receivers::is_missing_for_good;
 use super::reused_numbers::hash_content;
 use super::sending::is_permanent;
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Send, Transport};
@@ -84,7 +85,14 @@ impl Deliveries {
     ) {
         let most = cx.config.delivery.max_places;
         let content_hash = hash_content(&header.destination, &payload);
+        let is_awaited =
+            !is_missing_for_good(&header.destination) && !self.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
+        // These messages never expire, so their sender is made to repeat them only while a node
+        // that has just started may still register the name.
+        if is_awaited && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
+            return self.counters.refused += 1;
+        }
         if incoming.is_newest(&header, content_hash, cx.now, most) {
             self.counters.delivered += 1;
             let (from, relayed, destination) = (from.node, false, header.destination);

@@ -8,19 +8,24 @@ use core::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::ascending::AscendingMap;
-use super::causal::Stamp;
 use super::expiries::{Expiries, Expiry};
 use super::newest::Newest;
+use super::receivers::NO_RECEIVER;
 use super::reused_numbers::MAX_NUMBER;
+use super::stamp::Stamp;
 use super::times::Times;
 use crate::config::DeliveryConfig;
-use crate::interface::{Lane, Parcel, Routes};
+use crate::interface::{Context, Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Duration, Instance, Instant, LabelId, NodeId, Ticket};
 use crate::wire::{
     Acknowledgement, Dependency, Destination, Frame, InOrder, RelayedFrame, ReliableHeader,
     StableHasher, Terms,
 };
+
+/// How long the node collects failures before it transmits the messages that skip them. Messages
+/// fail in bursts, and only the one behind the burst is needed.
+const SKIP_AFTER: Duration = Duration::from_millis(1);
 
 /// A message that is kept until it is acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -71,6 +76,8 @@ pub(super) struct Outgoing {
     expiries: Expiries,
     /// When the last transmission of each message began.
     on_the_way: Times,
+    /// When messages must be transmitted again because they wait for one that will not arrive.
+    stale: OrderedSet<(Instant, u64)>,
     /// How many messages may go through other nodes, and how many are on their way through them.
     relayable: usize,
     relayed: usize,
@@ -168,6 +175,41 @@ impl Outgoing {
             }
         }
         self.messages.remove(sequence);
+        if self.messages.is_empty() {
+            self.stale.clear();
+        }
+    }
+
+    /// Lets the next message of its order skip a message that fails. The receiver may hold that
+    /// one, so it is transmitted again soon.
+    pub(super) fn skip(&mut self, sequence: u64, now: Instant, config: &DeliveryConfig) {
+        let Some(message) = self.messages.get(sequence) else { return };
+        let next = match message.causal.clone() {
+            Some(failed) => self.skip_causal(sequence, &failed, now, config.causal_patience),
+            None => {
+                let order = self.ordered.get(&message.lane).filter(|_| message.ordered);
+                order.and_then(|order| order.range(sequence + 1..).next().copied())
+            }
+        };
+        let soon = now + SKIP_AFTER;
+        let at = self.stale.first().map_or(soon, |(first, _)| soon.min(*first));
+        self.stale.extend(next.map(|next| (at, next)));
+    }
+
+    /// Returns the message that named the failed one.
+    fn skip_causal(
+        &mut self,
+        sequence: u64,
+        failed: &Stamp,
+        now: Instant,
+        patience: Duration,
+    ) -> Option<u64> {
+        let has_label =
+            |it: &Outstanding| it.causal.as_ref().is_some_and(|stamp| stamp.label == failed.label);
+        let (next, _) =
+            self.messages.between(sequence + 1, u64::MAX).find(|(_, it)| has_label(it))?;
+        let stamp = self.messages.get_mut(next)?.causal.as_mut()?;
+        stamp.skip(failed, now, patience).then_some(next)
     }
 
     /// The first message with one of these numbers that waits for transmission.
@@ -246,18 +288,18 @@ impl Outgoing {
     /// A message in the form for transmission, and its lane. `None` if the lane is in `full`.
     pub(super) fn frame(
         &self,
-        routes: &Routes,
+        cx: &Context<'_>,
         to: NodeId,
         sequence: u64,
         full: &OrderedSet<Lane>,
     ) -> Option<(Lane, Frame)> {
         let message = self.messages.get(sequence)?;
-        let lane = Some(message.next_lane(routes, to)).filter(|lane| !full.contains(lane))?;
+        let lane = Some(message.next_lane(cx.routes, to)).filter(|lane| !full.contains(lane))?;
         // Allocated first, so that the fields are written to their place and not copied there.
         let header = Box::new_uninit();
         let floor = self.floor(sequence);
         let terms = self.terms(sequence, message);
-        let causal = message.causal.as_ref().map(Stamp::header);
+        let causal = message.causal.as_ref().map(|stamp| stamp.header(cx.now, &cx.config.delivery));
         let destination = message.destination.clone();
         let header =
             Box::write(header, ReliableHeader { sequence, floor, causal, terms, destination });
@@ -351,6 +393,12 @@ impl Outgoing {
         found
     }
 
+    /// The messages of which an acknowledgement says that their process has ended.
+    pub(super) fn rejected(&self, of: &Acknowledgement) -> Vec<u64> {
+        let rejected = of.newest.iter().filter(|(place, _)| *place == NO_RECEIVER);
+        rejected.flat_map(|(_, sequence)| self.tried(*sequence, *sequence)).collect()
+    }
+
     /// How long to wait for the next acknowledgement. The time doubles after each late one, up to
     /// `retransmit_most`.
     fn patience(&self, config: &DeliveryConfig) -> Duration {
@@ -364,7 +412,8 @@ impl Outgoing {
         let patience = self.patience(config);
         let again = self.on_the_way.first().map(|at| at + patience);
         let newest = self.newest.due(patience);
-        expires.into_iter().chain(again).chain(newest).min()
+        let stale = self.stale.first().map(|(at, _)| *at);
+        expires.into_iter().chain(again).chain(newest).chain(stale).min()
     }
 
     /// Whether [`Self::due`] may depend on this message.
@@ -385,8 +434,8 @@ impl Outgoing {
         self.messages.iter().map(|(sequence, message)| (message.expires, sequence))
     }
 
-    /// Marks messages that were not acknowledged in time as unsent. Returns their numbers in
-    /// ascending order, and the places of those on monotonic channels.
+    /// Marks messages as unsent that were not acknowledged in time, or are stale. Returns their
+    /// numbers in ascending order, and the places of those on monotonic channels.
     pub(super) fn retransmit(
         &mut self,
         now: Instant,
@@ -394,12 +443,19 @@ impl Outgoing {
     ) -> (Vec<u64>, Vec<u64>) {
         let patience = self.patience(config);
         let mut late = self.on_the_way.due(now, patience);
-        late.sort_unstable();
         let places = self.newest.retransmit(now, patience);
         let again = !places.is_empty() || !late.is_empty();
+        while let Some((_, sequence)) = self.stale.first().copied().filter(|(at, _)| *at <= now) {
+            self.stale.pop_first();
+            late.extend(self.get(sequence).and_then(|message| message.sent).map(|_| sequence));
+        }
+        late.sort_unstable();
+        late.dedup();
         for &sequence in &late {
-            let message = self.messages.get_mut(sequence);
-            if let Some((by, at)) = message.and_then(|message| message.sent.take()) {
+            let Some(message) = self.messages.get_mut(sequence) else { continue };
+            let expiry = message.causal.as_ref().and_then(|stamp| stamp.next_expiry(now, config));
+            self.stale.extend(expiry.filter(|at| *at < message.expires).map(|at| (at, sequence)));
+            if let Some((by, at)) = message.sent.take() {
                 self.on_the_way.remove(at, sequence);
                 self.relayed -= usize::from(by.is_none());
             }

@@ -9,13 +9,15 @@ use bytes::Bytes;
 use super::Deliveries;
 use super::causal::Waiting;
 use super::incoming::{Arrival, Incoming, Novelty};
+use super::receivers::is_missing_for_good;
 use super::reused_numbers::hash_content;
 use crate::interface::{Action, Change, Context, Delivery, Parcel, Timer, Transport};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
 use crate::types::planted::Bug;
 use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
 use crate::wire::{
-    Acknowledgement, CausalHeader, ControlMessage, Destination, RelayedFrame, ReliableHeader,
+    Acknowledgement, CausalHeader, ControlMessage, Destination, InOrder, RelayedFrame,
+    ReliableHeader,
 };
 
 impl Deliveries {
@@ -87,7 +89,10 @@ impl Deliveries {
                 self.acknowledge_soon(cx, from.node);
             }
             // It is acknowledged when it is delivered.
-            Novelty::Waits => self.counters.duplicates += 1,
+            Novelty::Waits => {
+                self.counters.duplicates += 1;
+                header.causal.into_iter().for_each(|causal| self.update_causal(cx, from, causal));
+            }
             Novelty::TooFar => self.counters.refused += 1,
         }
         if holds {
@@ -100,7 +105,7 @@ impl Deliveries {
         cx: &mut Context<'_>,
         from: Instance,
         sequence: u64,
-        (header, arrival): (CausalHeader, Arrival),
+        (header, mut arrival): (CausalHeader, Arrival),
     ) {
         let config = &cx.config.delivery;
         let (patience, most) = (config.causal_patience, config.max_waiting);
@@ -108,11 +113,14 @@ impl Deliveries {
         let Some(barrier) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
+        // One sender's messages with a label are an order, so a late one that failed is dropped.
+        arrival.terms.order = Some(InOrder { order: label.as_u64(), after: None });
         // The first message takes the long way, which sets the timer.
-        if !barrier.is_empty() && barrier.pass(cx, from, &header) {
-            return self.deliver(cx, from, sequence, arrival);
+        let passes = !barrier.is_empty() && barrier.can_pass(cx, &header);
+        let waiting = Waiting { from, sequence, header, arrival, since, dated: since };
+        if passes {
+            return self.deliver_in_causal_order(cx, waiting);
         }
-        let waiting = Waiting { from, sequence, header, arrival, since };
         if barrier.take(cx, waiting, most) {
             if let Some(incoming) = self.incoming.get_mut(&from.node) {
                 incoming.wait(sequence);
@@ -120,6 +128,14 @@ impl Deliveries {
             self.deliver_causal(cx, label, patience);
         } else {
             self.counters.refused += 1;
+        }
+    }
+
+    /// Handles a waiting causal message that arrived again.
+    fn update_causal(&mut self, cx: &mut Context<'_>, from: Instance, header: CausalHeader) {
+        let label = header.label;
+        if self.labels.get_mut(&label).is_some_and(|causal| causal.update(cx.now, from, header)) {
+            self.deliver_causal(cx, label, cx.config.delivery.causal_patience);
         }
     }
 
@@ -135,7 +151,8 @@ impl Deliveries {
             if since.is_some() && incoming.held() == 0 {
                 cx.timers.cancel(timer);
             }
-            return self.deliver(cx, from, sequence, arrival);
+            self.deliver(cx, from, sequence, arrival);
+            return;
         };
         let (most, patience) = (cx.config.delivery.max_waiting, cx.config.delivery.causal_patience);
         if incoming.held() >= most {
@@ -219,8 +236,20 @@ impl Deliveries {
         }
     }
 
-    fn deliver(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, arrival: Arrival) {
+    /// Delivers a message whose turn has come. Returns whether later messages may follow it.
+    fn deliver(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Instance,
+        sequence: u64,
+        arrival: Arrival,
+    ) -> bool {
         let Arrival { delivery, terms } = arrival;
+        if !self.has_receiver(&delivery.destination) {
+            let for_good = is_missing_for_good(&delivery.destination);
+            self.refuse(cx, from, sequence, for_good);
+            return for_good;
+        }
         let most = cx.config.delivery.max_ids;
         // A causal message may have waited until its sender was forgotten or was restarted.
         let incoming = self.incoming.get_mut(&from.node);
@@ -228,7 +257,7 @@ impl Deliveries {
         if incoming.as_ref().is_some_and(|known| known.is_overtaken(sequence, terms.order)) {
             // It is not acknowledged, because its sender has given it up.
             self.counters.overtaken += 1;
-            return;
+            return false;
         }
         if incoming.as_mut().is_none_or(|known| known.is_new_id(terms.id, most)) {
             self.counters.delivered += 1;
@@ -243,6 +272,29 @@ impl Deliveries {
             incoming.keeps(sequence, terms.order);
             self.acknowledge_soon(cx, from.node);
         }
+        true
+    }
+
+    /// Drops a message that has no receiver, without acknowledging it. Its sender retransmits it,
+    /// unless it is told that the receiver is missing for good.
+    fn refuse(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, for_good: bool) {
+        self.counters.refused += 1;
+        let incoming = self.incoming.get_mut(&from.node);
+        let Some(incoming) = incoming.filter(|incoming| incoming.from() == from) else { return };
+        incoming.dropped(sequence);
+        if for_good {
+            incoming.reject(sequence);
+            self.acknowledge_soon(cx, from.node);
+        }
+    }
+
+    fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Waiting) {
+        let Waiting { from, sequence, header, arrival, dated, .. } = waiting;
+        if self.deliver(cx, from, sequence, arrival)
+            && let Some(causal) = self.labels.get_mut(&header.label)
+        {
+            causal.deliver(cx, from, &header, dated);
+        }
     }
 
     /// Delivers the causal messages that need not wait, and those that have waited too long.
@@ -251,8 +303,7 @@ impl Deliveries {
             && let Some((waiting, patient)) = causal.next(cx, patience)
         {
             self.counters.out_of_patience += u64::from(!patient);
-            let Waiting { from, sequence, arrival, .. } = waiting;
-            self.deliver(cx, from, sequence, arrival);
+            self.deliver_in_causal_order(cx, waiting);
         }
         self.set_causal_timer(cx);
     }

@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
 use super::Deliveries;
-use super::causal::Stamp;
 use super::outgoing::{Outgoing, Outstanding};
+use super::stamp::Stamp;
 use crate::interface::{
     Action, Answer, Change, Context, Delivery, Lane, SendReliable, Timer, Transport,
 };
@@ -78,6 +78,9 @@ impl Deliveries {
     /// been delivered here.
     fn deliver_here(&mut self, cx: &mut Context<'_>, ticket: Ticket, send: SendReliable) {
         let SendReliable { to: from, channel, destination, payload, id, .. } = send;
+        if !self.has_receiver(&destination) {
+            return cx.reply(ticket, Err(CommandError::NoReceiver(from)));
+        }
         if self.is_new_id(cx, cx.me.instance, id) {
             let relayed = false;
             cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
@@ -194,7 +197,7 @@ impl Deliveries {
     ) -> ControlFlow<()> {
         let window = cx.config.delivery.relay_window;
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return ControlFlow::Break(()) };
-        let Some((lane, frame)) = outgoing.frame(cx.routes, to, sequence, full) else {
+        let Some((lane, frame)) = outgoing.frame(cx, to, sequence, full) else {
             return ControlFlow::Continue(());
         };
         // The receiver's mailbox has asked to wait. Messages for others continue.
@@ -251,6 +254,9 @@ impl Deliveries {
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         for sequence in numbers {
+            if error.is_some() {
+                outgoing.skip(*sequence, cx.now, &cx.config.delivery);
+            }
             outgoing.remove(*sequence, |message| {
                 self.outstanding -= 1;
                 self.bytes -= message.payload.len();
@@ -259,7 +265,7 @@ impl Deliveries {
                 {
                     match error {
                         None => causal.delivered_to(stamp.to, stamp.from, stamp.number),
-                        Some(_) => causal.failed(cx.now, stamp.to, stamp.from, &stamp.header()),
+                        Some(_) => causal.failed(stamp),
                     }
                 }
                 cx.reply(message.ticket, error.cloned().map_or(Ok(Answer::Acknowledged), Err));
@@ -283,8 +289,10 @@ impl Deliveries {
             return self.flush(cx, transport, from.node);
         }
         let numbers = outgoing.acknowledged(acknowledgement);
+        let rejected = outgoing.rejected(acknowledgement);
         self.counters.acknowledged += numbers.len() as u64;
         self.settle(cx, from.node, &numbers, None);
+        self.settle(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
         // There may be room now for messages that waited for a window: that of their place, or that
         // of relayed messages.
         if self.can_relay_more(cx, from.node) {

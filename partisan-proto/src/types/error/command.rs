@@ -189,6 +189,10 @@ pub enum CommandError {
     /// The membership manager does not support the command, or its options contradict each other.
     #[error("not supported: {0}")]
     NotSupported(&'static str),
+    /// The receiver of an acknowledged message is a process that has ended, or a name that the
+    /// sending node itself has not registered.
+    #[error("node {0} has no such receiver; send to a running process or a registered name")]
+    NoReceiver(NodeId),
 }
 
 /// Displays the failure, or "none yet".

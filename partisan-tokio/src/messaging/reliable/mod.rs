@@ -15,13 +15,15 @@ use crate::node::Node;
 use crate::types::error::{NodeError, SendError};
 
 impl Node {
-    /// Sends a message until it is acknowledged. Returns when the receiving node has it. With a
-    /// label, messages are delivered in causal order: see
+    /// Sends a message until it is acknowledged. Returns when it is in its receiver's mailbox. With
+    /// a label, messages are delivered in causal order: see
     /// [`delivery`](partisan_proto::messaging::delivery).
     ///
     /// Canceling the wait does not take the message back. A receiver that is not a known member is
     /// treated like one that is not connected: the message waits for it until it expires. When this
-    /// node leaves the cluster, or is removed from it, waiting messages fail with that error.
+    /// node leaves the cluster, or is removed from it, waiting messages fail with that error. A
+    /// message for a name waits until the name is registered. One for a process that has ended fails
+    /// with [`CommandError::NoReceiver`].
     ///
     /// ```
     /// # async fn doc(node: &partisan_tokio::Node, to: partisan_tokio::NodeId)

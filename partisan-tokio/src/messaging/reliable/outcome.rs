@@ -18,7 +18,7 @@ const BLOCK: usize = 32;
 type Block = Mutex<[Outcome; BLOCK]>;
 
 /// A message on its way, from [`Node::begin_reliable`](crate::Node::begin_reliable). Await it to
-/// learn of its end: `Ok` when the receiving node has the message. Dropping it does not take the
+/// learn of its end: `Ok` when the message is in its mailbox. Dropping it does not take the
 /// message back.
 #[derive(Debug)]
 #[must_use = "only this tells whether the message has arrived"]

@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn causal(net: &Net, to: usize, number: u8) -> SendReliable {
+pub(super) fn causal(net: &Net, to: usize, number: u8) -> SendReliable {
     SendReliable { label: Some(LabelId::of(&label())), ..message(net, to, number) }
 }
 
-fn say(net: &mut Net, from: usize, to: usize, number: u8) {
+pub(super) fn say(net: &mut Net, from: usize, to: usize, number: u8) {
     let message = causal(net, to, number);
     send(net, from, message);
 }
@@ -89,7 +89,7 @@ fn delivered_messages_are_removed_from_the_dependencies() {
 
 /// Node 0 dies before its message reaches node 1. Node 2 knows of the message and sends another one
 /// to node 1.
-fn with_a_lost_message() -> Net {
+pub(super) fn with_a_lost_message() -> Net {
     let mut net = cluster(3);
     net.mute = vec![1];
     say(&mut net, 0, 1, 1);

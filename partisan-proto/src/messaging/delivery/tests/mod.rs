@@ -6,6 +6,8 @@ mod identifiers;
 mod newest;
 mod ordered;
 mod random;
+mod receivers;
+mod recovery;
 mod relayed;
 mod snapshots;
 

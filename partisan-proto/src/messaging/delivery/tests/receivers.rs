@@ -1,0 +1,164 @@
+//! A message is acknowledged only if a receiver takes it.
+
+use std::sync::Mutex;
+
+use super::causal::{causal, say};
+use super::*;
+use crate::interface::Send;
+use crate::types::{ChannelName, ChannelOptions, Channels, Incarnation, Serial};
+use crate::wire::ProcessAt;
+
+/// The inbox, and the destinations that the test has added.
+#[derive(Debug, Default)]
+struct Open(Mutex<Vec<Destination>>);
+
+impl Receivers for Open {
+    fn accepts(&self, destination: &Destination) -> bool {
+        *destination == Destination::Inbox || self.0.lock().unwrap().contains(destination)
+    }
+}
+
+impl Open {
+    fn at(net: &mut Net, index: usize) -> Arc<Self> {
+        let open = Arc::new(Self::default());
+        net.nodes[index].as_mut().unwrap().set_receivers(open.clone());
+        open
+    }
+
+    fn register(&self) {
+        self.0.lock().unwrap().push(name());
+    }
+}
+
+fn name() -> Destination {
+    Destination::name("orders").unwrap()
+}
+
+fn ended() -> Destination {
+    Destination::Process(ProcessAt { birth: Incarnation(1), serial: Serial(7) })
+}
+
+/// The same message without an order, ordered and causal.
+fn kinds() -> [fn(&Net, u8) -> SendReliable; 3] {
+    [
+        |net, number| SendReliable { id: Some(number.into()), ..message(net, 1, number) },
+        |net, number| SendReliable { ordered: true, key: None, ..message(net, 1, number) },
+        |net, number| causal(net, 1, number),
+    ]
+}
+
+fn send_to(
+    net: &mut Net,
+    kind: fn(&Net, u8) -> SendReliable,
+    number: u8,
+    destination: Destination,
+) {
+    let message = SendReliable { destination, ..kind(net, number) };
+    send(net, 0, message);
+}
+
+#[test]
+fn messages_for_a_name_are_repeated_until_it_is_registered() {
+    for kind in kinds() {
+        let mut net = cluster(2);
+        let open = Open::at(&mut net, 1);
+        (1..=3).for_each(|number| send_to(&mut net, kind, number, name()));
+        net.run_for(2 * SECOND);
+        assert_eq!((delivered(&mut net, 1), answers(&mut net)), (vec![], vec![]));
+        open.register();
+        net.run_for(2 * SECOND);
+        assert_eq!(delivered(&mut net, 1), [1, 2, 3]);
+        assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 3]);
+        assert_clean(&net);
+    }
+}
+
+#[test]
+fn a_message_for_a_name_that_stays_missing_fails_and_later_ones_go_on() {
+    for kind in kinds() {
+        let mut net = cluster(2);
+        Open::at(&mut net, 1);
+        send_to(&mut net, kind, 1, name());
+        net.run_for(SECOND / 10);
+        send_to(&mut net, kind, 2, Destination::Inbox);
+        net.run_for(61 * SECOND);
+        assert_eq!(delivered(&mut net, 1), [2]);
+        let answers = answers(&mut net);
+        assert!(answers.contains(&Err(CommandError::NotAcknowledged(net.id(1)))));
+        assert!(answers.contains(&Ok(Answer::Acknowledged)));
+        assert_clean(&net);
+    }
+}
+
+#[test]
+fn a_message_for_an_ended_process_fails_at_once_and_holds_up_no_other() {
+    for kind in kinds() {
+        let mut net = cluster(2);
+        Open::at(&mut net, 1);
+        send_to(&mut net, kind, 1, ended());
+        send_to(&mut net, kind, 2, Destination::Inbox);
+        net.run_for(SECOND / 100);
+        assert_eq!(delivered(&mut net, 1), [2]);
+        let answers = answers(&mut net);
+        assert!(answers.contains(&Err(CommandError::NoReceiver(net.id(1)))));
+        assert!(answers.contains(&Ok(Answer::Acknowledged)));
+        assert_clean(&net);
+    }
+}
+
+#[test]
+fn every_one_of_many_messages_for_an_ended_process_is_told() {
+    let mut net = cluster(2);
+    Open::at(&mut net, 1);
+    (0..600).for_each(|_| send_to(&mut net, kinds()[2], 1, ended()));
+    net.run_for(Duration::ZERO);
+    assert_eq!(answers(&mut net), vec![Err(CommandError::NoReceiver(net.id(1))); 600]);
+}
+
+#[test]
+fn a_message_that_waited_is_not_acknowledged_if_its_receiver_has_gone_meanwhile() {
+    let mut net = cluster(2);
+    let open = Open::at(&mut net, 1);
+    open.register();
+    net.mute = vec![1];
+    say(&mut net, 0, 1, 1);
+    net.mute.clear();
+    send_to(&mut net, kinds()[2], 2, name());
+    net.settle();
+    open.0.lock().unwrap().clear();
+    net.run_for(2 * SECOND);
+    assert_eq!((delivered(&mut net, 1), answers(&mut net).len()), (vec![1], 1));
+    open.register();
+    net.run_for(4 * SECOND);
+    assert_eq!((delivered(&mut net, 1), answers(&mut net).len()), (vec![2], 1));
+}
+
+#[test]
+fn a_node_tells_itself_that_it_has_no_such_receiver() {
+    let mut net = cluster(1);
+    Open::at(&mut net, 0);
+    let message = SendReliable { destination: name(), ..message(&net, 0, 1) };
+    send(&mut net, 0, message);
+    assert_eq!(answers(&mut net), [Err(CommandError::NoReceiver(net.id(0)))]);
+}
+
+#[test]
+fn the_newest_value_waits_for_a_name_for_a_limited_time() {
+    let options = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
+    let channels = Channels::new([(ChannelName::new("load").unwrap(), options)]).unwrap();
+    for registers in [true, false] {
+        let mut net = cluster_of(2, &Config { channels: channels.clone(), ..config() });
+        let open = Open::at(&mut net, 1);
+        let (to, channel, payload) = (net.id(1), ChannelId(2), vec![1].into());
+        let value = Send { to, channel, key: None, destination: name(), relay: false, payload };
+        net.command(0, Command::Send(value));
+        net.run_for(2 * SECOND);
+        assert_eq!(delivered(&mut net, 1), [0; 0]);
+        if registers {
+            open.register();
+        }
+        net.run_for(if registers { 2 * SECOND } else { 100 * SECOND });
+        assert_eq!(delivered(&mut net, 1), [1]);
+        assert_clean(&net);
+    }
+}
