@@ -347,7 +347,7 @@ impl Pluggable {
         contact: Option<ContactId>,
     ) {
         let instance = peer.0;
-        self.unsaved |= self.former.forget();
+        self.on_met(cx, peer.1);
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
         }

@@ -14,8 +14,8 @@ use crate::types::{Address, Duration, Instance, Instant, Member, NodeId, NodeNam
 
 /// The addresses of a node are asked at most once in this time.
 const PAUSE: Duration = Duration::from_secs(5);
-/// For this long after its own move, a node with a partial view also tries nodes that it does not
-/// know. See [`Strategy::stranger`](super::Strategy::stranger).
+/// For this long after its own move, a node also asks at the addresses that its peers had, and with
+/// a partial view tries nodes that it does not know.
 const AFTER_MOVE: Duration = Duration::from_secs(300);
 
 /// The addresses that were asked lately, and when, by the node that had them. There is at most one
@@ -57,19 +57,32 @@ impl Pluggable {
         if cx.is_connected(node) {
             return;
         }
-        let has_moved = self.moved.is_some_and(|at| cx.now.since(at) < AFTER_MOVE);
+        let has_moved = self.has_moved(cx.now);
         let member = self.strategy.member(node).or_else(|| {
             let channels = &cx.config.channels;
             let spec = NodeSpec::new(name.clone(), addresses.to_vec(), channels, Vec::new());
             self.strategy.stranger(spec.ok().filter(|_| has_moved)?.into())
         });
-        let Some(Member { incarnation, spec }) = member else {
-            return;
-        };
-        // No dial goes to its former addresses any more, and a third member may have them.
-        if !spec.addresses().is_empty() && *spec.addresses() != *addresses {
-            self.identify(cx, node, spec.addresses().into());
+        if let Some(Member { incarnation, spec }) = member {
+            let instance = Instance { node, incarnation };
+            cx.change(Change::ProbeAt { instance, spec, addresses });
         }
-        cx.change(Change::ProbeAt { instance: Instance { node, incarnation }, spec, addresses });
+    }
+
+    /// A session begins. If the peer has moved, no dial goes to its former addresses any more. A
+    /// third member may have them, which cannot find this node if that has moved too.
+    pub(super) fn on_met(&mut self, cx: &mut Context<'_>, spec: &NodeSpec) {
+        self.unsaved |= self.former.forget();
+        if self.has_moved(cx.now)
+            && let Some(known) = self.strategy.member(spec.id())
+            && !known.spec.addresses().is_empty()
+            && known.spec.addresses() != spec.addresses()
+        {
+            self.identify(cx, spec.id(), known.spec.addresses().into());
+        }
+    }
+
+    fn has_moved(&self, now: Instant) -> bool {
+        self.moved.is_some_and(|at| now.since(at) < AFTER_MOVE)
     }
 }
