@@ -366,6 +366,18 @@ impl Node {
         self.services.get().map(|parts| parts.calls.counts()).unwrap_or_default()
     }
 
+    /// The lanes on which requests wait for room. A driver that sends messages without the node must
+    /// hold them back there, or they would overtake the requests.
+    pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::ConnectionId> {
+        self.services.get().into_iter().flat_map(|parts| parts.calls.waiting_lanes())
+    }
+
+    /// Whether requests or answers wait for room on their lanes.
+    #[must_use]
+    pub fn has_unsent_calls(&self) -> bool {
+        self.services.get().is_some_and(|parts| parts.calls.has_unsent())
+    }
+
     /// All timers that are set, in the order in which they will fire.
     pub fn timers(&self) -> impl Iterator<Item = (Instant, Timer)> {
         self.timers.iter()

@@ -41,6 +41,7 @@
 //! | [`behaviour`] | OTP's behaviours: servers, state machines, supervisors, event managers |
 //! | [`groups`] | groups of processes that the whole cluster knows |
 //! | [`leases`] | names that never belong to two processes, given by votes |
+//! | [`host`] | the rules by which drivers run actors |
 //! | [`streams`] | what is too long for one message, with flow control |
 //!
 //! [`Action::End`]: crate::Action::End
@@ -53,6 +54,7 @@
 pub mod behaviour;
 pub mod call;
 pub mod groups;
+pub mod host;
 pub mod leases;
 mod process;
 pub mod streams;

@@ -52,6 +52,9 @@ pub trait Engine: fmt::Debug + Send {
     /// The name of this behaviour in OTP, for reports.
     const KIND: &'static str = "behaviour";
 
+    /// See [`Actor::stops_its_children`](crate::processes::Actor::stops_its_children).
+    const STOPS_ITS_CHILDREN: bool = false;
+
     /// Called first. Its result answers the `Start` request. If the result is not known yet
     /// (`None`), each signal goes to [`Engine::beginning`] until it is.
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning;
@@ -87,6 +90,17 @@ pub trait Engine: fmt::Debug + Send {
     /// Whether a handler still waits. Meanwhile other inputs wait too, and each signal goes to
     /// [`Engine::signal`] first.
     fn is_busy(&self) -> bool {
+        false
+    }
+
+    /// Whether [`Engine::resume`] may have something to do.
+    fn is_waiting(&self) -> bool {
+        self.is_busy()
+    }
+
+    /// Whether the handler that waits needs the signal with this number.
+    fn awaits(&self, number: u64) -> bool {
+        _ = number;
         false
     }
 

@@ -90,6 +90,9 @@ impl<E: Engine> Behaviour<E> {
     /// Sets how many messages and requests may wait while the process is suspended or has not
     /// started. Further messages are dropped and counted ([`Statistics::dropped`]), and further
     /// requests get [`Failure::Overloaded`]. Signals always wait.
+    ///
+    /// While a handler of an [`AsyncServer`](super::AsyncServer) waits, further inputs stay in the
+    /// mailbox instead, and none is dropped.
     #[must_use]
     pub const fn max_held(mut self, inputs: usize) -> Self {
         self.max_held = inputs;
@@ -438,7 +441,20 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn is_waiting(&self) -> bool {
-        self.engine.is_busy()
+        self.engine.is_waiting()
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.engine.is_busy() && self.statistics.held >= self.max_held as u64
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        self.engine.awaits(number)
+    }
+
+    fn stops_its_children(&self) -> bool {
+        E::STOPS_ITS_CHILDREN
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {

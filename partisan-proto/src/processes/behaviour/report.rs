@@ -101,6 +101,23 @@ pub enum Report {
         /// The period.
         period: Duration,
     },
+    /// An actor ends with [`ExitReason::SystemLimit`], because too much of its output waits
+    /// ([`OUTPUT_MAX`](crate::processes::host::OUTPUT_MAX)).
+    OutputLimit {
+        /// How many effects are dropped.
+        effects: usize,
+    },
+    /// An actor was ended from outside while its output waited for slow receivers.
+    OutputLost {
+        /// How many effects are dropped.
+        effects: usize,
+    },
+    /// Output of an actor has waited and cannot be sent. One report stands for all such effects
+    /// until nothing waits.
+    OutputFailed {
+        /// Why the first one cannot be sent.
+        error: crate::types::CommandError,
+    },
 }
 
 impl Report {
@@ -114,7 +131,9 @@ impl Report {
     pub const fn severity(&self) -> Severity {
         match self {
             Self::ChildStarted { .. } => Severity::Progress,
-            Self::Unexpected { .. } => Severity::Warning,
+            Self::Unexpected { .. } | Self::OutputLost { .. } | Self::OutputFailed { .. } => {
+                Severity::Warning
+            }
             Self::ChildEnded { reason, .. } if reason.is_orderly() => Severity::Warning,
             _ => Severity::Error,
         }
@@ -132,6 +151,9 @@ impl Report {
             Self::ChildEnded { .. } => "child_ended",
             Self::ChildNotShutDown { .. } => "child_not_shut_down",
             Self::TooManyRestarts { .. } => "too_many_restarts",
+            Self::OutputLimit { .. } => "output_limit",
+            Self::OutputLost { .. } => "output_lost",
+            Self::OutputFailed { .. } => "output_failed",
         }
     }
 
@@ -145,7 +167,7 @@ impl Report {
             | Self::ChildNotShutDown { child, .. }
             | Self::TooManyRestarts { child, .. } => Some(child),
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
-            Self::Terminating { .. } | Self::Unexpected { .. } => None,
+            _ => None,
         }
     }
 
@@ -183,6 +205,17 @@ impl fmt::Display for Report {
                 write!(f, " was removed: {reason}")?;
                 while_handling(f, handling)?;
                 write!(f, "; its state was {state}")
+            }
+            Self::OutputLimit { effects } => write!(
+                f,
+                "the process ends because {effects} of its messages wait; send less, or make \
+                 their receivers read"
+            ),
+            Self::OutputLost { effects } => {
+                write!(f, "the process was ended while {effects} of its messages waited for room")
+            }
+            Self::OutputFailed { error } => {
+                write!(f, "messages that waited for room are dropped: {error}")
             }
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
             Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),

@@ -9,6 +9,8 @@
 //! A call takes one round trip and no monitor. The server's node keeps a list of the requests that
 //! a process has not answered, and answers them with the exit reason when the process ends.
 //!
+//! A request that finds its lane full waits there for room, in order, until its timeout.
+//!
 //! A request is bound to the connection that it was sent on. When that connection is lost, both
 //! nodes know it, and the call ends with [`CallError::NoConnection`]. When a caller times out or
 //! gives up, its node withdraws the request (`Abandon`). An answer that arrives after that is
@@ -29,6 +31,7 @@ mod served;
 #[cfg(test)]
 mod tests;
 mod unsent;
+mod waiting;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -39,14 +42,15 @@ use bytes::Bytes;
 use self::asked::{Asked, CallRoute};
 use self::served::{Served, ServedBy};
 use self::unsent::Unsent;
+use self::waiting::WaitingRequests;
 use crate::interface::{
     Action, Call, Change, Context, Lane, Request, Servant, Signal, Timer, Transport,
 };
 use crate::processes::Processes;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, ProcessId, ReplyTo,
-    RequestId,
+    CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, NodeId, ProcessId,
+    ReplyTo, RequestId,
 };
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt, StableHasher};
 
@@ -78,6 +82,7 @@ pub(crate) struct Calls {
     /// The requests to withdraw as soon as their connection has room.
     pending_abandons: OrderedMap<ConnectionId, Vec<RequestId>>,
     unsent: Unsent,
+    waiting: WaitingRequests,
     counters: CallCounters,
 }
 
@@ -89,6 +94,7 @@ impl Calls {
             served: Served::default(),
             pending_abandons: OrderedMap::new(),
             unsent: Unsent::default(),
+            waiting: WaitingRequests::default(),
             counters: CallCounters::default(),
         }
     }
@@ -119,8 +125,8 @@ impl Calls {
             Ok(None)
         } else {
             let header = RequestHeader { birth: caller.birth, request, to: to.clone() };
-            let frame = Frame::Request { header: header.into(), payload: payload.clone() };
-            transport.transmit(cx, node, lane, frame).map(Some).map_err(CallError::NotSent)
+            let sent = self.send_request(cx, transport, (node, lane), header, payload.clone());
+            sent.map(Some).map_err(CallError::NotSent)
         };
         match by {
             Err(error) => answer(cx, request, Err(error)),
@@ -134,6 +140,26 @@ impl Calls {
                     self.serve(cx, transport, processes, (reply_to, None), to, payload);
                 }
             }
+        }
+    }
+
+    /// Sends a request, or lets it wait for room. Returns its connection.
+    fn send_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        (node, lane): (NodeId, Lane),
+        header: RequestHeader,
+        payload: Bytes,
+    ) -> Result<ConnectionId, CommandError> {
+        let frame = Frame::Request { header: header.clone().into(), payload: payload.clone() };
+        match transport.transmit(cx, node, lane, frame) {
+            Err(CommandError::QueueFull(_)) => {
+                let by = cx.routes.lane(node, lane.channel, lane.key, 0, |_| 0)?;
+                self.waiting.push(by, header, payload);
+                Ok(by)
+            }
+            sent => sent,
         }
     }
 
@@ -292,7 +318,9 @@ impl Calls {
             return;
         };
         cx.timers.cancel(Timer::Request(request));
-        if asked.by != by {
+        // A peer may answer a request that it has not received.
+        let never_left = asked.by.is_some_and(|lane| self.waiting.remove(lane, request));
+        if asked.by != by && !never_left {
             self.release_server(cx, transport, asked, request);
         }
         answer(cx, request, result);
@@ -307,6 +335,7 @@ impl Calls {
         request: RequestId,
     ) {
         match asked.by {
+            Some(connection) if self.waiting.remove(connection, request) => {}
             Some(connection) => self.send_abandon(cx, transport, connection, request),
             None => {
                 self.served.take(ReplyTo { node: asked.node, birth: self.incarnation, request });
@@ -359,6 +388,12 @@ impl Calls {
             }
             self.counters.unsent += u64::from(sent.is_err());
         }
+        // Any other error means that the connection closes, which ends its calls.
+        while let Some((request, frame)) = self.waiting.first(connection)
+            && transport.transmit_back(cx, connection, frame).is_ok()
+        {
+            self.waiting.remove(connection, request);
+        }
     }
 
     /// Handles the withdrawal of a request by a peer.
@@ -398,8 +433,8 @@ impl Calls {
             }
             Change::Partitioned => {
                 let pending_abandons = self.pending_abandons.keys().copied();
-                let waiting: OrderedSet<ConnectionId> =
-                    pending_abandons.chain(self.unsent.connections()).collect();
+                let frames = self.unsent.connections().into_iter().chain(self.waiting_lanes());
+                let waiting: OrderedSet<ConnectionId> = pending_abandons.chain(frames).collect();
                 for connection in waiting {
                     self.drained(cx, transport, connection);
                 }
@@ -430,6 +465,16 @@ impl Calls {
         (self.asked.len(), self.served.len())
     }
 
+    /// The connections for which requests wait.
+    pub(crate) fn waiting_lanes(&self) -> impl Iterator<Item = ConnectionId> {
+        self.waiting.connections()
+    }
+
+    /// Whether requests or answers wait for room.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.waiting_lanes().next().is_some() || !self.unsent.connections().is_empty()
+    }
+
     pub(crate) const fn counters(&self) -> CallCounters {
         self.counters
     }
@@ -439,6 +484,7 @@ impl Calls {
         self.served.hash(hasher);
         self.pending_abandons.hash(hasher);
         self.unsent.hash(hasher);
+        self.waiting.contents().hash(hasher);
     }
 }
 

@@ -23,7 +23,8 @@ use crate::wire::{Destination, ProcessAt};
 /// under tokio, in the simulator and in a loop of your own.
 ///
 /// The driver keeps the actor's mailbox and hands it one input after the other. After each input it
-/// performs the [`Effect`]s in order.
+/// performs the [`Effect`]s in order. Those for a slow receiver wait, and the actor goes on: see
+/// [`Output`](crate::processes::host::Output).
 pub trait Actor: fmt::Debug + core::marker::Send {
     /// Called once, before the first input.
     fn start(&mut self, cx: &mut ActorContext<'_>) {
@@ -43,6 +44,24 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// was called.
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         _ = (cx, task);
+    }
+
+    /// Whether the actor cannot take messages and requests now. They wait in the mailbox, and so do
+    /// their senders. The actor still gets [urgent signals](crate::processes::host::urgent_signal).
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Whether the actor cannot go on without the signal that has this number.
+    fn awaits(&self, number: u64) -> bool {
+        _ = number;
+        false
+    }
+
+    /// Whether the actor ends the processes that it has spawned before it ends itself, as a
+    /// supervisor does. A node that stops leaves those processes to it.
+    fn stops_its_children(&self) -> bool {
+        false
     }
 
     /// Called after one of these methods panicked, this one included; `reason` is

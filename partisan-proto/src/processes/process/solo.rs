@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{Actor, ActorContext, Effect, Input};
 use crate::interface::{ProcessAct, Signal};
+use crate::processes::host::{Queued, urgent_signal};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, Incarnation, Instant, NodeId, ProcessId, ReplyTo,
@@ -131,12 +132,16 @@ impl<A: Actor> Solo<A> {
         self.put(Input::Signal(signal));
     }
 
-    /// Handles one input. Returns `false` if the mailbox is empty or the actor has ended.
+    /// Handles one input. Returns `false` if there is none that the actor takes.
     pub fn step(&mut self) -> bool {
         if self.ended.is_some() {
             return false;
         }
-        let Some(input) = self.mailbox.pop_front() else {
+        let next = match self.actor.is_full() {
+            true => urgent_signal(&self.actor, self.mailbox.iter().map(Queued::from)),
+            false => Some(0),
+        };
+        let Some(input) = next.and_then(|position| self.mailbox.remove(position)) else {
             return false;
         };
         self.turn(|actor, cx| actor.handle(cx, input));

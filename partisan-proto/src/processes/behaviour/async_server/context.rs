@@ -3,10 +3,11 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::task::Wake;
 use alloc::vec::Vec;
 use core::fmt;
 use core::future::poll_fn;
-use core::task::Poll;
+use core::task::{Poll, Waker};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -17,11 +18,13 @@ use crate::processes::ActorContext;
 use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
 /// What a handler of an [`AsyncServer`](super::AsyncServer) may use: the time, its identity, and
-/// everything that an [`ActorContext`] offers.
+/// everything that an [`ActorContext`] offers. On tokio a clone works in other tasks, too, as long as
+/// the server runs.
 #[derive(Clone)]
 pub struct AsyncContext {
     me: ProcessId,
     link: Arc<Mutex<Link>>,
+    alarm: Arc<Alarm>,
 }
 
 /// What a handler and the engine that runs it tell each other.
@@ -30,38 +33,110 @@ pub(super) struct Link {
     now: Instant,
     /// What the engine does as soon as the handler waits.
     acts: Vec<Act>,
-    /// The signals that the handler waits for, by number, once they came.
-    awaited: BTreeMap<u64, Option<Signal>>,
+    /// The signals that the handler waits for, by number.
+    awaited: BTreeMap<u64, Arc<Slot<Signal>>>,
     end: Option<ExitReason>,
 }
 
 type Act = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
 
+/// The waker of the handlers. It outlasts each step of the server, as the contract of `Future`
+/// demands, and passes wakes on to the driver.
+#[derive(Default)]
+pub(super) struct Alarm(Mutex<(bool, Option<Waker>)>);
+
+/// A value that a future waits for.
+struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
+
 /// Ends a wait that is given up.
 struct Waiting<'a> {
     cx: &'a AsyncContext,
-    number: Option<u64>,
+    slot: Arc<Slot<Signal>>,
+    /// The number of what was begun, once it was.
+    number: Arc<Mutex<Option<u64>>>,
     give_up: fn(&mut ActorContext<'_>, u64),
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let Some(number) = self.number else { return };
-        let awaited = self.cx.link().awaited.remove(&number);
-        if let Some(None) = awaited {
+        let Some(number) = *lock(&self.number) else { return };
+        if self.cx.link().awaited.remove(&number).is_some() {
             let give_up = self.give_up;
             self.cx.act(move |cx| give_up(cx, number));
         }
     }
 }
 
+impl Alarm {
+    /// Whether a wake has come since the last call.
+    pub(super) fn take(&self) -> bool {
+        core::mem::take(&mut lock(&self.0).0)
+    }
+
+    /// Passes later wakes on to this waker.
+    pub(super) fn forward_to(&self, driver: &Waker) {
+        lock(&self.0).1 = Some(driver.clone());
+    }
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        let (_, driver) = core::mem::replace(&mut *lock(&self.0), (true, None));
+        if let Some(driver) = driver {
+            driver.wake();
+        }
+    }
+}
+
+impl<T> Slot<T> {
+    fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::new((None, None))))
+    }
+
+    fn fill(&self, value: T) {
+        let (_, waker) = core::mem::replace(&mut *lock(&self.0), (Some(value), None));
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    async fn value(&self) -> T {
+        poll_fn(|task| {
+            let mut slot = lock(&self.0);
+            slot.1 = Some(task.waker().clone());
+            slot.0.take().map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl AsyncContext {
     pub(super) fn new(me: ProcessId) -> Self {
-        Self { me, link: Arc::default() }
+        Self { me, link: Arc::default(), alarm: Arc::default() }
+    }
+
+    pub(super) const fn alarm(&self) -> &Arc<Alarm> {
+        &self.alarm
+    }
+
+    /// Whether a clone exists, or has left something to do.
+    pub(super) fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.link) > 1 || {
+            let link = self.link();
+            !link.acts.is_empty() || link.end.is_some()
+        }
+    }
+
+    pub(super) fn awaits(&self, number: u64) -> bool {
+        self.link().awaited.contains_key(&number)
     }
 
     fn link(&self) -> MutexGuard<'_, Link> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.link)
     }
 
     /// Returns the current time.
@@ -80,6 +155,7 @@ impl AsyncContext {
     /// does takes effect in this order.
     pub fn act(&self, act: impl FnOnce(&mut ActorContext<'_>) + Send + 'static) {
         self.link().acts.push(Box::new(act));
+        self.alarm.wake_by_ref();
     }
 
     /// As [`AsyncContext::act`], and returns the result.
@@ -87,18 +163,10 @@ impl AsyncContext {
         &self,
         act: impl FnOnce(&mut ActorContext<'_>) -> T + Send + 'static,
     ) -> T {
-        let result = Arc::new(Mutex::new(None));
-        let place = Arc::clone(&result);
-        self.act(move |cx| {
-            let value = act(cx);
-            *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
-        });
-        // The engine polls again after it has done something.
-        poll_fn(|_| match result.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            Some(value) => Poll::Ready(value),
-            None => Poll::Pending,
-        })
-        .await
+        let result = Slot::new();
+        let slot = Arc::clone(&result);
+        self.act(move |cx| slot.fill(act(cx)));
+        result.value().await
     }
 
     /// Begins something that has a number, such as a monitor, and waits for the signal about it.
@@ -108,34 +176,18 @@ impl AsyncContext {
         begin: impl FnOnce(&mut ActorContext<'_>) -> u64 + Send + 'static,
         give_up: fn(&mut ActorContext<'_>, u64),
     ) -> Signal {
-        let mut waiting = Waiting { cx: self, number: None, give_up };
-        let link = Arc::clone(&self.link);
-        let wanted = Arc::new(());
-        let is_wanted = Arc::downgrade(&wanted);
-        let number = self.with(move |cx| {
-            if is_wanted.strong_count() == 0 {
-                // This future was dropped before it began anything.
-                return 0;
+        let waiting = Waiting { cx: self, slot: Slot::new(), number: Arc::default(), give_up };
+        let (link, slot) = (Arc::downgrade(&self.link), Arc::clone(&waiting.slot));
+        let number = Arc::downgrade(&waiting.number);
+        self.act(move |cx| {
+            // Nothing begins for a future that was dropped.
+            if let Some((number, link)) = number.upgrade().zip(link.upgrade()) {
+                let begun = begin(cx);
+                lock(&link).awaited.insert(begun, slot);
+                *lock(&number) = Some(begun);
             }
-            let number = begin(cx);
-            let mut link = link.lock().unwrap_or_else(PoisonError::into_inner);
-            link.awaited.insert(number, None);
-            number
         });
-        let number = number.await;
-        drop(wanted);
-        waiting.number = Some(number);
-        poll_fn(|_| {
-            let mut link = self.link();
-            match link.awaited.get_mut(&number).and_then(Option::take) {
-                Some(signal) => {
-                    link.awaited.remove(&number);
-                    Poll::Ready(signal)
-                }
-                None => Poll::Pending,
-            }
-        })
-        .await
+        waiting.slot.value().await
     }
 
     /// Calls a server and waits for its reply. If this future is dropped before, the call is
@@ -201,6 +253,7 @@ impl AsyncContext {
     /// Ends the server once the present handler has returned.
     pub fn end(&self, reason: ExitReason) {
         self.link().end.get_or_insert(reason);
+        self.alarm.wake_by_ref();
     }
 
     /// Tells the handler the time, before it runs.
@@ -218,15 +271,10 @@ impl AsyncContext {
 
     /// Keeps a signal if the handler waits for it. Returns it otherwise.
     pub(super) fn keep(&self, signal: Signal) -> Option<Signal> {
-        let mut link = self.link();
-        let place = signal.number().and_then(|number| link.awaited.get_mut(&number));
-        match place {
-            Some(place) => {
-                *place = Some(signal);
-                None
-            }
-            None => Some(signal),
-        }
+        let slot = signal.number().and_then(|number| self.link().awaited.remove(&number));
+        let Some(slot) = slot else { return Some(signal) };
+        slot.fill(signal);
+        None
     }
 
     /// The reason with which the handler wants the server to end.

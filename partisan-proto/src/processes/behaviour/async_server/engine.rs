@@ -1,6 +1,7 @@
 //! Runs the handlers of a server, one after the other.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use core::fmt;
 use core::future::Future;
 use core::ops::ControlFlow;
@@ -16,6 +17,10 @@ use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Protocol, Started, envelope,
 };
 use crate::types::{ExitReason, ReplyTo};
+
+/// How often in one step a handler is polled again because it has woken itself. After that the
+/// driver gets its thread back.
+const YIELDS_MAX: usize = 64;
 
 /// The engine of servers whose handlers may wait.
 pub struct AsyncEngine<S: AsyncServer> {
@@ -48,28 +53,33 @@ impl<S: AsyncServer> AsyncEngine<S> {
         if let Some(server) = self.server.take() {
             self.handler = Some(Box::pin(begin(server, shared)));
         }
-        self.run(cx, &mut Context::from_waker(Waker::noop()))
+        self.run(cx)
     }
 
     /// Runs the present handler until it waits for something that has not come.
-    fn run(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) -> Flow {
-        let (Some(handler), Some(shared)) = (&mut self.handler, &self.cx) else {
-            return ControlFlow::Continue(());
-        };
+    fn run(&mut self, cx: &mut ActorContext<'_>) -> Flow {
+        let Some(shared) = &self.cx else { return ControlFlow::Continue(()) };
         shared.set_now(cx.now());
-        let (server, reply) = loop {
-            let polled = handler.as_mut().poll(task);
-            let acted = shared.perform(cx);
+        let waker = Waker::from(Arc::clone(shared.alarm()));
+        let mut yields = 0;
+        while let Some(handler) = &mut self.handler {
+            shared.alarm().take();
+            let polled = handler.as_mut().poll(&mut Context::from_waker(&waker));
+            let has_acted = shared.perform(cx);
             match polled {
-                Poll::Ready(done) => break done,
-                Poll::Pending if acted => {}
+                Poll::Ready((server, reply)) => {
+                    (self.server, self.handler) = (Some(server), None);
+                    if let Some((caller, reply)) = reply {
+                        caller.reply(cx, &reply);
+                    }
+                }
+                Poll::Pending if has_acted => {}
+                Poll::Pending if yields < YIELDS_MAX && shared.alarm().take() => yields += 1,
                 Poll::Pending => return ControlFlow::Continue(()),
             }
-        };
-        (self.server, self.handler) = (Some(server), None);
-        if let Some((caller, reply)) = reply {
-            caller.reply(cx, &reply);
         }
+        // Other tasks may have asked for something.
+        shared.perform(cx);
         match shared.take_end() {
             Some(reason) => ControlFlow::Break(reason),
             None => ControlFlow::Continue(()),
@@ -115,6 +125,13 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     }
 
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow {
+        let info = match info {
+            Info::Signal(signal) => match self.signal(cx, signal) {
+                Ok(flow) => return flow,
+                Err(signal) => Info::Signal(signal),
+            },
+            message => message,
+        };
         self.handle(cx, move |mut server: S, cx| async move {
             server.handle_info(info, &cx).await;
             (server, None)
@@ -125,6 +142,14 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         self.handler.is_some()
     }
 
+    fn is_waiting(&self) -> bool {
+        self.is_busy() || self.cx.as_ref().is_some_and(AsyncContext::is_in_use)
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        self.cx.as_ref().is_some_and(|shared| shared.awaits(number))
+    }
+
     fn signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Result<Flow, Signal> {
         let foreign = match &self.cx {
             Some(shared) => shared.keep(signal),
@@ -132,12 +157,17 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         };
         match foreign {
             Some(signal) => Err(signal),
-            None => Ok(self.run(cx, &mut Context::from_waker(Waker::noop()))),
+            None => Ok(self.run(cx)),
         }
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) -> Flow {
-        self.run(cx, task)
+        let Some(alarm) = self.cx.as_ref().map(|shared| Arc::clone(shared.alarm())) else {
+            return ControlFlow::Continue(());
+        };
+        // Set before the alarm is read, so that no wake is lost between the two.
+        alarm.forward_to(task.waker());
+        if alarm.take() { self.run(cx) } else { ControlFlow::Continue(()) }
     }
 
     /// The server is lost with a handler that panicked.

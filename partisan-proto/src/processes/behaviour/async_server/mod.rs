@@ -41,9 +41,10 @@
 //! }
 //! ```
 //!
-//! The same server runs on tokio and in the simulator. On tokio its handlers can await anything else
-//! too, such as files and databases. The simulator knows only what [`AsyncContext`] offers: a handler
-//! that awaits something else there waits forever.
+//! The same server runs on tokio and in both simulators. On tokio, and so in the service simulator, its
+//! handlers can await any future, such as timers, channels, locks and sockets. The protocol simulator
+//! knows only what [`AsyncContext`] offers, alone or combined: a handler that awaits something else
+//! there waits forever.
 
 mod context;
 mod engine;

@@ -524,6 +524,7 @@ impl Engine for SupervisorEngine {
     type Protocol = Supervisor;
 
     const KIND: &'static str = "supervisor";
+    const STOPS_ITS_CHILDREN: bool = true;
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
         if let Err(error) = self.spec.check() {

@@ -356,16 +356,27 @@ fn a_withdrawal_waits_for_room_on_its_lane() {
 }
 
 #[test]
-fn a_full_lane_refuses_a_call_at_once() {
+fn calls_wait_in_order_for_room_on_their_lane() {
     let mut net = cluster(2);
     let server = process(pid(&net, 1, 2));
     let id = net.id(1);
     let connection =
         net.node(0).routes().lane(id, Lane::default().channel, None, 0, |_| 0).unwrap();
     net.handle(0, Event::Congested { connection });
-    call(&mut net, 0, 1, server);
-    let full = CallError::NotSent(CommandError::QueueFull(id));
-    assert_eq!(answers(&mut net, 0), [(1, Err(full))]);
+    for number in [1, 2, 3] {
+        call(&mut net, 0, number, server.clone());
+    }
+    let act = ProcessAct::Abandon { number: 2 }.into();
+    net.handle(0, Event::Process { process: Serial(1), act });
+    net.settle();
+    assert_eq!((answers(&mut net, 0).len(), served(&mut net, 1).len()), (0, 0));
+    assert!(net.node(0).lanes_with_waiting_calls().eq([connection]));
+
+    net.handle(0, Event::Drained { connection });
+    net.settle();
+    let numbers = served(&mut net, 1).into_iter().map(|request| request.reply_to.request.number);
+    assert_eq!(numbers.collect::<Vec<_>>(), [1, 3]);
+    assert!(!net.node(0).has_unsent_calls());
     assert_clean(&net);
 }
 

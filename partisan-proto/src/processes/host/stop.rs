@@ -1,0 +1,121 @@
+//! The orderly stop of the processes of a node.
+
+use alloc::collections::VecDeque;
+
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, Instant, Serial};
+
+/// How long the servers of the library and the last answers may take, unless the grace is shorter.
+const LAST_PHASE: Duration = Duration::from_secs(1);
+
+/// The orderly stop of the processes of a node, in three phases.
+///
+/// 1. The node asks its processes to end. A supervisor ends its children itself, in reverse order.
+///    The servers of the library go on, so they renew leases and give back those of ended holders.
+///    A process that is left after the grace is killed.
+/// 2. The servers of the library end, and the answers and requests that wait for room leave. This
+///    takes at most a second.
+/// 3. The node says goodbye.
+///
+/// The driver adds every process, reports each end, and performs what [`Stop::poll`] returns.
+#[derive(Debug)]
+pub struct Stop {
+    grace: Duration,
+    until: Instant,
+    is_last_phase: bool,
+    /// The processes that must end in the present phase.
+    running: OrderedSet<Serial>,
+    /// The supervisors, each with a child that nothing else asks to end.
+    children: OrderedSet<(Serial, Serial)>,
+    services: OrderedSet<Serial>,
+    to_ask: VecDeque<Serial>,
+}
+
+/// What a process is, as far as its end depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// A process that no supervisor of this node ends.
+    Free,
+    /// A child of this supervisor, which runs.
+    ChildOf(Serial),
+    /// A server of the library ([`is_service`](super::is_service)).
+    Service,
+}
+
+/// What a driver must do next to stop its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopStep {
+    /// Ask a process to end. If it traps exits, it gets an exit signal from the node. If not, it
+    /// ends with `Shutdown` as soon as its output has left.
+    Ask(Serial),
+    /// End a process whose time is over, with `Killed`.
+    Kill(Serial),
+    /// Give the node [`Command::Stop`](crate::Command::Stop).
+    Goodbye,
+}
+
+impl Stop {
+    /// Begins a stop. The processes have `grace` to end.
+    #[must_use]
+    pub fn new(now: Instant, grace: Duration) -> Self {
+        Self {
+            grace,
+            until: now + grace,
+            is_last_phase: false,
+            running: OrderedSet::new(),
+            children: OrderedSet::new(),
+            services: OrderedSet::new(),
+            to_ask: VecDeque::new(),
+        }
+    }
+
+    /// Adds a process that runs.
+    pub fn add(&mut self, process: Serial, role: Role) {
+        match role {
+            Role::Service if !self.is_last_phase => {
+                self.services.insert(process);
+                return;
+            }
+            Role::ChildOf(supervisor) => _ = self.children.insert((supervisor, process)),
+            Role::Free | Role::Service => self.to_ask.push_back(process),
+        }
+        self.running.insert(process);
+    }
+
+    /// Notes the end of a process. The node asks the children that it has left behind.
+    pub fn on_ended(&mut self, process: Serial) {
+        self.running.remove(&process);
+        self.services.remove(&process);
+        let children = self.children.range((process, Serial(0))..=(process, Serial(u64::MAX)));
+        self.to_ask.extend(children.map(|(_, child)| *child));
+    }
+
+    /// When [`Stop::poll`] must be called at the latest.
+    #[must_use]
+    pub const fn wake_at(&self) -> Instant {
+        self.until
+    }
+
+    /// Returns the next step. The driver performs all that follows from it before it asks again.
+    /// `has_unsent` is [`Node::has_unsent_calls`](crate::Node::has_unsent_calls).
+    pub fn poll(&mut self, now: Instant, has_unsent: bool) -> Option<StopStep> {
+        while let Some(process) = self.to_ask.pop_front() {
+            if self.running.contains(&process) {
+                return Some(StopStep::Ask(process));
+            }
+        }
+        let is_late = now >= self.until;
+        if let Some(process) = self.running.iter().next() {
+            return is_late.then_some(StopStep::Kill(*process));
+        }
+        if self.is_last_phase {
+            return (is_late || !has_unsent).then_some(StopStep::Goodbye);
+        }
+        (self.is_last_phase, self.until) = (true, now + self.grace.min(LAST_PHASE));
+        for service in core::mem::take(&mut self.services).iter() {
+            self.add(*service, Role::Service);
+        }
+        self.poll(now, has_unsent)
+    }
+}

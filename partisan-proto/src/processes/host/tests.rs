@@ -1,0 +1,214 @@
+//! The rules of the host, one by one.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::interface::{Lane, ProcessAct, Send, Signal};
+use crate::processes::behaviour::Report;
+use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::{
+    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial,
+    Target,
+};
+use crate::wire::Destination;
+
+const NOW: Instant = Instant::ZERO;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn process(node: u64, serial: u64) -> ProcessId {
+    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
+}
+
+fn name(text: &str) -> ProcessName {
+    ProcessName::new(text).unwrap()
+}
+
+fn output() -> Output {
+    Output::new(process(1, 1), None)
+}
+
+fn send(target: impl Into<Target>, text: &'static str) -> Effect {
+    let target = target.into();
+    let (to, destination, channel) = (target.node(), Destination::of(&target), ChannelId::DEFAULT);
+    Effect::Send(Send { to, channel, key: None, destination, relay: false, payload: text.into() })
+}
+
+fn call(number: u64, server: ProcessId, timeout: Duration) -> Effect {
+    let (server, payload, lane) = (server.into(), Bytes::new(), Lane::default());
+    Effect::Act(ProcessAct::Call { number, server, payload, timeout: Some(timeout), lane })
+}
+
+/// Whether the effect may be tried at once.
+fn passes(output: &mut Output, effect: Effect) -> bool {
+    output.admit(|| NOW, effect, |_| None).is_some()
+}
+
+/// Performs an effect whose destination has no room.
+fn block(output: &mut Output, effect: Effect) -> Option<Send> {
+    let effect = output.admit(|| NOW, effect, |_| None)?;
+    output.on_blocked(NOW, effect, |name| (name == "me").then_some(Serial(1)))
+}
+
+/// Gives all destinations room. Returns the payloads that leave, and all else that is due.
+fn drain(output: &mut Output) -> (Vec<Bytes>, Vec<Due>) {
+    let (mut sent, mut rest) = (Vec::new(), Vec::new());
+    while let Some(due) = output.poll(NOW) {
+        match due {
+            Due::Head(place) => {
+                if let Some(Effect::Send(send)) = output.take(NOW, place) {
+                    sent.push(send.payload);
+                }
+            }
+            due => rest.push(due),
+        }
+    }
+    (sent, rest)
+}
+
+#[test]
+fn effects_wait_only_behind_those_for_the_same_destination() {
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+    assert!(!passes(&mut output, send(process(2, 7), "b")));
+    assert!(!passes(&mut output, Effect::Act(ProcessAct::Link(process(2, 7)))));
+    assert!(passes(&mut output, send(process(2, 8), "other process")));
+    assert!(passes(&mut output, send(process(3, 7), "other node")));
+    assert_eq!(drain(&mut output).0, ["a", "b"]);
+    assert!(output.is_idle());
+}
+
+#[test]
+fn a_name_and_an_identifier_on_a_peer_keep_their_order() {
+    let mut output = output();
+    let named = || (NodeId::from_u64(2), name("server"));
+    block(&mut output, send(named(), "a"));
+    block(&mut output, send(named(), "b"));
+    assert!(!passes(&mut output, send(process(2, 7), "c")));
+    assert!(!passes(&mut output, send(named(), "d")));
+    assert_eq!(drain(&mut output).0, ["a", "b", "c", "d"]);
+}
+
+#[test]
+fn a_call_that_waits_times_out_or_leaves_with_the_rest_of_its_time() {
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+    for (number, seconds) in [(1, 1), (2, 5), (3, 5)] {
+        assert!(!passes(&mut output, call(number, process(2, 7), SECOND * seconds)));
+    }
+    assert!(passes(&mut output, Effect::Act(ProcessAct::Abandon { number: 2 })));
+    assert_eq!(output.wake_at(), Some(NOW + SECOND));
+
+    let now = NOW + SECOND;
+    let timeout = Signal::Answer { number: 1, result: Err(CallError::Timeout) };
+    assert!(matches!(output.poll(now), Some(Due::Signal(signal)) if signal == timeout));
+    let mut left = Vec::new();
+    while let Some(Due::Head(place)) = output.poll(now) {
+        if let Some(Effect::Act(ProcessAct::Call { number, timeout, .. })) = output.take(now, place)
+        {
+            left.push((number, timeout));
+        }
+    }
+    assert_eq!(left, [(3, Some(SECOND * 4))]);
+}
+
+#[test]
+fn an_actor_ends_after_its_output() {
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+    assert!(!passes(&mut output, Effect::End(ExitReason::Normal)));
+    assert!(!passes(&mut output, send(process(3, 7), "after the end")));
+    assert_eq!(output.lost(), Some(Report::OutputLost { effects: 1 }));
+    let (sent, rest) = drain(&mut output);
+    assert_eq!(sent, ["a"]);
+    assert!(matches!(rest[..], [Due::End(ExitReason::Normal)]));
+}
+
+#[test]
+fn an_actor_pauses_and_then_ends_at_its_bounds() {
+    for target in [Target::from(process(2, 7)), Target::from((NodeId::from_u64(1), name("me")))] {
+        let (mut output, is_itself) = (output(), target.node() == NodeId::from_u64(1));
+        for count in 0..OUTPUT_MAX {
+            assert_eq!(output.is_congested(), count >= OUTPUT_PAUSE && !is_itself);
+            output.on_step(None);
+            assert_eq!(block(&mut output, send(target.clone(), "a")).is_some(), is_itself);
+        }
+        assert!(!output.is_ending());
+        output.on_step(None);
+        assert!(block(&mut output, send(target, "too much")).is_none());
+        let rest = drain(&mut output).1;
+        let [Due::Report(report), Due::End(ExitReason::SystemLimit)] = &rest[..] else {
+            panic!("{rest:?}");
+        };
+        assert_eq!(*report, Report::OutputLimit { effects: OUTPUT_MAX });
+    }
+}
+
+#[test]
+fn a_server_of_the_library_drops_output_for_a_silent_peer_and_goes_on() {
+    let mut output = Output::new(process(1, 1), Some(&name(LEASE_SERVER)));
+    let Effect::Send(long) = send(process(2, 7), "") else { unreachable!() };
+    let long = Send { payload: alloc::vec![0; 1 << 20].into(), ..long };
+    for _ in 0..1_000 {
+        output.on_step(None);
+        block(&mut output, Effect::Send(long.clone()));
+    }
+    assert!(!passes(&mut output, call(1, process(2, 7), SECOND)));
+    assert!(!output.is_congested() && passes(&mut output, send(process(3, 7), "other peer")));
+    let (sent, rest) = drain(&mut output);
+    assert_eq!(sent.len(), 16);
+    let is_told = matches!(
+        rest[..],
+        [Due::Report(Report::OutputFailed { .. }), Due::Signal(Signal::Answer { number: 1, .. })]
+    );
+    assert!(is_told, "{rest:?}");
+}
+
+#[derive(Debug)]
+struct Awaits(u64);
+
+impl Actor for Awaits {
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+
+    fn awaits(&self, number: u64) -> bool {
+        number == self.0
+    }
+}
+
+#[test]
+fn the_news_of_an_end_passes_only_the_work_of_other_nodes() {
+    let (target, reason) = (process(2, 7).into(), ExitReason::Normal);
+    let down = Signal::Down { number: 1, target, reason, tag: 0 };
+    let timer = Signal::Timer { number: 2, payload: Bytes::new() };
+    let mailbox = |from| {
+        [Queued::Work(NodeId::from_u64(from)), Queued::Signal(&down), Queued::Signal(&timer)]
+    };
+    assert_eq!(urgent_signal(&Awaits(0), mailbox(3)), Some(1));
+    assert_eq!(urgent_signal(&Awaits(0), mailbox(2)), Some(2));
+    assert_eq!(urgent_signal(&Awaits(1), mailbox(2)), Some(1));
+}
+
+#[test]
+fn a_stop_ends_free_processes_then_orphans_then_services() {
+    let mut stop = Stop::new(NOW, SECOND * 5);
+    let [service, supervisor, child, orphan] = [1, 2, 3, 4].map(Serial);
+    stop.add(service, Role::Service);
+    stop.add(supervisor, Role::Free);
+    stop.add(child, Role::ChildOf(supervisor));
+    stop.add(orphan, Role::ChildOf(supervisor));
+    assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(supervisor)));
+    stop.on_ended(child);
+    assert_eq!(stop.poll(NOW, false), None);
+    stop.on_ended(supervisor);
+    assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(orphan)));
+    assert_eq!(stop.poll(NOW + SECOND * 4, false), None);
+
+    let late = stop.wake_at();
+    assert_eq!(stop.poll(late, false), Some(StopStep::Kill(orphan)));
+    stop.on_ended(orphan);
+    assert_eq!(stop.poll(late, false), Some(StopStep::Ask(service)));
+    stop.on_ended(service);
+    assert_eq!(stop.poll(late, true), None, "answers wait for room");
+    assert_eq!(stop.poll(late + SECOND, true), Some(StopStep::Goodbye));
+}
