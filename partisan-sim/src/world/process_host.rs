@@ -4,25 +4,24 @@
 //! with a delay after its arrival, so that an input in the mailbox can still be revoked. The delay
 //! is drawn from the seed. A node without processes allocates none of this.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::host::{Output, Place, Queued, urgent_signal};
 use partisan_proto::processes::{Actor, Input};
 use partisan_proto::types::Failure;
-use partisan_proto::{Duration, ExitReason, ProcessAct, Serial, Ticket};
+use partisan_proto::wire::ReceiverId;
+use partisan_proto::{CommandError, Duration, ExitReason, NodeId, ProcessAct, Serial, Ticket};
 
 use crate::world::Then;
 
-/// How many messages and requests a mailbox takes. A further message is dropped and counted
-/// ([`ProcessTraffic::overflowed`]), and a further request is answered with
-/// [`Failure::Overloaded`]. Signals are always accepted.
-///
-/// The TCP driver stops reading the lane instead. The simulator does not, because for it a frame
-/// has arrived as soon as the core has handled it. Its clogged and slow connections have the same
-/// effect on both cores as a lane that is not read ([`FaultClass`](crate::run::fault::FaultClass)).
+/// How many messages and requests a mailbox takes. Further ones are counted
+/// ([`ProcessTraffic::overflowed`]): a request is answered with [`Failure::Overloaded`], and a
+/// broadcast is lost. A message waits at its sender, if that is an actor of the same node. Any other
+/// message is accepted beyond the limit, and its peer is asked to pause. Signals are always accepted.
 pub const MAILBOX: usize = 1_024;
 /// How many bytes of messages and requests a mailbox takes.
 pub const MAILBOX_BYTES: usize = 16 << 20;
@@ -43,7 +42,7 @@ pub struct ProcessTraffic {
     /// Messages dropped because their process had ended, belonged to an earlier run of the node, or
     /// had a name that is not registered.
     pub undeliverable: u64,
-    /// Messages and requests rejected because the mailbox was full.
+    /// Messages and requests that found the mailbox full.
     pub overflowed: u64,
     /// Warnings that processes reported.
     pub warnings: u64,
@@ -73,6 +72,8 @@ pub(crate) enum Awaited {
     Spawn(Option<(Serial, SpawnOptions)>),
     /// Whether the process gets the name. If not, it ends.
     Register,
+    /// Whether a message or a broadcast of the process found room.
+    Room,
 }
 
 /// One process.
@@ -80,6 +81,13 @@ pub(crate) struct Running {
     /// `None` while the actor handles an input.
     pub(crate) actor: Option<Box<dyn Actor>>,
     pub(crate) numbers: u64,
+    pub(crate) output: Output,
+    /// The effects at the heads of the output that found no room.
+    pub(crate) blocked: Vec<Place>,
+    /// Why the node refused the last message or broadcast of the process.
+    pub(crate) refusal: Option<CommandError>,
+    /// The peers that were asked to pause.
+    pub(crate) paused_peers: BTreeSet<(NodeId, ReceiverId)>,
     /// Whether the actor was started.
     pub(crate) started: bool,
     /// Whether its next turn is planned.
@@ -111,8 +119,8 @@ impl Processes {
         self.expected.remove(&number)
     }
 
-    pub(crate) fn add(&mut self, serial: Serial, actor: Box<dyn Actor>) {
-        self.running.insert(serial, Running::new(actor));
+    pub(crate) fn add(&mut self, serial: Serial, actor: Box<dyn Actor>, output: Output) {
+        self.running.insert(serial, Running::new(actor, output));
     }
 
     pub(crate) const fn turn(&mut self) -> u64 {
@@ -122,10 +130,14 @@ impl Processes {
 }
 
 impl Running {
-    const fn new(actor: Box<dyn Actor>) -> Self {
+    const fn new(actor: Box<dyn Actor>, output: Output) -> Self {
         Self {
             actor: Some(actor),
             numbers: 0,
+            output,
+            blocked: Vec::new(),
+            refusal: None,
+            paused_peers: BTreeSet::new(),
             started: false,
             planned: false,
             pending_exit: None,
@@ -135,28 +147,37 @@ impl Running {
         }
     }
 
-    /// Whether the process has anything to do.
+    /// Whether the process has anything to do, apart from its output.
     pub(crate) fn is_due(&self) -> bool {
-        self.pending_exit.is_some() || !self.started || !self.mailbox.is_empty()
+        self.pending_exit.is_some() || !self.started || self.next_position().is_some()
     }
 
-    /// Puts an input into the mailbox. Returns `false` if there is no room.
-    pub(crate) fn put(&mut self, input: Input) -> bool {
-        let size = size(&input);
-        if let Some(size) = size {
-            if self.count >= MAILBOX || self.bytes.saturating_add(size) > MAILBOX_BYTES {
-                return false;
-            }
+    /// Whether the mailbox has room.
+    pub(crate) const fn has_room(&self) -> bool {
+        self.count < MAILBOX && self.bytes < MAILBOX_BYTES
+    }
+
+    /// Puts an input into the mailbox, even if there is no room.
+    pub(crate) fn put(&mut self, input: Input) {
+        if let Some(size) = size(&input) {
             self.count += 1;
             self.bytes += size;
         }
         self.mailbox.push_back(input);
-        true
+    }
+
+    /// The position of the input that the actor takes next.
+    fn next_position(&self) -> Option<usize> {
+        let actor = self.actor.as_deref().filter(|_| !self.output.is_ending())?;
+        match self.output.is_congested() || actor.is_full() {
+            true => urgent_signal(actor, self.mailbox.iter().map(Queued::from)),
+            false => (!self.mailbox.is_empty()).then_some(0),
+        }
     }
 
     /// Takes the next input from the mailbox.
     pub(crate) fn take(&mut self) -> Option<Input> {
-        let input = self.mailbox.pop_front()?;
+        let input = self.mailbox.remove(self.next_position()?)?;
         if let Some(size) = size(&input) {
             self.count -= 1;
             self.bytes -= size;

@@ -1,25 +1,31 @@
 //! Runs the processes of simulated nodes: passes them their inputs and performs their effects.
 
+mod output;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use partisan_proto::interface::{Request, Servant, SpawnOptions};
 use partisan_proto::processes::behaviour::{Report, Severity};
+use partisan_proto::processes::host::Output;
 use partisan_proto::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 use partisan_proto::types::Failure;
-use partisan_proto::wire::Destination;
+use partisan_proto::wire::{Destination, ReceiverId};
 use partisan_proto::{
-    Command, CommandError, Delivery, Duration, Event, ExitReason, Incarnation, ProcessAct,
+    Command, CommandError, Delivery, Duration, Event, ExitReason, Incarnation, Node, ProcessAct,
     ProcessId, ProcessName, Serial, Signal, Ticket,
 };
 
 use super::{Happening, World};
 use crate::draw::{Label, between, draw};
-use crate::world::process_host::{Awaited, Function, ProcessTraffic, Program};
+use crate::world::process_host::{Awaited, Function, ProcessTraffic, Program, Running};
 
 /// The longest time until a process usually takes its next input.
 const SWIFT: Duration = Duration::from_millis(2);
 /// The longest time until a busy process takes its next input.
 const BUSY: Duration = Duration::from_millis(200);
+
+/// The time until a process tries again to send the output that waits.
+const RETRY: Duration = Duration::from_millis(20);
 
 impl World {
     /// Sets the processes that every node starts at each of its next starts.
@@ -93,10 +99,12 @@ impl World {
         actor: Box<dyn Actor>,
         options: SpawnOptions,
     ) {
-        if self.hosts[number].node.is_none() {
+        let Some(birth) = self.incarnation_of(number) else {
             return;
-        }
-        self.hosts[number].rest.processes.get_or_insert_default().add(serial, actor);
+        };
+        let me = ProcessId { node: self.hosts[number].rest.name.id(), birth, serial };
+        let output = Output::new(me, options.name.as_ref());
+        self.hosts[number].rest.processes.get_or_insert_default().add(serial, actor, output);
         let awaited = Awaited::Spawn(parent.map(|parent| (parent, options.clone())));
         let command = Command::Spawn { process: serial, options };
         self.command_awaited(number, serial, awaited, command);
@@ -122,6 +130,12 @@ impl World {
             (Awaited::Spawn(parent), Some(error)) => {
                 processes.running.remove(&serial);
                 return self.tell_refused(number, serial, parent, error);
+            }
+            (Awaited::Room, error) => {
+                if let Some(process) = processes.running.get_mut(&serial) {
+                    process.refusal = error.cloned();
+                }
+                return;
             }
             (Awaited::Register | Awaited::Spawn(_), None) => {}
             (Awaited::Register, Some(error)) => {
@@ -160,13 +174,18 @@ impl World {
         let Some(process) = processes.running.get_mut(&serial) else {
             return;
         };
-        if host.paused || process.planned || !process.is_due() {
+        if host.paused || process.planned {
+            return;
+        }
+        let is_due = process.is_due();
+        if !is_due && process.output.is_idle() {
             return;
         }
         process.planned = true;
         let dice = |what| draw(self.options.seed, Label::Process, number as u64 + what, turn);
         let longest = if dice(1 << 40).is_multiple_of(16) { BUSY } else { SWIFT };
-        let after = between(dice(0), Duration::from_micros(1), longest);
+        let after =
+            if is_due { between(dice(0), Duration::from_micros(1), longest) } else { RETRY };
         let (node, life) = (number as u32, host.rest.births);
         self.queue.push(self.now + after, Happening::Process { node, life, serial: serial.0 });
     }
@@ -196,14 +215,16 @@ impl World {
         if let Some(reason) = process.pending_exit.take() {
             return self.end_process(number, serial, reason);
         }
-        let input = match std::mem::replace(&mut process.started, true) {
-            false => None,
-            true => match process.take() {
-                Some(input) => Some(input),
-                None => return,
-            },
-        };
-        self.step_process(number, serial, input);
+        if !std::mem::replace(&mut process.started, true) {
+            self.step_process(number, serial, None);
+        } else if let Some(input) = process.take() {
+            if process.has_room() {
+                self.resume_peers(number, serial);
+            }
+            self.let_check_input(number, serial, &input);
+            self.step_process(number, serial, Some(input));
+        }
+        self.send_output(number, serial);
         self.plan_turn(number, serial);
     }
 
@@ -213,9 +234,6 @@ impl World {
             return;
         };
         let me = ProcessId { node: self.hosts[number].rest.name.id(), birth, serial };
-        if let Some(input) = &input {
-            self.let_check_input(number, me, input);
-        }
         let now = self.now;
         let Some(processes) = &mut self.hosts[number].rest.processes else {
             return;
@@ -226,6 +244,7 @@ impl World {
         let (Some(mut actor), mut numbers) = (process.actor.take(), process.numbers) else {
             return;
         };
+        process.output.on_step(input.as_ref());
         let mut effects = Vec::new();
         let mut serials = || processes.serial();
         let mut cx = ActorContext::new(now, me, &mut numbers, &mut serials, &mut effects);
@@ -241,7 +260,7 @@ impl World {
             if !self.runs(number, serial) {
                 return;
             }
-            self.do_effect(number, serial, effect);
+            self.admit_effect(number, serial, effect);
         }
     }
 
@@ -261,9 +280,11 @@ impl World {
                 }
                 self.deliver(number, Event::Process { process: serial, act: act.into() });
             }
-            Effect::Send(send) => _ = self.command(number, Command::Send(send)),
+            Effect::Send(send) => {
+                self.command_awaited(number, serial, Awaited::Room, Command::Send(send));
+            }
             Effect::Broadcast(broadcast) => {
-                self.command(number, Command::Broadcast(broadcast));
+                self.command_awaited(number, serial, Awaited::Room, Command::Broadcast(broadcast));
             }
             Effect::Register(name) => {
                 let command = Command::Register { name, process: serial };
@@ -285,6 +306,10 @@ impl World {
 
     /// Removes a process that ended.
     pub(super) fn process_ended(&mut self, number: usize, serial: Serial) {
+        if let Some(report) = self.running(number, serial).and_then(|one| one.output.lost()) {
+            self.reported(number, serial, &report);
+        }
+        self.resume_peers(number, serial);
         if let Some(processes) = &mut self.hosts[number].rest.processes {
             processes.running.remove(&serial);
         }
@@ -294,18 +319,31 @@ impl World {
     pub(super) fn on_signal(&mut self, number: usize, serial: Serial, signal: Signal) {
         match serial {
             Serial::NODE => self.on_node_signal(number, signal),
-            _ => _ = self.put(number, serial, Input::Signal(signal)),
+            _ => self.put(number, serial, Input::Signal(signal)),
         }
     }
 
-    fn put(&mut self, number: usize, serial: Serial, input: Input) -> bool {
-        let processes = self.hosts[number].rest.processes.as_mut();
-        let Some(process) = processes.and_then(|all| all.running.get_mut(&serial)) else {
-            return true;
-        };
-        let taken = process.put(input);
-        self.plan_turn(number, serial);
-        taken
+    fn running(&mut self, number: usize, serial: Serial) -> Option<&mut Running> {
+        self.hosts[number].rest.processes.as_mut()?.running.get_mut(&serial)
+    }
+
+    fn is_full(&mut self, number: usize, serial: Serial) -> bool {
+        self.running(number, serial).is_some_and(|process| !process.has_room())
+    }
+
+    fn put(&mut self, number: usize, serial: Serial, input: Input) {
+        if let Some(process) = self.running(number, serial) {
+            process.put(input);
+            self.plan_turn(number, serial);
+        }
+    }
+
+    /// Tells the peers that were asked to pause for a process that they may go on.
+    fn resume_peers(&mut self, number: usize, serial: Serial) {
+        let peers = self.running(number, serial).map(|one| std::mem::take(&mut one.paused_peers));
+        for (node, receiver) in peers.into_iter().flatten() {
+            self.application_does(number, Event::ReceiverReady { node, receiver }, Duration::ZERO);
+        }
     }
 
     /// Handles a request for a process or a function.
@@ -313,8 +351,8 @@ impl World {
         let Request { reply_to, servant, payload } = request;
         let (serial, after, result) = match servant {
             Servant::Process(serial) => {
-                if self.put(number, serial, Input::Request { reply_to, payload }) {
-                    return;
+                if !self.is_full(number, serial) {
+                    return self.put(number, serial, Input::Request { reply_to, payload });
                 }
                 self.count(number, |traffic| traffic.overflowed += 1);
                 (serial, Duration::ZERO, Err(Failure::Overloaded))
@@ -329,35 +367,51 @@ impl World {
         self.application_does(number, Event::Process { process: serial, act }, after);
     }
 
-    /// Passes a message to its process. Returns `false` if the message is for the application
-    /// instead.
-    pub(super) fn delivered_to_process(&mut self, number: usize, delivery: &Delivery) -> bool {
+    /// The running process that receives the messages for a destination.
+    fn process_at(&self, number: usize, destination: &Destination) -> Option<Serial> {
         let host = &self.hosts[number];
-        let serial = match &delivery.destination {
-            Destination::Inbox => return false,
+        let serial = match destination {
+            Destination::Inbox => None,
             Destination::Process(at) => {
                 Some(at.serial).filter(|_| self.incarnation_of(number) == Some(at.birth))
             }
-            Destination::Name(_) => {
-                let name =
-                    delivery.destination.as_name().and_then(|name| ProcessName::new(name).ok());
-                name.and_then(|name| host.node.as_deref()?.whereis(&name)).map(|id| id.serial)
+            Destination::Name(_) => whereis(host.node.as_deref()?, destination.as_name()?),
+        };
+        serial
+            .filter(|serial| host.rest.processes.iter().any(|all| all.running.contains_key(serial)))
+    }
+
+    /// Passes a message to its process. Returns `false` if the message is for the application
+    /// instead.
+    pub(super) fn delivered_to_process(&mut self, number: usize, delivery: &Delivery) -> bool {
+        let Delivery { from, channel, destination, payload, .. } = delivery;
+        let Some(serial) = self.process_at(number, destination) else {
+            let is_for_process = *destination != Destination::Inbox;
+            if is_for_process {
+                self.count(number, |traffic| traffic.undeliverable += 1);
             }
+            return is_for_process;
         };
-        let lives = |serial: &Serial| {
-            host.rest.processes.as_ref().is_some_and(|all| all.running.contains_key(serial))
-        };
-        let Some(serial) = serial.filter(lives) else {
-            self.count(number, |traffic| traffic.undeliverable += 1);
-            return true;
-        };
-        let Delivery { from, channel, payload, .. } = delivery;
-        let input = Input::Message { from: *from, channel: *channel, payload: payload.clone() };
-        match self.put(number, serial, input) {
-            true => self.count(number, |traffic| traffic.delivered += 1),
-            false => self.count(number, |traffic| traffic.overflowed += 1),
+        if let Some(process) = self.running(number, serial).filter(|one| !one.has_room()) {
+            let (node, receiver) = (*from, ReceiverId::of(destination));
+            process.paused_peers.insert((node, receiver));
+            self.application_does(number, Event::ReceiverFull { node, receiver }, Duration::ZERO);
+            self.count(number, |traffic| traffic.overflowed += 1);
         }
+        self.count(number, |traffic| traffic.delivered += 1);
+        let (from, channel, payload) = (*from, *channel, payload.clone());
+        self.put(number, serial, Input::Message { from, channel, payload });
         true
+    }
+
+    /// Passes a broadcast to a process that has subscribed, unless its mailbox is full.
+    pub(super) fn broadcast_to_process(&mut self, number: usize, delivery: &Delivery) {
+        match self.process_at(number, &delivery.destination) {
+            Some(serial) if self.is_full(number, serial) => {
+                self.count(number, |traffic| traffic.overflowed += 1);
+            }
+            _ => _ = self.delivered_to_process(number, delivery),
+        }
     }
 
     fn count(&mut self, number: usize, count: impl FnOnce(&mut ProcessTraffic)) {
@@ -385,7 +439,11 @@ impl World {
         self.violations.append(&mut found);
     }
 
-    fn let_check_input(&mut self, node: usize, process: ProcessId, input: &Input) {
+    fn let_check_input(&mut self, node: usize, serial: Serial, input: &Input) {
+        let Some(birth) = self.incarnation_of(node) else {
+            return;
+        };
+        let process = ProcessId { node: self.hosts[node].rest.name.id(), birth, serial };
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
         for checker in &mut checkers {
@@ -394,6 +452,11 @@ impl World {
         self.checkers = checkers;
         self.violations.append(&mut found);
     }
+}
+
+/// The process of a node that has a name.
+fn whereis(node: &Node, name: &str) -> Option<Serial> {
+    Some(node.whereis(&ProcessName::new(name).ok()?)?.serial)
 }
 
 /// Tells an actor about its panic, and again if it panics while handling that, up to [`MAX_PANICS`]

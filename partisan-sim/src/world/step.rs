@@ -242,7 +242,7 @@ impl World {
                 let node = self.hosts[number].node.iter();
                 let to_processes = node.flat_map(|node| node.broadcast_deliveries(&message));
                 for delivery in to_processes.collect::<Vec<_>>() {
-                    self.delivered_to_process(number, &delivery);
+                    self.broadcast_to_process(number, &delivery);
                 }
                 if self.options.record {
                     self.hosts[number].rest.observed().broadcasts.push((now, message));

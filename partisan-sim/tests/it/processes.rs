@@ -181,7 +181,7 @@ fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
 }
 
 #[test]
-fn a_full_mailbox_drops_messages_refuses_requests_and_accepts_signals() {
+fn a_full_mailbox_loses_no_message_refuses_requests_and_accepts_signals() {
     let mut world = cluster();
     let (busy, told) = probe(|_| {});
     let busy = world.spawn(1, busy).unwrap();
@@ -190,7 +190,7 @@ fn a_full_mailbox_drops_messages_refuses_requests_and_accepts_signals() {
         tell(&mut world, 1, busy, b"x");
     }
     let full = world.process_traffic(1);
-    assert_eq!((full.delivered, full.overflowed), (MAILBOX as u64, 1));
+    assert_eq!((full.delivered, full.overflowed), (MAILBOX as u64 + 1, 1));
     let (client, answers) = probe(move |cx| {
         cx.call(Server::Process(busy.into()), "x".into(), None);
         cx.exit(busy, ExitReason::Shutdown);
@@ -308,4 +308,26 @@ fn a_node_gets_the_result_of_its_own_call_unless_it_dies() {
     ask(&mut world);
     second(&mut world);
     assert_eq!(heard.get(), 1, "a dead node sends no calls and gets no results");
+}
+
+#[test]
+fn the_output_of_an_actor_waits_for_a_full_mailbox_while_its_timers_go_on() {
+    const COUNT: usize = 3 * MAILBOX;
+    for node in [0, 1] {
+        let mut world = cluster();
+        let (receiver, received) = probe(|_| {});
+        let receiver = world.spawn(node, receiver).unwrap();
+        second(&mut world);
+        let (sender, signaled) = probe(move |cx| {
+            (0..COUNT).for_each(|number| cx.send(&receiver.into(), number.to_string().into()));
+            cx.send_after(Duration::from_millis(1), cx.me(), Bytes::new());
+        });
+        world.spawn(0, sender);
+        second(&mut world);
+        assert_eq!(signals(&signaled).len(), 1);
+        world.run_for(Duration::from_secs(120));
+        let received = received.lock().unwrap();
+        let in_order = |(number, input): (usize, &Input)| matches!(input, Input::Message { payload, .. } if *payload == number.to_string());
+        assert!(received.len() == COUNT && received.iter().enumerate().all(in_order));
+    }
 }
