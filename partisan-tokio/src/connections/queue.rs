@@ -1,7 +1,7 @@
 //! The frames that wait to be written on one connection.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use partisan_proto::wire::{AppHeader, ControlMessage, Frame};
@@ -87,6 +87,8 @@ pub(crate) struct Queue {
     /// The bytes of application frames that are queued or being written. It changes only while the
     /// state is locked.
     load: AtomicUsize,
+    /// Requests wait in the core for room here. Other senders must not overtake them.
+    has_calls_waiting: AtomicBool,
     state: Mutex<State>,
     /// Wakes the writer.
     ready: Notify,
@@ -146,6 +148,7 @@ impl Queue {
     pub(crate) fn new(limit: usize, control_limit: usize, signal_limit: usize) -> Self {
         Self {
             load: AtomicUsize::new(0),
+            has_calls_waiting: AtomicBool::new(false),
             state: Mutex::new(State { room: permits(limit), ..State::default() }),
             ready: Notify::new(),
             room: Semaphore::new(0),
@@ -160,6 +163,16 @@ impl Queue {
     /// The bytes of application frames that are not written yet.
     pub(crate) fn load(&self) -> usize {
         self.load.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn has_calls_waiting(&self) -> bool {
+        self.has_calls_waiting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_calls_waiting(&self, are_waiting: bool) {
+        self.has_calls_waiting.store(are_waiting, Ordering::Release);
+        self.relief.notify_waiters();
     }
 
     /// The room that a frame needs. A frame longer than the whole queue needs all of it.
@@ -282,7 +295,7 @@ impl Queue {
             relief.as_mut().enable();
             {
                 let state = self.state.lock();
-                if !state.congested || state.closed {
+                if !(state.congested || self.has_calls_waiting()) || state.closed {
                     return;
                 }
             }

@@ -3,6 +3,7 @@
 mod calls;
 mod entry;
 mod flow;
+mod signals;
 
 pub(crate) use calls::{CallCounts, CallRefused, SOON, TICK};
 pub(crate) use entry::{Entry, Load, Taken};

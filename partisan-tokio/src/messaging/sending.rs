@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use partisan_proto::types::append;
 use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target};
@@ -125,7 +126,7 @@ enum SendBlocked {
     MailboxFull(Arc<MailboxQueue>),
     /// The lane is being dialed again.
     LaneDown,
-    /// The receiver has asked its senders to pause.
+    /// The receiver has asked its senders to pause, or earlier calls wait for the lane.
     Held,
     /// The message must be relayed, and only the event loop knows the next hop.
     NotConnected(CommandError),
@@ -254,17 +255,21 @@ impl Node {
     /// Sends a payload if that needs no wait. Returns whether this is done: the message was sent or
     /// refused for good.
     pub(crate) fn send_now(&self, to: NodeId, payload: &Bytes, options: &SendOptions) -> bool {
-        let behind = options.header.destination != Destination::Inbox && self.is_behind();
-        !behind
-            && match self.attempt(to, Payload::Shared(payload), options) {
-                Ok(()) => true,
-                Err(blocked) => blocked.is_final(options),
-            }
+        match self.attempt(to, Payload::Shared(payload), options) {
+            Ok(()) => true,
+            Err(blocked) => blocked.is_final(options),
+        }
+    }
+
+    /// Whether a message for this destination could overtake what the event loop must perform first.
+    #[inline]
+    pub(crate) fn could_overtake(&self, destination: &Destination) -> bool {
+        *destination != Destination::Inbox && self.is_behind()
     }
 
     /// Before a message to a process, waits for what the event loop must perform first.
     async fn keep_order(&self, options: &SendOptions) {
-        if options.header.destination != Destination::Inbox && self.is_behind() {
+        if self.could_overtake(&options.header.destination) {
             // On the heap because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;
         }
@@ -281,7 +286,11 @@ impl Node {
         options: &'a SendOptions,
     ) -> Pin<Box<impl Future<Output = Result<(), SendError>> + 'a>> {
         Box::pin(async move {
-            let Some(deadline) = options.deadline else {
+            // A monotonic channel takes each message at once. A deadline could only end the wait for
+            // the event loop, which would send the message all the same.
+            let is_monotonic =
+                to != self.id && self.config().channels.is_monotonic(options.channel);
+            let Some(deadline) = options.deadline.filter(|_| !is_monotonic) else {
                 return self.send_with_retries(to, payload, options).await;
             };
             let sending = self.send_with_retries(to, payload.clone(), options);
@@ -381,8 +390,25 @@ impl Node {
         }
     }
 
+    /// Whether [`Node::signal_room`] would return without a wait for the peer.
+    pub(crate) async fn has_signal_room(&self, node: NodeId) -> bool {
+        self.own_calls_passed().await;
+        self.signal_room(node).now_or_never().is_some()
+    }
+
+    /// Waits until the event loop has the calls of this handle, so that a lane shows if they wait.
+    async fn own_calls_passed(&self) {
+        if self.order.is_behind() {
+            self.in_order().await;
+        }
+    }
+
     /// Waits until there is room for signals between processes on the connections to a node.
     pub(crate) async fn signal_room(&self, node: NodeId) {
+        if node == self.id {
+            return;
+        }
+        self.own_calls_passed().await;
         let published = self.shared.published.load_full();
         let routes = published.view.routes();
         if routes.orders_signals(node) {
@@ -414,7 +440,9 @@ impl Node {
         // The peer's limit does not count the four bytes of the length prefix.
         let (channel, key, frame) = (options.channel, options.key, bytes - 4);
         let mut connection = published.lane(to, channel, key, frame)?;
-        if published.view.routes().is_held(to, &options.header.destination) {
+        if published.view.routes().is_held(to, &options.header.destination)
+            || connection.queue.has_calls_waiting()
+        {
             return Err(SendBlocked::Held);
         }
         let put = |connection: &Arc<Connection>| {

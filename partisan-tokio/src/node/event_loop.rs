@@ -164,6 +164,8 @@ pub(crate) struct EventLoop {
     pub(crate) feedback: Vec<Event>,
     /// What the operations and the payloads of this turn hold until it ends.
     pub(crate) held: Vec<Held>,
+    /// The connections for which requests wait in the core.
+    lanes_with_calls: Vec<Arc<Connection>>,
 }
 
 impl EventLoop {
@@ -203,6 +205,7 @@ impl EventLoop {
             members_moved: true,
             feedback: Vec::new(),
             held: Vec::new(),
+            lanes_with_calls: Vec::new(),
         }
     }
 
@@ -298,11 +301,9 @@ impl EventLoop {
     }
 
     fn wake_at(&self) -> Option<tokio::time::Instant> {
-        let at = self
-            .out
-            .wake_at
-            .and_then(|(at, _)| self.shared.started.checked_add(at.since(Instant::ZERO)));
-        at.into_iter().chain(self.processes.stops_at()).min()
+        let core = self.out.wake_at.map(|(at, _)| at);
+        let at = core.into_iter().chain(self.processes.stops_at()).min()?;
+        self.shared.started.checked_add(at.since(Instant::ZERO))
     }
 
     /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.
@@ -329,14 +330,29 @@ impl EventLoop {
             self.feed(Event::Wake);
         }
         self.settle();
-        if self.processes.stops_at().is_some() {
-            self.stop_when_ended();
-            self.settle();
-        }
+        self.continue_stop();
+        self.mark_waiting_calls();
         self.processes.pass_barriers();
         self.held.clear();
         handled.tell();
         false
+    }
+
+    /// Shows the senders for which connections requests wait, so that no message overtakes them.
+    fn mark_waiting_calls(&mut self) {
+        let marked = self.lanes_with_calls.iter().map(|lane| lane.id);
+        if self.core.lanes_with_waiting_calls().eq(marked) {
+            return;
+        }
+        let lanes = self.core.lanes_with_waiting_calls();
+        let lanes: Vec<_> = lanes.filter_map(|id| self.connections.get(&id).cloned()).collect();
+        lanes.iter().for_each(|lane| lane.queue.set_calls_waiting(true));
+        for lane in std::mem::replace(&mut self.lanes_with_calls, lanes) {
+            if !self.lanes_with_calls.iter().any(|other| other.id == lane.id) {
+                lane.queue.set_calls_waiting(false);
+                self.shared.version.send_modify(|version| *version += 1);
+            }
+        }
     }
 
     /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may

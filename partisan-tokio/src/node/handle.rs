@@ -436,9 +436,10 @@ impl Node {
         ended.unwrap_or(Err(NodeError::Deadline))
     }
 
-    /// Stops the node without leaving the cluster, so that it can come back later. The node tells
-    /// its peers, writes what is queued within the configured deadlines, and waits for all its
-    /// tasks. A second call waits for the first one to finish.
+    /// Stops the node without leaving the cluster, so that it can come back later. The node stops
+    /// being ready, and ends its processes in [order](partisan_proto::processes::host::Stop). Then it
+    /// writes what is queued, tells its peers, and waits for all its tasks, each within the configured
+    /// deadlines. A second call waits for the first one to finish.
     pub async fn shutdown(&self) {
         // An error means that the node is stopping already; the next line waits for the end in any
         // case.

@@ -25,6 +25,7 @@ mod rpc;
 mod servers;
 mod simulated;
 mod slow_link;
+mod slow_receivers;
 mod state;
 mod streams;
 mod support;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::types::ReplyTo;
+use partisan_proto::types::{NodeId, ReplyTo};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -76,6 +76,11 @@ impl TakenCalls {
     /// Where the answer to the next call goes. `None` if the process has ended.
     pub(super) fn next(&self) -> Option<ReplyTo> {
         self.next.front().map(|call| call.reply_to)
+    }
+
+    /// The nodes that have made the next calls, in order.
+    pub(super) fn callers(&self) -> impl Iterator<Item = NodeId> {
+        self.next.iter().map(|call| call.reply_to.node)
     }
 
     /// The process has handled its next call, which has this address.

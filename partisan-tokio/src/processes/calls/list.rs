@@ -1,15 +1,15 @@
 //! The open calls that are found by their addresses.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::quality::RandomState;
-use partisan_proto::ConnectionId;
 use partisan_proto::config::CallConfig;
 use partisan_proto::types::{CallError, ReplyTo};
+use partisan_proto::{ConnectionId, NodeId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -33,7 +33,8 @@ pub(crate) struct OpenCalls {
 struct List {
     calls: HashMap<ReplyTo, Arc<OpenCall>, RandomState>,
     outgoing: usize,
-    incoming: usize,
+    /// How many calls each peer has made.
+    incoming: BTreeMap<NodeId, usize>,
     /// The time limits of outgoing calls are watched.
     is_watched: bool,
 }
@@ -72,7 +73,9 @@ impl OpenCalls {
         let mut none = 0;
         let (count, limit) = match call.way() {
             None => (&mut none, usize::MAX),
-            Some(_) if call.is_incoming() => (incoming, self.limits.max_served),
+            Some(_) if call.is_incoming() => {
+                (incoming.entry(call.reply_to.node).or_default(), self.limits.max_served)
+            }
             Some(_) => (outgoing, self.limits.max_asked),
         };
         if *count >= limit {
@@ -100,7 +103,9 @@ impl OpenCalls {
     pub(super) fn remove(&self, call: &OpenCall) {
         let mut list = self.list.lock();
         if list.calls.remove(&call.reply_to).is_some() {
-            list.incoming -= usize::from(call.is_incoming());
+            if let Some(count) = list.incoming.get_mut(&call.reply_to.node) {
+                *count -= 1;
+            }
             if call.is_outgoing() {
                 list.outgoing -= 1;
                 self.counts.timeouts.fetch_add(call.has_timed_out().into(), Ordering::Relaxed);
@@ -119,7 +124,7 @@ impl OpenCalls {
     /// How many open calls this node has made to others, and others to this one.
     pub(crate) fn len(&self) -> (usize, usize) {
         let list = self.list.lock();
-        (list.outgoing, list.incoming)
+        (list.outgoing, list.incoming.values().sum())
     }
 
     /// Ends the calls on a connection that has closed.
@@ -132,6 +137,7 @@ impl OpenCalls {
                 call.end_by(Some(connection), Err(CallError::NoConnection.into()));
             }
         }
+        self.list.lock().incoming.retain(|_, count| *count > 0);
     }
 
     /// Ends all calls, because the node has stopped. Its connections are closed.

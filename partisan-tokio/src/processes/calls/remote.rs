@@ -105,6 +105,9 @@ impl Node {
         let published = self.shared.published.load();
         let bytes = frame.payload_frame_len();
         let connection = Arc::clone(published.lane(to, channel, key, bytes).ok()?);
+        if connection.queue.has_calls_waiting() {
+            return None;
+        }
         let lane = connection.id;
         let way = Way { connection, around: Arc::clone(&self.around) };
         let call = Arc::new(OpenCall::outgoing(reply_to, timeout, way));

@@ -2,35 +2,27 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::iter;
 use std::mem;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use partisan_proto::processes::behaviour::{Report, Severity};
+use futures_util::stream::FuturesUnordered;
+use partisan_proto::processes::host::{Due, Output, Place};
 use partisan_proto::processes::{self, Actor, ActorContext, Effect, MAX_PANICS};
-use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{
-    Command, CommandError, ExitReason, NodeId, ProcessAct, ProcessId, Serial, interface,
-};
-use tokio::sync::oneshot;
+use partisan_proto::types::ReplyTo;
+use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
+use tokio::time::Sleep;
 
-use super::operations::Room;
-use super::registry::begins_alias;
-use super::spawn::{CodeOfProcess, Task, panic_text, task};
-use super::{Input, Process, Spawn, SpawnOptions, Start, reason_of};
+use super::effects::{Performer, log_report, wait_for_room};
+use super::spawn::{Task, panic_text, task};
+use super::{Input, Process, SpawnOptions};
 use crate::messaging::mailbox::Entry;
-use crate::messaging::sending::SendOptions;
 use crate::node::Node;
-use crate::types::error::NodeError;
-
-/// The `tracing` target of the events for reports.
-const REPORTS: &str = "partisan::reports";
+use crate::types::error::{NodeError, SendError};
 
 impl Node {
     /// Spawns a process that runs `actor`. The same actor runs unchanged in the simulator.
@@ -50,7 +42,9 @@ impl Node {
         options: SpawnOptions,
         actor: impl Actor + 'static,
     ) -> Result<ProcessId, NodeError> {
-        self.spawn_task(options, |process| actor_task(process, Box::new(actor))).await
+        let name = options.begin.name.clone();
+        let task_of = |process| actor_task(process, Box::new(actor), name.as_ref());
+        self.spawn_task(options, task_of).await
     }
 }
 
@@ -59,133 +53,235 @@ thread_local! {
     static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
 }
 
-/// The task of an actor.
-fn actor_task(process: Process, actor: Box<dyn Actor>) -> Task {
+/// An actor, and all that its task keeps for it.
+struct Runner {
+    process: Process,
+    actor: Box<dyn Actor>,
+    numbers: u64,
+    effects: Vec<Effect>,
+    output: Output,
+    /// `None` while the output is idle.
+    waits: Option<Box<Waits>>,
+}
+
+/// What the task awaits for the output of its actor.
+#[derive(Default)]
+struct Waits {
+    /// One future for the first effect of each line.
+    heads: FuturesUnordered<BoxFuture<'static, (Place, Result<(), SendError>)>>,
+    timer: Option<(Instant, Pin<Box<Sleep>>)>,
+}
+
+/// Why the task of an actor goes on.
+enum Wake {
+    /// The process has taken an entry from its mailbox, unless it has ended.
+    Entry,
+    /// The actor has run a step.
+    Stepped,
+    /// This effect has waited, and its destination has room now.
+    Room(Effect),
+    End(ExitReason),
+}
+
+/// The task of an actor that starts under this name.
+pub(super) fn actor_task(
+    process: Process,
+    actor: Box<dyn Actor>,
+    name: Option<&ProcessName>,
+) -> Task {
+    process.state().set_actor();
     let about = (process.id(), process.operations().clone());
-    task(about, run_actor(process, actor))
-}
-
-/// Runs an actor: passes it one input after the other, and performs its effects after each.
-fn run_actor(mut process: Process, mut actor: Box<dyn Actor>) -> CodeOfProcess {
-    Box::pin(async move {
-        let (mut numbers, mut effects, mut is_new) = (0, Vec::new(), true);
+    let output = Output::new(process.id(), name);
+    let effects = Vec::new();
+    let mut runner = Runner { process, actor, numbers: 0, effects, output, waits: None };
+    // Passes the actor one input after the other, and performs its effects after each.
+    let code = async move {
+        runner.step(|actor, cx| actor.start(cx));
+        let mut call = None;
         loop {
-            // The call that the actor has handled, if it is one of this node.
-            let call = if mem::take(&mut is_new) {
-                let about = (process.node(), process.id());
-                step(about, &mut *actor, &mut numbers, &mut effects, |actor, cx| actor.start(cx));
-                None
-            } else if actor.is_waiting()
-                && progress(&mut process, &mut *actor, &mut numbers, &mut effects).await
-            {
-                None
-            } else {
-                if !process.has_taken() {
-                    // Its memory is not needed while the actor waits.
-                    SPARE.set(mem::take(&mut effects));
-                    poll_fn(|cx| process.poll_entry(cx)).await;
-                    effects = SPARE.take();
-                }
-                let Some((input, call)) = next_input(&mut process) else {
-                    return ExitReason::Shutdown;
-                };
-                let about = (process.node(), process.id());
-                let handle =
-                    |actor: &mut dyn Actor, cx: &mut ActorContext<'_>| actor.handle(cx, input);
-                step(about, &mut *actor, &mut numbers, &mut effects, handle);
-                call
-            };
-            if let Some(handled) = &call
-                && !answer_alone(&process, handled, &mut effects)
-                && !effects.iter().any(|effect| answers(effect, handled))
-            {
-                process.put_off(handled);
-            }
-            if !effects.is_empty() {
-                match perform_now(&mut process, call.as_ref(), &mut effects) {
-                    ControlFlow::Continue(rest) if rest.is_empty() => {}
-                    ControlFlow::Continue(rest) => {
-                        let later = perform_later(&mut process, call, rest);
-                        if let Some(reason) = later.await {
-                            return reason;
-                        }
+            match runner.perform(call.take()) {
+                ControlFlow::Continue(None) => {}
+                ControlFlow::Continue(Some(later)) => {
+                    if let ControlFlow::Break(reason) = later.await {
+                        return reason;
                     }
-                    ControlFlow::Break(reason) => return reason,
                 }
+                ControlFlow::Break(reason) => return reason,
+            }
+            match poll_fn(|task| runner.poll(task)).await {
+                Wake::Entry if runner.must_end() => {}
+                Wake::Entry => {
+                    let Some((input, direct)) = next_input(&mut runner.process) else {
+                        return ExitReason::Shutdown;
+                    };
+                    call = direct;
+                    runner.handle(input);
+                }
+                Wake::Stepped => {}
+                Wake::Room(effect) => runner.performer(None).perform_head(effect).await,
+                Wake::End(reason) => return reason,
             }
         }
-    })
+    };
+    task(about, Box::pin(code))
 }
 
-/// Waits for the next entry of the mailbox, or until the actor, which waits for something else, has gone
-/// on. Returns whether it has.
-fn progress<'a>(
-    process: &'a mut Process,
-    actor: &'a mut dyn Actor,
-    numbers: &'a mut u64,
-    effects: &'a mut Vec<Effect>,
-) -> BoxFuture<'a, bool> {
-    let (node, me) = (process.node().clone(), process.id());
-    Box::pin(poll_fn(move |task| {
-        step((&node, me), actor, numbers, effects, |actor, cx| actor.resume(cx, task));
-        if !effects.is_empty() || !actor.is_waiting() {
-            return Poll::Ready(true);
+impl Runner {
+    fn performer(&mut self, call: Option<ReplyTo>) -> Performer<'_> {
+        let stops_its_children = self.actor.stops_its_children();
+        Performer { process: &mut self.process, output: &mut self.output, call, stops_its_children }
+    }
+
+    /// Performs the effects of the last step, which has handled `call`. Returns the future of those
+    /// that must wait for the event loop.
+    #[inline]
+    fn perform(
+        &mut self,
+        call: Option<ReplyTo>,
+    ) -> ControlFlow<ExitReason, Option<BoxFuture<'_, ControlFlow<ExitReason>>>> {
+        if call.is_none() && self.effects.is_empty() {
+            return ControlFlow::Continue(None);
         }
-        process.poll_entry(task).map(|_| false)
-    }))
-}
-
-/// Whether an effect is the answer to this call.
-fn answers(effect: &Effect, call: &ReplyTo) -> bool {
-    matches!(effect, Effect::Act(ProcessAct::Reply { reply_to, .. }) if reply_to == call)
-}
-
-/// Answers this call if that is the only effect. Returns whether it was.
-fn answer_alone(process: &Process, call: &ReplyTo, effects: &mut Vec<Effect>) -> bool {
-    if !matches!(&effects[..], [effect] if answers(effect, call)) {
-        return false;
+        let Self { process, actor, effects, output, .. } = self;
+        let stops_its_children = actor.stops_its_children();
+        Performer { process, output, call, stops_its_children }.perform_all(effects)
     }
-    if let Some(Effect::Act(ProcessAct::Reply { result, .. })) = effects.pop() {
-        answer(process, call, result);
-    }
-    true
-}
 
-/// Answers the call that the actor has just handled. Only the first answer counts.
-#[inline]
-fn answer(process: &Process, call: &ReplyTo, result: Result<Bytes, Failure>) {
-    if let Some(call) = process.state().mailbox.finish_call(call) {
-        process.answer(&call, result);
+    /// Whether the node stops and has asked this actor, which does not trap exits, to end.
+    #[inline]
+    fn must_end(&self) -> bool {
+        self.process.state().must_end()
     }
-}
 
-/// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
-/// again.
-fn step(
-    (node, me): (&Node, ProcessId),
-    actor: &mut dyn Actor,
-    numbers: &mut u64,
-    effects: &mut Vec<Effect>,
-    run: impl FnOnce(&mut dyn Actor, &mut ActorContext<'_>),
-) {
-    let shared = &node.shared;
-    let mut serials = || shared.serial();
-    let mut cx = ActorContext::new(shared.clock(), me, numbers, &mut serials, effects);
-    let mut outcome = catch_unwind(AssertUnwindSafe(|| run(actor, &mut cx)));
-    for panics in 0.. {
-        let Err(panic) = outcome else { return };
-        let text = panic_text(&*panic);
-        tracing::error!(process = %me, panic = text, "an actor panicked");
-        let reason = ExitReason::panicked(&text);
-        if panics == MAX_PANICS {
-            return cx.end(reason);
+    #[inline]
+    fn handle(&mut self, input: processes::Input) {
+        self.output.on_step(Some(&input));
+        self.step(|actor, cx| actor.handle(cx, input));
+    }
+
+    /// Waits until there is something to do.
+    #[inline]
+    fn poll(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
+        if (!self.output.is_idle() || self.waits.is_some())
+            && let Some(wake) = self.poll_output(task)
+        {
+            return Poll::Ready(wake);
         }
-        outcome = catch_unwind(AssertUnwindSafe(|| actor.panicked(&mut cx, reason)));
+        if self.output.is_ending() {
+            return Poll::Pending;
+        }
+        if self.must_end() {
+            return self.poll_last_step(task);
+        }
+        if self.actor.is_waiting() {
+            self.output.on_step(None);
+            self.step(|actor, cx| actor.resume(cx, task));
+            if !self.effects.is_empty() || !self.actor.is_waiting() {
+                return Poll::Ready(Wake::Stepped);
+            }
+        }
+        let polled = match self.output.is_congested() || self.actor.is_full() {
+            true => self.process.poll_urgent(&*self.actor, task),
+            false => self.process.poll_entry(task),
+        };
+        match polled {
+            Poll::Ready(true) if self.effects.capacity() == 0 => self.effects = SPARE.take(),
+            Poll::Ready(true) => {}
+            Poll::Ready(false) => return Poll::Ready(Wake::End(ExitReason::Shutdown)),
+            // Its memory is not needed while the actor waits.
+            Poll::Pending if self.effects.capacity() > 0 => SPARE.set(mem::take(&mut self.effects)),
+            Poll::Pending => {}
+        }
+        polled.map(|_| Wake::Entry)
+    }
+
+    /// Lets the actor finish what is ready, such as the confirmation of a stream, and ends it.
+    fn poll_last_step(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
+        // Without a budget, tokio's channels would say that nothing is ready.
+        if !tokio::task::coop::has_budget_remaining() {
+            task.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        if self.actor.is_waiting() {
+            self.step(|actor, cx| actor.resume(cx, task));
+        }
+        self.effects.push(Effect::End(ExitReason::Shutdown));
+        Poll::Ready(Wake::Stepped)
+    }
+
+    /// Does what is due for the output. Returns `None` if the task must wait for more.
+    fn poll_output(&mut self, task: &mut Context<'_>) -> Option<Wake> {
+        loop {
+            let (waits, now) = (self.waits.get_or_insert_default(), self.process.now());
+            match self.output.poll(now) {
+                Some(Due::Head(place)) => {
+                    if let Some(effect) = self.output.get(place) {
+                        let room = wait_for_room(self.process.node().clone(), effect);
+                        waits.heads.push(Box::pin(async move { (place, room.await) }));
+                    }
+                    continue;
+                }
+                Some(Due::Report(report)) => {
+                    log_report(&self.process, &report);
+                    continue;
+                }
+                Some(Due::Signal(signal)) => {
+                    self.handle(processes::Input::Signal(signal));
+                    return Some(Wake::Stepped);
+                }
+                Some(Due::End(reason)) => return Some(Wake::End(reason)),
+                None if self.output.is_idle() => return self.waits.take().and(None),
+                None => {}
+            }
+            if let Poll::Ready(Some((place, result))) = waits.heads.poll_next_unpin(task) {
+                if let Err(SendError::Command(error)) = result {
+                    self.output.on_failed(error);
+                }
+                match self.output.take(now, place) {
+                    None | Some(Effect::Send(_) | Effect::Broadcast(_)) => continue,
+                    Some(effect) => return Some(Wake::Room(effect)),
+                }
+            }
+            let at = self.output.wake_at()?;
+            if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
+                waits.timer = Some((at, Box::pin(tokio::time::sleep(at.since(now)))));
+            }
+            drop(waits.timer.take_if(|(_, timer)| timer.as_mut().poll(task).is_ready())?);
+        }
+    }
+
+    /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
+    /// again.
+    #[inline]
+    fn step(&mut self, run: impl FnOnce(&mut dyn Actor, &mut ActorContext<'_>)) {
+        let Self { process, actor, numbers, effects, .. } = self;
+        let (shared, me) = (&process.node().shared, process.id());
+        let mut serials = || shared.serial();
+        let mut cx = ActorContext::new(shared.clock(), me, numbers, &mut serials, effects);
+        let mut outcome = catch_unwind(AssertUnwindSafe(|| run(&mut **actor, &mut cx)));
+        for panics in 0.. {
+            let Err(panic) = outcome else { return };
+            let text = panic_text(&*panic);
+            tracing::error!(process = %me, panic = text, "an actor panicked");
+            let reason = ExitReason::panicked(&text);
+            if panics == MAX_PANICS {
+                return cx.end(reason);
+            }
+            outcome = catch_unwind(AssertUnwindSafe(|| actor.panicked(&mut cx, reason)));
+        }
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        if let Some(report) = self.output.lost() {
+            log_report(&self.process, &report);
+        }
     }
 }
 
 /// The next input of those that the process has taken. Also returns where the answer goes if the input is a
-/// call of this node. `None` if there is no input, or if the process has ended.
+/// call that the core does not know. `None` if there is no input, or if the process has ended.
 fn next_input(process: &mut Process) -> Option<(processes::Input, Option<ReplyTo>)> {
     let input = match process.next_taken()? {
         Entry::Call(_, payload) => {
@@ -207,238 +303,4 @@ fn next_input(process: &mut Process) -> Option<(processes::Input, Option<ReplyTo
         Input::Signal(signal) => processes::Input::Signal(signal),
     };
     Some((input, None))
-}
-
-/// Performs effects in their order, up to the first one that has to wait. Returns that one and the rest.
-fn perform_now(
-    process: &mut Process,
-    call: Option<&ReplyTo>,
-    effects: &mut Vec<Effect>,
-) -> ControlFlow<ExitReason, Vec<Effect>> {
-    let mut effects = effects.drain(..);
-    while let Some(effect) = effects.next() {
-        if let Some(waits) = try_perform(process, call, effect)? {
-            return ControlFlow::Continue(iter::once(waits).chain(effects).collect());
-        }
-    }
-    ControlFlow::Continue(Vec::new())
-}
-
-/// Performs effects that may have to wait. Returns the exit reason if the process ends.
-///
-/// The future is on the heap: it is rarely needed, and takes more memory than all the rest of an idle
-/// actor.
-fn perform_later(
-    process: &mut Process,
-    call: Option<ReplyTo>,
-    effects: Vec<Effect>,
-) -> BoxFuture<'_, Option<ExitReason>> {
-    Box::pin(async move {
-        for effect in effects {
-            let ended = match try_perform(process, call.as_ref(), effect) {
-                ControlFlow::Continue(None) => None,
-                ControlFlow::Continue(Some(effect)) => perform(process, effect).await,
-                ControlFlow::Break(reason) => Some(reason),
-            };
-            if ended.is_some() {
-                return ended;
-            }
-        }
-        None
-    })
-}
-
-/// Performs an effect if that is possible without a wait. Returns it otherwise.
-fn try_perform(
-    process: &mut Process,
-    call: Option<&ReplyTo>,
-    effect: Effect,
-) -> ControlFlow<ExitReason, Option<Effect>> {
-    // The answer to the call that the actor has just handled.
-    if let Some(call) = call.filter(|call| answers(&effect, call)) {
-        if let Effect::Act(ProcessAct::Reply { result, .. }) = effect {
-            answer(process, call, result);
-        }
-        return ControlFlow::Continue(None);
-    }
-    ControlFlow::Continue(match effect {
-        Effect::Act(act) => act_now(process, act).err().map(Effect::Act),
-        Effect::Send(send) => {
-            let interface::Send { to, channel, key, relay, .. } = send;
-            let options = SendOptions::from_parts(channel, key, relay);
-            let options = options.with_destination(send.destination.clone());
-            let done = process.node().send_now(to, &send.payload, &options);
-            (!done).then_some(Effect::Send(send))
-        }
-        Effect::Report(report) => {
-            tell(process, &report);
-            None
-        }
-        Effect::End(reason) => return ControlFlow::Break(reason),
-        effect => Some(effect),
-    })
-}
-
-/// Performs an effect that may have to wait. Returns the exit reason if the process ends.
-async fn perform(process: &mut Process, effect: Effect) -> Option<ExitReason> {
-    match effect {
-        Effect::Act(ProcessAct::Reply { reply_to, result }) => {
-            // This fails when the node has stopped; then the caller knows.
-            let _ = process.node().reply(reply_to, result).await;
-        }
-        Effect::Act(act) => act_later(process, act).await,
-        Effect::Send(send) => {
-            let options = SendOptions::from_parts(send.channel, send.key, send.relay);
-            let options = options.with_destination(send.destination);
-            // Delivery is best effort.
-            let _ = process.node().send_bytes(send.to, send.payload, &options).await;
-        }
-        Effect::Broadcast(broadcast) => {
-            let _ = process.node().command(Command::Broadcast(broadcast)).await;
-        }
-        Effect::Register(name) => {
-            if let Err(error) = process.register(name).await {
-                return Some(reason_of(&error.to_string()));
-            }
-        }
-        Effect::Spawn { serial, actor, options } => spawn(process, serial, actor, options).await,
-        Effect::Report(_) | Effect::End(_) => {}
-    }
-    None
-}
-
-/// Logs a report and counts errors and warnings.
-fn tell(process: &Process, report: &Report) {
-    let counters = &process.node().shared.counters;
-    let process = process.id();
-    let (name, about) = (report.name(), report.about());
-    let reason = report.reason().map(tracing::field::display);
-    match report.severity() {
-        Severity::Progress => {
-            tracing::info!(target: REPORTS, %process, report = name, about, "{report}");
-        }
-        Severity::Warning => {
-            counters.warnings.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{report}");
-        }
-        Severity::Error => {
-            counters.errors.fetch_add(1, Ordering::Relaxed);
-            tracing::error!(target: REPORTS, %process, report = name, about, reason, "{report}");
-        }
-    }
-}
-
-/// The number of the signal that an act causes, and the length of its payload.
-fn expected(act: &ProcessAct) -> (Option<u64>, usize) {
-    match act {
-        ProcessAct::Monitor { number, .. }
-        | ProcessAct::MonitorNode { number, .. }
-        | ProcessAct::AwaitMembers { number, .. } => (Some(*number), 0),
-        ProcessAct::Call { number, payload, .. } => (Some(*number), payload.len()),
-        ProcessAct::SendAfter { number, payload, .. }
-        | ProcessAct::SendAt { number, payload, .. } => (Some(*number), payload.len()),
-        ProcessAct::Reply { result, .. } => (None, result.as_ref().map_or(0, Bytes::len)),
-        _ => (None, 0),
-    }
-}
-
-/// The node to which an act sends a signal.
-const fn towards(act: &ProcessAct) -> Option<NodeId> {
-    match act {
-        ProcessAct::Monitor { target, .. } | ProcessAct::Exit { target, .. } => Some(target.node()),
-        ProcessAct::Link(other) | ProcessAct::Unlink(other) => Some(other.node),
-        _ => None,
-    }
-}
-
-/// Does something for an actor if that is possible without a wait. Returns it otherwise.
-fn act_now(process: &mut Process, act: ProcessAct) -> Result<(), ProcessAct> {
-    if let ProcessAct::Reply { reply_to, result } = &act
-        && let Some(call) = process.operations().open_calls().find(reply_to)
-    {
-        process.answer(&call, result.clone());
-        return Ok(());
-    }
-    let here = process.id().node;
-    if towards(&act).is_some_and(|node| node != here) || begins_alias(&act) {
-        return Err(act);
-    }
-    if let Some(number) = act.revokes() {
-        process.flush(number);
-    }
-    let (expected, payload) = expected(&act);
-    match process.operations().try_room(payload) {
-        Some(room) => {
-            send_act(process, room, expected, act);
-            Ok(())
-        }
-        None => Err(act),
-    }
-}
-
-async fn act_later(process: &mut Process, act: ProcessAct) {
-    if let Some(number) = act.revokes() {
-        process.flush(number);
-    }
-    if let Some(node) = towards(&act) {
-        process.node().signal_room(node).await;
-    }
-    let (expected, payload) = expected(&act);
-    let room = process.operations().room(payload).await;
-    let begins = begins_alias(&act);
-    send_act(process, room, expected, act);
-    if begins {
-        // Receivers of what the process sends next must be able to use the alias.
-        process.act_is_done().await;
-    }
-}
-
-fn send_act(process: &Process, room: Room<'_>, expected: Option<u64>, act: ProcessAct) {
-    if let Some(number) = expected {
-        // This fails when the process has ended; then it needs no signals.
-        let _ = process.state().expect(number);
-    }
-    let from = match act {
-        ProcessAct::Reply { .. } => Serial::NODE,
-        _ => process.id().serial,
-    };
-    // This fails when the node has stopped.
-    let _ = room.act(process.node().order.sender(), from, act);
-}
-
-async fn spawn(
-    process: &Process,
-    serial: Serial,
-    actor: Box<dyn Actor>,
-    begin: interface::SpawnOptions,
-) {
-    let node = process.node();
-    let state = node.new_process(serial, &SpawnOptions::default());
-    let child = Process::new(node.clone(), Arc::clone(&state));
-    let task = actor_task(child, actor);
-    if let Some(monitor) = begin.monitor.filter(|monitor| monitor.owner == process.id().serial) {
-        let _ = process.state().expect(monitor.number);
-    }
-    let (reply, spawned) = oneshot::channel();
-    let (start, id, options) = (Start::Task(task, reply), state.id, begin.clone());
-    if node.tell_spawn(Spawn { state, begin, start }).await.is_ok()
-        && let Ok(Err(error)) = spawned.await
-    {
-        tracing::warn!(parent = %process.id(), %error, "an actor was not spawned");
-        let error = refusal(error, &options);
-        options.refused(id, error).for_each(|signal| process.state().signal(signal));
-    }
-}
-
-/// Why a process was not spawned, in the form that an actor is told.
-fn refusal(error: NodeError, options: &interface::SpawnOptions) -> CommandError {
-    match (error, &options.name) {
-        (NodeError::Command(error), _) => error,
-        (NodeError::ReservedName(_), Some(name)) => CommandError::ReservedName(name.clone()),
-        // The name belongs to a mailbox of the node.
-        (NodeError::Registered(_), Some(name)) => {
-            CommandError::NameTaken { name: name.clone(), holder: Serial::NODE }
-        }
-        _ => CommandError::Stopping,
-    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
+use partisan_proto::processes::Actor;
 use partisan_proto::types::{Failure, ReplyTo, TimerId, write_whole};
 use partisan_proto::{
     Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Target,
@@ -124,6 +125,16 @@ impl Process {
     #[inline]
     pub(super) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.has_taken() { Poll::Ready(true) } else { self.poll_refill(cx) }
+    }
+
+    /// As [`Process::poll_entry`], for an actor that takes no new work.
+    pub(super) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
+        self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)
+    }
+
+    /// The time on the protocol's clock.
+    pub(super) fn now(&self) -> partisan_proto::Instant {
+        self.node.shared.clock()
     }
 
     /// Notes that this process answers its next call later, or that another process does.

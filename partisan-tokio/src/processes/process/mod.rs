@@ -57,6 +57,7 @@
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 
 mod actor;
+mod effects;
 mod handle;
 mod info;
 mod input;
@@ -65,6 +66,7 @@ mod order;
 mod registry;
 mod spawn;
 mod state;
+mod stopping;
 mod watch;
 
 pub use handle::Process;

@@ -3,34 +3,33 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_proto::interface::{Alias, Request, Servant};
 use partisan_proto::types::Failure;
 use partisan_proto::{
-    Answer, Command, CommandError, Event, ExitReason, ProcessAct, ProcessId, ProcessName, Serial,
-    Signal, Ticket,
+    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessId, ProcessName,
+    Serial, Signal, Ticket,
 };
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::spawn::Task;
+use super::stopping::Stopping;
 use super::{
     Input, Operation, ProcessInfo, ProcessState, QueuedOperation, Sender, Spawn, Start, reason_of,
 };
 use crate::connections::network::simulated::{TaskKind, pausable};
-use crate::node::event_loop::{EventLoop, Reply};
+use crate::node::event_loop::EventLoop;
 use crate::processes::rpc::HeldProcess;
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 
 /// A process that has not ended.
 #[derive(Debug)]
-struct ProcessEntry {
-    state: Arc<ProcessState>,
+pub(super) struct ProcessEntry {
+    pub(super) state: Arc<ProcessState>,
     /// Most processes have none.
     names: Option<Box<Names>>,
     /// `None` for a process without a task.
@@ -52,6 +51,10 @@ impl ProcessEntry {
         self.names.get_or_insert_default()
     }
 
+    pub(super) fn registered(&self) -> impl Iterator<Item = &ProcessName> {
+        self.names.iter().flat_map(|names| &names.registered)
+    }
+
     fn has_alias(&self, number: u64) -> bool {
         self.names.as_ref().is_some_and(|names| names.aliases.contains(&number))
     }
@@ -66,27 +69,20 @@ enum Asked {
     Command(oneshot::Sender<Result<Answer, CommandError>>),
 }
 
-/// The node stops as soon as its processes have ended.
-#[derive(Debug)]
-struct Stopping {
-    until: Instant,
-    replies: Vec<Reply>,
-}
-
 /// The processes of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Processes {
-    entries: BTreeMap<Serial, ProcessEntry>,
+    pub(super) entries: BTreeMap<Serial, ProcessEntry>,
     asked: HashMap<Ticket, Asked, BuildIdHasher>,
     tasks: JoinSet<()>,
     barriers: Vec<oneshot::Sender<()>>,
-    stopping: Option<Stopping>,
+    pub(super) stopping: Option<Stopping>,
 }
 
 impl Processes {
-    /// The deadline for processes that trap exits, once the node is stopping.
+    /// When the present phase of the stop ends, once the node is stopping.
     pub(crate) fn stops_at(&self) -> Option<Instant> {
-        self.stopping.as_ref().map(|stopping| stopping.until)
+        self.stopping.as_ref().map(|stopping| stopping.stop.wake_at())
     }
 
     /// Removes a task that has ended.
@@ -319,9 +315,7 @@ impl EventLoop {
             }
         }
         // This process was still being created when the others were told that the node is stopping.
-        if self.processes.stopping.is_some() {
-            self.shut_down(serial);
-        }
+        self.add_to_stop(serial);
     }
 
     pub(crate) fn run_process(&mut self, serial: Serial, task: Task) {
@@ -337,6 +331,9 @@ impl EventLoop {
     /// aborted.
     pub(crate) fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Some(entry) = self.processes.entries.remove(&process) else { return };
+        if let Some(stopping) = &mut self.processes.stopping {
+            stopping.stop.on_ended(process);
+        }
         let ProcessEntry { state, names, task, .. } = entry;
         let Names { registered, aliases } = names.map(|names| *names).unwrap_or_default();
         let aliases = aliases.into_iter().map(|number| Alias { process: state.id, number }.name());
@@ -401,55 +398,6 @@ impl EventLoop {
         let entry = self.processes.entries.get(&process.serial)?;
         let known = self.core.process(process.serial).filter(|_| entry.state.id == process)?;
         Some(ProcessInfo::new(known, entry.state.mailbox.len()))
-    }
-
-    /// Begins to stop the node. Processes end first; those that trap exits end by themselves.
-    pub(crate) fn stop(&mut self, reply: Reply) {
-        if let Some(stopping) = &mut self.processes.stopping {
-            return stopping.replies.push(reply);
-        }
-        self.shared.is_stopping.store(true, Ordering::Release);
-        let until = Instant::now() + self.around.config.process_grace;
-        self.processes.stopping = Some(Stopping { until, replies: vec![reply] });
-        let all: Vec<Serial> = self.processes.entries.keys().copied().collect();
-        all.into_iter().for_each(|process| self.shut_down(process));
-    }
-
-    /// Ends a process because its node stops. A process that traps exits gets a signal instead.
-    fn shut_down(&mut self, process: Serial) {
-        if process == Serial::NODE {
-            return;
-        }
-        if self.core.process(process).is_some_and(|known| known.trap_exit) {
-            let signal = Signal::Exit { from: self.shared.own.id, reason: ExitReason::Shutdown };
-            self.signal(process, signal);
-        } else {
-            self.end_process(process, ExitReason::Shutdown);
-        }
-    }
-
-    fn end_process(&mut self, process: Serial, reason: ExitReason) {
-        self.on_process_ended(process, &reason);
-        let act = Box::new(ProcessAct::Ended(reason));
-        self.feed(Event::Process { process, act });
-    }
-
-    /// Stops the core once all processes have ended or their deadline has passed.
-    pub(crate) fn stop_when_ended(&mut self) {
-        let Some(until) = self.processes.stops_at() else { return };
-        let late = until <= Instant::now();
-        if self.processes.entries.len() > 1 && !late {
-            return;
-        }
-        let left: Vec<Serial> = self.processes.entries.keys().copied().collect();
-        for process in left.into_iter().filter(|process| *process != Serial::NODE) {
-            tracing::warn!(process = process.0, "a process did not end in time and was killed");
-            self.end_process(process, ExitReason::Killed);
-        }
-        let stopping = self.processes.stopping.take();
-        for reply in stopping.into_iter().flat_map(|stopping| stopping.replies) {
-            self.command(Command::Stop, reply);
-        }
     }
 }
 

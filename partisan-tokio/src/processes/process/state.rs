@@ -26,6 +26,11 @@ pub(crate) struct ProcessState {
     numbers: AtomicU64,
     /// The same as an error in `expected`, but cheap enough to read for every call.
     is_gone: AtomicBool,
+    is_actor: AtomicBool,
+    /// The node stops and has asked this actor, which does not trap exits, to end.
+    must_end: AtomicBool,
+    /// The number of the supervisor that has spawned the process, or that of the node.
+    supervisor: AtomicU64,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -76,8 +81,34 @@ impl ProcessState {
             mailbox: Arc::new(MailboxQueue::new(Some(id.serial), most, flow)),
             numbers: AtomicU64::new(0),
             is_gone: AtomicBool::new(false),
+            is_actor: AtomicBool::new(false),
+            must_end: AtomicBool::new(false),
+            supervisor: AtomicU64::new(Serial::NODE.0),
             expected: Mutex::new(Ok(HashMap::default())),
         }
+    }
+
+    pub(super) fn set_actor(&self) {
+        self.is_actor.store(true, Ordering::Relaxed);
+    }
+
+    /// Asks an actor to end once its output has left. Returns `false` if the process is none.
+    pub(super) fn end_if_actor(&self) -> bool {
+        self.must_end.store(true, Ordering::Release);
+        self.is_actor.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn must_end(&self) -> bool {
+        self.must_end.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_supervisor(&self, supervisor: Serial) {
+        self.supervisor.store(supervisor.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn supervisor(&self) -> Option<Serial> {
+        Some(Serial(self.supervisor.load(Ordering::Relaxed))).filter(|one| *one != Serial::NODE)
     }
 
     /// A number that this process has not used before.

@@ -1,0 +1,289 @@
+//! Actors whose receivers do not read, calls on full lanes, and the order of a stop.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use partisan_proto::processes::host::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE};
+use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::CallError;
+use partisan_tokio::behaviour::supervisor::Strategy;
+use partisan_tokio::behaviour::{
+    CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
+};
+use partisan_tokio::{
+    CallOptions, ExitReason, Node, Process, ProcessId, ProcessName, SendOptions, Signal,
+    SpawnOptions,
+};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+
+use crate::support::{eventually, pair, pair_of, settings, soon, start};
+
+const MOMENT: Duration = Duration::from_millis(5);
+
+/// An actor that is a function of its inputs. `None` stands for its start.
+struct Script<F>(F);
+
+impl<F> std::fmt::Debug for Script<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Script")
+    }
+}
+
+impl<F: FnMut(&mut ActorContext<'_>, Option<Input>) + Send> Actor for Script<F> {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        (self.0)(cx, None);
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        (self.0)(cx, Some(input));
+    }
+}
+
+async fn spawn(
+    node: &Node,
+    script: impl FnMut(&mut ActorContext<'_>, Option<Input>) + Send + 'static,
+) -> ProcessId {
+    node.spawn_actor(Script(script)).await.unwrap()
+}
+
+/// A process that reads only when the test does, with room for one message.
+async fn slow(node: &Node) -> Process {
+    node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await.unwrap()
+}
+
+fn numbered(number: usize, bytes: usize) -> Bytes {
+    let mut payload = number.to_le_bytes().to_vec();
+    payload.resize(bytes, 0);
+    payload.into()
+}
+
+async fn next_number(process: &mut Process) -> usize {
+    let input = soon(process.receive()).await.unwrap();
+    usize::from_le_bytes(*input.payload().unwrap().first_chunk().unwrap())
+}
+
+#[tokio::test]
+async fn an_actor_gets_timers_and_answers_but_no_work_while_its_receiver_does_not_read() {
+    const COUNT: usize = 3 * OUTPUT_PAUSE;
+    let (a, b) = pair().await;
+    for (host, bytes) in [(&a, 8), (&b, 8 << 10)] {
+        let (mut receiver, mut other) = (slow(host).await, slow(host).await);
+        let (to, other_id) = (receiver.id(), other.id());
+        let (log, mut logged) = mpsc::unbounded_channel();
+        let sender = spawn(&a, move |cx, input| match input {
+            None => {
+                (0..COUNT).for_each(|number| cx.send(&to.into(), numbered(number, bytes)));
+                cx.send(&other_id.into(), numbered(7, 8));
+                cx.send(&cx.me().into(), "work".into());
+                cx.call(to.into(), Bytes::new(), Some(MOMENT));
+                cx.send_after(MOMENT, cx.me(), Bytes::new());
+            }
+            Some(input) => log.send(input).unwrap(),
+        });
+        sender.await;
+        assert_eq!(next_number(&mut other).await, 7);
+        let signals = [soon(logged.recv()).await.unwrap(), soon(logged.recv()).await.unwrap()];
+        let timeout = Signal::Answer { number: 1, result: Err(CallError::Timeout) };
+        assert!(signals.contains(&Input::Signal(timeout)), "{signals:?}");
+        assert!(signals.iter().any(|one| one.is_about(2)), "{signals:?}");
+
+        for number in 0..COUNT {
+            assert_eq!(next_number(&mut receiver).await, number);
+        }
+        assert!(matches!(soon(logged.recv()).await, Some(Input::Message { .. })));
+    }
+}
+
+#[tokio::test]
+async fn messages_of_an_actor_to_itself_never_wait() {
+    let (node, mut left) = (start("a@127.0.0.1").await, 5_000);
+    let mut watcher = slow(&node).await;
+    let done = watcher.id();
+    let actor = spawn(&node, move |cx, input| {
+        if input.is_none() {
+            return (0..left).for_each(|_| cx.send(&cx.me().into(), Bytes::new()));
+        }
+        left -= 1;
+        if left == 0 {
+            cx.send(&done.into(), numbered(1, 8));
+        }
+    });
+    actor.await;
+    assert_eq!(next_number(&mut watcher).await, 1);
+}
+
+#[tokio::test]
+async fn an_actor_whose_output_grows_without_end_is_ended_and_reported() {
+    let node = start("a@127.0.0.1").await;
+    let (receiver, long) = (slow(&node).await, numbered(0, OUTPUT_BYTES_MAX / 64));
+    let to = receiver.id();
+    let actor = spawn(&node, move |cx, input| {
+        if input.is_some() {
+            cx.send(&to.into(), long.clone());
+            cx.send_after(Duration::ZERO, cx.me(), Bytes::new());
+        }
+    });
+    let (actor, mut watcher) = (actor.await, slow(&node).await);
+    watcher.monitor(actor).await;
+    watcher.send(actor, &()).await.unwrap();
+    let down = soon(watcher.receive()).await.unwrap();
+    let partisan_tokio::Input::Signal(Signal::Down { reason, .. }) = down else { panic!() };
+    assert_eq!((reason, node.counters().reported_errors), (ExitReason::SystemLimit, 1));
+}
+
+#[tokio::test]
+async fn calls_of_an_actor_wait_for_a_full_lane_and_keep_their_order_with_messages() {
+    const COUNT: usize = 300;
+    let mut small = settings("a@127.0.0.1");
+    small.driver.lane_queue_bytes = 64 << 10;
+    let (a, b) = pair_of(small, settings("b@127.0.0.1")).await;
+    let mut server = b.attach(SpawnOptions::default().mailbox(COUNT, usize::MAX)).await.unwrap();
+    let to = server.id();
+    let caller = spawn(&a, move |cx, input| {
+        for number in (0..COUNT).filter(|_| input.is_none()) {
+            match number % 10 {
+                9 => cx.send(&to.into(), numbered(number, 8)),
+                _ => _ = cx.call(to.into(), numbered(number, 32 << 10), None),
+            }
+        }
+    });
+    caller.await;
+    for number in 0..COUNT {
+        assert_eq!(next_number(&mut server).await, number);
+    }
+}
+
+#[tokio::test]
+async fn streams_open_beside_streams_that_fill_their_lane() {
+    let (a, b) = pair().await;
+    let name = ProcessName::new("files").unwrap();
+    let mut listener = b.listen_for_streams(name.clone()).await.unwrap();
+    tokio::spawn(async move {
+        while let Some(mut stream) = listener.accept().await {
+            tokio::spawn(async move {
+                while stream.next().await.unwrap().is_some() {}
+                stream.confirm().unwrap();
+            });
+        }
+    });
+    let copy_files = |_| async {
+        for _ in 0..4 {
+            let opened = a.open_stream((b.id(), name.clone()), &(), Duration::from_secs(30));
+            let mut stream = opened.await.unwrap();
+            stream.write_all(&vec![7; 2 << 20]).await.unwrap();
+            stream.finish().await.unwrap();
+        }
+    };
+    soon(join_all((0..6).map(copy_files))).await;
+}
+
+#[tokio::test]
+async fn the_calls_of_one_peer_leave_the_limit_of_another_alone() {
+    let mut host = settings("host@127.0.0.1");
+    host.config.calls.max_served = 1;
+    let (host, first) = pair_of(host, settings("first@127.0.0.1")).await;
+    let second = start("second@127.0.0.1").await;
+    second.sync_join(crate::support::contact(&host), crate::support::DEADLINE).await.unwrap();
+    let mut server = host.attach(SpawnOptions::default()).await.unwrap();
+    let (to, options) = (server.id(), CallOptions::default().no_timeout());
+    let mut open = Vec::new();
+    for (number, peer) in [&first, &second].into_iter().enumerate() {
+        open.push(peer.send_request_bytes(to, numbered(number, 8), options).await.unwrap());
+        assert_eq!(next_number(&mut server).await, number);
+    }
+    assert!(soon(first.call_bytes(to, numbered(2, 8), options)).await.is_err());
+}
+
+#[tokio::test]
+async fn a_deadline_does_not_refuse_a_message_on_a_monotonic_channel() {
+    let text = "name = \"x\"\n[config.channels.state]\nmonotonic = true\n";
+    let channels = partisan_tokio::Settings::from_toml(text).unwrap().config.channels;
+    let [mut a, mut b] = ["a@127.0.0.1", "b@127.0.0.1"].map(settings);
+    (a.config.channels, b.config.channels) = (channels.clone(), channels);
+    let (a, b) = pair_of(a, b).await;
+    let options = SendOptions::default().channel(a.channel("state").unwrap());
+    for number in 0..200_u32 {
+        a.send(b.id(), &number, &options.clone().deadline(Duration::ZERO)).await.unwrap();
+    }
+}
+
+/// A child that notes its end.
+#[derive(Debug)]
+struct Child(usize, Arc<Mutex<Vec<usize>>>);
+
+impl Protocol for Child {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl GenServer for Child {
+    type Continue = ();
+
+    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+        CallResult::reply(())
+    }
+
+    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
+        Next::Wait
+    }
+
+    fn terminate(&mut self, _: &ExitReason, _: &mut ActorContext<'_>) {
+        self.1.lock().unwrap().push(self.0);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_stops_lets_supervisors_end_their_children_in_reverse_order() {
+    let (node, ended) = (start("a@127.0.0.1").await, Arc::new(Mutex::new(Vec::new())));
+    let tree = (0..5).fold(Supervisor::new(Strategy::OneForOne), |tree, number| {
+        let ended = Arc::clone(&ended);
+        let child = move || ServerProcess::new(Child(number, Arc::clone(&ended)));
+        tree.child(ChildSpec::new(&format!("child {number}"), child).trap_exit())
+    });
+    node.start_supervisor(tree).await.unwrap();
+    node.shutdown().await;
+    assert_eq!(*ended.lock().unwrap(), [4, 3, 2, 1, 0]);
+    assert_eq!(node.counters().reported_errors, 0);
+}
+
+#[tokio::test]
+async fn the_confirmation_of_a_stream_leaves_before_its_node_stops() {
+    let (a, b) = pair().await;
+    let name = ProcessName::new("files").unwrap();
+    let mut listener = b.listen_for_streams(name.clone()).await.unwrap();
+    let write = async {
+        let stream = a.open_stream((b.id(), name), &(), CallOptions::default()).await;
+        stream.unwrap().finish().await
+    };
+    let read = async {
+        let mut stream = listener.accept().await.unwrap();
+        assert_eq!(stream.next().await, Ok(None));
+        stream.confirm().unwrap();
+        b.shutdown().await;
+    };
+    assert_eq!(soon(async { tokio::join!(write, read) }).await.0, Ok(()));
+}
+
+#[tokio::test]
+async fn the_output_of_an_actor_leaves_before_its_node_stops() {
+    const COUNT: usize = 2_000;
+    let (a, b) = pair().await;
+    let mut receiver = b.attach(SpawnOptions::default()).await.unwrap();
+    let to = receiver.id();
+    let sender = spawn(&a, move |cx, _| {
+        (0..COUNT).for_each(|number| cx.send(&to.into(), numbered(number, 8 << 10)));
+    });
+    sender.await;
+    let read = async {
+        for number in 0..COUNT {
+            assert_eq!(next_number(&mut receiver).await, number);
+        }
+    };
+    tokio::join!(a.shutdown(), read);
+    eventually(|| !b.is_connected(a.id())).await;
+    assert_eq!(a.counters().reported_warnings, 0);
+}
