@@ -157,7 +157,8 @@ impl LeaseServer {
         caller: Caller<LeaseReply>,
     ) -> Option<LeaseReply> {
         let reply = self.reply_about(now, &name, None);
-        let reply = reply.or((self.to_find.len() >= MAX_LEASES).then_some(LeaseReply::Full));
+        let reply =
+            reply.or_else(|| (self.to_find.len() >= MAX_LEASES).then_some(LeaseReply::Full));
         if reply.is_none() {
             self.to_find
                 .push_back((Subject { name, process: Serial::NODE, attempt: 0 }, Some(caller)));

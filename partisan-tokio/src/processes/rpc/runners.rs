@@ -112,7 +112,6 @@ impl Job {
 mod tests {
     use std::time::Duration;
 
-    use partisan_proto::NodeId;
     use tokio::runtime::Handle;
     use tokio::sync::Barrier;
 
