@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::{
     Acknowledgement, Bounded, DecodeError, FlowMessage, HyParViewMessage, LeaseMessage,
     PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage, ScampMessage, StarMessage,
-    read_whole,
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
 
@@ -243,7 +242,7 @@ impl ControlMessage {
     /// # Errors
     /// [`DecodeError::BadControl`] when the body does not decode, or bytes are left over.
     pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
-        read_whole(body).map_err(|_| DecodeError::BadControl)
+        crate::types::read_flat(body).map_err(|_| DecodeError::BadControl)
     }
 
     /// Whether it belongs to the handshake.

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use partisan_proto::processes::behaviour::{ServerProcess, ServerRef};
 use partisan_proto::processes::groups::{
-    GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer, MAX_JOINED,
+    GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer, MAX_JOINED, MAX_WAITING,
+    NAME_PATIENCE,
 };
 use partisan_proto::types::{CallError, Failure, NameError, read_whole, write_whole};
 use partisan_proto::{ProcessId, ProcessName};
@@ -19,6 +20,7 @@ use super::calls::{CallOptions, RequestError};
 use super::process::Process;
 use crate::messaging::sending::SendOptions;
 use crate::node::Node;
+use crate::node::shared::View;
 use crate::types::error::SendError;
 
 /// A group of processes that all nodes know (Erlang's `pg`). What it promises is documented in
@@ -65,8 +67,12 @@ pub enum GroupError {
     /// Another process has the cluster name.
     #[error("{0:?} has this name; use that process, or choose another name")]
     Taken(ProcessId),
-    /// The processes of this node are in too many groups.
-    #[error("the processes of this node have {MAX_JOINED} places in groups; leave some first")]
+    /// The processes of this node are in too many groups or watch too many, or too many requests about names
+    /// wait.
+    #[error(
+        "the processes of this node have {MAX_JOINED} places in groups or watches, or {MAX_WAITING} \
+         requests about names wait; leave some groups first, or try again later"
+    )]
     Full,
     /// The message does not serialize.
     #[error(transparent)]
@@ -100,6 +106,9 @@ impl Node {
     /// (`global:register_name/2`), until it ends. Two nodes can do so at the same time. Then one of
     /// the processes is soon asked to end: see [`partisan_proto::processes::groups`].
     ///
+    /// A node that has just started or joined first learns the names of its cluster. One that still looks for
+    /// its cluster waits for it, at most for [`NAME_PATIENCE`].
+    ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
     /// [`GroupError`].
@@ -109,7 +118,25 @@ impl Node {
         process: ProcessId,
     ) -> Result<(), GroupError> {
         let call = GroupCall::Register(ProcessName::new(name)?, process);
-        done(self.group_server().await?.call(&call).await?, process)
+        let server = self.group_server().await?;
+        self.await_cluster().await;
+        done(server.call_with(&call, NAME_PATIENCE * 3).await?, process)
+    }
+
+    /// Waits for the first session of a node that looks for its cluster.
+    async fn await_cluster(&self) {
+        let has_peer = |view: &View| view.routes().peers().next().is_some();
+        if self.shared.protocol_counters.lock().sessions > 0 {
+            return;
+        }
+        let view = self.view();
+        let seeks = self.shared.seeking.load(Ordering::Relaxed) > 0
+            || self.shared.company.is_lost(view.instance.incarnation, &self.shared.config)
+            || self.joins().await.is_ok_and(|joins| !joins.is_empty());
+        if seeks && self.wait_until(NAME_PATIENCE, has_peer).await.is_ok() {
+            // The event loop answers after it has told the group server of the session.
+            _ = self.joins().await;
+        }
     }
 
     /// Frees the cluster name of a process of this node (`global:unregister_name/1`).
@@ -219,7 +246,8 @@ impl Group {
     }
 
     /// Follows the group: the receiver always has its present processes, in the order of their
-    /// identifiers (`pg:monitor/1`). It ends with the node.
+    /// identifiers (`pg:monitor/1`). It ends with the node. Call this once for each task: clones of one
+    /// receiver wake in a random order, so simulated runs would differ.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {

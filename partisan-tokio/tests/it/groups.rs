@@ -1,10 +1,17 @@
 //! Process groups, cluster names and processes that subscribe to broadcasts, over loopback.
 
+use std::time::Duration;
+
+use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
+use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::NAME_LOST;
-use partisan_tokio::{ExitReason, GroupError, Input, Node, NodeError, ProcessId, Signal};
+use partisan_tokio::{
+    Config, DriverConfig, ExitReason, GroupError, Input, LocalCluster, Node, NodeError, ProcessId,
+    Signal, SimulatedNetwork,
+};
 use tokio::sync::mpsc;
 
-use crate::support::{pair, soon};
+use crate::support::{DEADLINE, pair, pass, soon};
 
 /// Spawns a process that reports the texts that it receives.
 async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
@@ -97,4 +104,80 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
     assert_eq!(b.counters().unreceived, 0);
     a.shutdown().await;
     b.shutdown().await;
+}
+
+/// Starts nodes in a simulated network. They have not joined each other.
+async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
+    let network = Some(SimulatedNetwork::new(seed));
+    let driver = DriverConfig { network, ..DriverConfig::default() };
+    LocalCluster::builder(count).config(config).driver(driver).start().await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_does_not_take_the_name_of_a_running_process() {
+    // Whether it uses groups before it joins, waits for its join, and has a contact that uses groups.
+    for case in 0..8 {
+        let [is_early, waits, contact_has_server] = [1, 2, 4].map(|bit| case & bit != 0);
+        let cluster = simulated(case, 3, Config::default()).await;
+        let [contact, home, newcomer] = [0, 1, 2].map(|number| cluster.node(number));
+        home.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
+        let (old, new) = (listener(home).await.0, listener(newcomer).await.0);
+        home.register_in_cluster("scheduler", old).await.unwrap();
+        for (node, uses_groups) in [(contact, contact_has_server), (newcomer, is_early)] {
+            if uses_groups {
+                node.groups().await.unwrap();
+            }
+        }
+        pass(Duration::from_secs(5)).await;
+        if waits {
+            newcomer.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
+            assert_eq!(newcomer.whereis_in_cluster("scheduler").await, Ok(Some(old)), "{case}");
+        } else {
+            newcomer.join(cluster.contact(0)).await.unwrap();
+        }
+        let result = newcomer.register_in_cluster("scheduler", new).await;
+        assert_eq!(result, Err(GroupError::Taken(old)), "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_supervisor_that_loses_its_name_ends_with_its_children() {
+    let cluster = simulated(1, 2, Config::default()).await;
+    let mut supervisors = Vec::new();
+    for node in cluster.nodes() {
+        let child = || SupervisorProcess::new(Supervisor::new(Strategy::OneForOne));
+        let tree = Supervisor::new(Strategy::OneForOne).child(ChildSpec::new("child", child));
+        let supervisor = node.start_supervisor(tree).await.unwrap().process().unwrap();
+        node.register_in_cluster("tree", supervisor).await.unwrap();
+        supervisors.push((supervisor, node));
+    }
+    supervisors.sort_by_key(|(supervisor, _)| *supervisor);
+    let [(winner, there), (loser, here)] = supervisors[..] else { unreachable!() };
+    let (before, mut end) = (here.processes().len(), here.monitor(loser).await.unwrap());
+    cluster.join_all(DEADLINE).await.unwrap();
+    let lost = ExitReason::shutdown_with(NAME_LOST.as_bytes()).unwrap();
+    assert_eq!(soon(end.down()).await.reason, lost);
+    assert_eq!(here.processes().len(), before - 2);
+    assert!(there.processes().contains(&winner));
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_do_not_use_up_the_monitors_of_the_application() {
+    let mut config = Config::default();
+    config.processes.max_monitors = 4;
+    let cluster = simulated(1, 1, config).await;
+    let (node, mut joined) = (cluster.node(0), Vec::new());
+    let group = node.group("workers").await.unwrap();
+    for _ in 0..10 {
+        let process = listener(node).await.0;
+        group.join(process).await.unwrap();
+        joined.push(process);
+    }
+    let mut end = node.monitor(joined[9]).await.unwrap();
+    pass(Duration::from_secs(1)).await;
+    assert_eq!(group.processes().await.unwrap(), joined);
+    node.exit(joined[9], ExitReason::Kill).await.unwrap();
+    assert_eq!(soon(end.down()).await.reason, ExitReason::Killed);
+    pass(Duration::from_secs(1)).await;
+    assert_eq!(group.processes().await.unwrap(), joined[..9]);
 }

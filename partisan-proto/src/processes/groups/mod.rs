@@ -23,25 +23,32 @@
 //! can register it at the same time, and so can two parts of a divided cluster. As soon as one node
 //! learns of both, the process with the smaller identifier keeps the name. The other one gets an exit
 //! signal with [`ExitReason::ShutdownWith`](crate::ExitReason) and the text [`NAME_LOST`]; if it traps
-//! exits, it can hand over its state first.
+//! exits, it can hand over its state first. A supervisor ends its children and itself.
+//!
+//! A server that has just started, or whose node was alone, first compares with the servers of all
+//! connected nodes. Requests about names that it does not know wait for that, so a newcomer does not take
+//! the name of a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer, or if the node
+//! is connected to none of its members, and for a second if a peer runs no group server.
 //!
 //! **How it works.** Each server numbers its own changes: a process joined or left. It broadcasts
 //! them, and the others take them in their order. Every ten seconds a server compares what it knows
 //! with one neighbor, so that whatever a broadcast missed arrives too. It works with every membership
 //! manager, because broadcasts and relayed messages reach nodes that are not connected.
 
+mod catch_up;
 mod records;
 mod server;
 #[cfg(test)]
 mod tests;
 
+pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
 pub use server::GroupServer;
 
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
+use crate::types::{ExitReason, Incarnation, NodeId, ProcessId, ProcessName, Serial};
 
 /// The name under which each node runs its [`GroupServer`].
 pub const GROUP_SERVER: &str = "partisan-groups";
@@ -50,11 +57,16 @@ pub const GROUP_SERVER: &str = "partisan-groups";
 pub const GROUP_HANDLER: &str = "partisan-groups";
 
 /// The greatest number of places in groups, and of cluster names, that the processes of one node may
-/// have together.
+/// have together. They may also watch as many groups.
 pub const MAX_JOINED: usize = 1 << 20;
 
 /// What a process is told that has to end because another one has the same cluster name.
 pub const NAME_LOST: &str = "another process of the cluster has the same name";
+
+/// Whether an exit signal tells the process `to` that it has lost a cluster name.
+pub(crate) fn is_name_lost(to: ProcessId, from: ProcessId, reason: &ExitReason) -> bool {
+    from.node == to.node && ExitReason::shutdown_with(NAME_LOST.as_bytes()).as_ref() == Some(reason)
+}
 
 /// A request to the group server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +101,7 @@ pub enum GroupReply {
     Done,
     /// The process runs on another node: ask the server there.
     NotHere,
-    /// The node has [`MAX_JOINED`] entries in groups.
+    /// The node has [`MAX_JOINED`] entries in groups or watches, or [`MAX_WAITING`] requests wait.
     Full,
     /// Processes. Those of this node come first.
     Processes(Vec<ProcessId>),

@@ -277,6 +277,14 @@ impl Records {
         theirs.iter().any(|known| own(known.node).is_none_or(|own| is_newer(known, own)))
     }
 
+    /// Whether another server knows a change that this one does not.
+    pub(super) fn lacks_changes(&self, theirs: &[RecordState]) -> bool {
+        theirs.iter().filter(|known| known.version > 0).any(|known| {
+            let own = self.state(known.node);
+            own.is_none_or(|own| (own.server, own.version) < (known.server, known.version))
+        })
+    }
+
     /// The changes of this node after a version, for a broadcast.
     pub(super) fn since(&self, me: NodeId, version: u64) -> Option<RecordPart> {
         let record = self.by_node.get(&me)?;

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::catch_up::CatchUp;
 use super::records::{Change, Outcome, Records};
 use super::{
     GROUP_HANDLER, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, MAX_JOINED,
@@ -17,7 +18,8 @@ use crate::processes::behaviour::{
 };
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, Duration, ExitReason, HandlerId, HandlerName, NodeId, ProcessId, ProcessName, Serial,
+    ChannelId, Duration, ExitReason, HandlerId, HandlerName, Incarnation, NodeId, ProcessId,
+    ProcessName, Serial,
 };
 use crate::wire::Destination;
 
@@ -52,6 +54,7 @@ pub struct GroupServer {
     timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
     compared: Option<NodeId>,
+    catch_up: Option<CatchUp>,
 }
 
 /// A process of this node that uses groups.
@@ -68,6 +71,7 @@ enum Task {
     Compare,
     Tell,
     Greet,
+    CatchUp,
     /// Give up the node if its server has shown no more life than this.
     Doubt(RecordState),
 }
@@ -77,6 +81,54 @@ impl GroupServer {
     #[must_use]
     pub fn on(node: NodeId) -> ServerRef<Self> {
         ServerRef::named(node, ProcessName::new(GROUP_SERVER).expect("the constant name is valid"))
+    }
+
+    fn serve(&mut self, cx: &mut ActorContext<'_>, call: GroupCall) -> GroupReply {
+        let me = cx.me();
+        match call {
+            GroupCall::Join(_, process)
+            | GroupCall::Leave(_, process)
+            | GroupCall::Watch(_, process)
+            | GroupCall::Unwatch(_, process)
+            | GroupCall::Register(_, process)
+            | GroupCall::Unregister(_, process)
+                if (process.node, process.birth) != (me.node, me.birth) =>
+            {
+                GroupReply::NotHere
+            }
+            GroupCall::Join(group, process) => self.join(cx, Place::Group(group), process),
+            GroupCall::Leave(group, process) => {
+                self.leave(cx, Place::Group(group), process);
+                GroupReply::Done
+            }
+            GroupCall::Register(name, process) => self.register(cx, Place::Name(name), process),
+            GroupCall::Unregister(name, process) => {
+                self.leave(cx, Place::Name(name), process);
+                GroupReply::Done
+            }
+            GroupCall::Whereis(name) => {
+                let holder = self.records.at(&Place::Name(name)).next();
+                holder.map_or(GroupReply::Free, GroupReply::Taken)
+            }
+            GroupCall::Processes(group) => {
+                GroupReply::Processes(self.records.processes(me.node, group))
+            }
+            GroupCall::Groups => GroupReply::Groups(self.records.groups()),
+            GroupCall::Watch(group, process)
+                if self.watchers.len() >= MAX_JOINED
+                    && !self.watchers.contains(&(group.clone(), process.serial)) =>
+            {
+                GroupReply::Full
+            }
+            GroupCall::Watch(group, process) => {
+                self.watch(cx, &group, process);
+                GroupReply::Processes(self.records.processes(me.node, group))
+            }
+            GroupCall::Unwatch(group, process) => {
+                self.unwatch(cx, group, process);
+                GroupReply::Done
+            }
+        }
     }
 
     fn set(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
@@ -165,7 +217,8 @@ impl GroupServer {
     }
 
     fn join(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) -> GroupReply {
-        if self.entries >= MAX_JOINED {
+        let has_joined = |local: &Local| local.joined.contains(&place);
+        if self.entries >= MAX_JOINED && !self.local.get(&process.serial).is_some_and(has_joined) {
             return GroupReply::Full;
         }
         if self.local(cx, process).joined.insert(place.clone()) {
@@ -224,13 +277,53 @@ impl GroupServer {
     }
 
     fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.connected.is_empty() && self.catch_up.is_none() {
+            self.begin_catch_up(cx);
+        }
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.on_node_up(cx, node);
+        }
         self.connected.insert(node);
         self.set(cx, GREET_DELAY, Task::Greet);
+    }
+
+    fn begin_catch_up(&mut self, cx: &mut ActorContext<'_>) {
+        self.catch_up = Some(CatchUp::new(cx.now()));
+        self.set(cx, Duration::ZERO, Task::CatchUp);
+    }
+
+    /// Asks the peers that have not answered: a few about all nodes, the others about themselves.
+    fn ask_awaited(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(catch_up) = &mut self.catch_up else { return };
+        let (pause, awaited) = (catch_up.next_pause(), catch_up.awaited().collect::<Vec<_>>());
+        self.set(cx, pause, Task::CatchUp);
+        for (place, node) in awaited.into_iter().enumerate() {
+            if place < GREETERS {
+                self.ask(cx, node, true);
+                continue;
+            }
+            let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
+            let unknown = RecordState { node, server, beat: 0, version: 0 };
+            let (from, known) = (cx.me().node, vec![self.records.state(node).unwrap_or(unknown)]);
+            Self::send(cx, node, &GroupNews::Compare { from, known, all: false, mutual: false });
+        }
+    }
+
+    /// Serves the requests that waited, as soon as the server knows the names of its cluster.
+    fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx.now())) else { return };
+        for (call, caller) in catch_up.end(cx) {
+            let reply = self.serve(cx, call);
+            caller.reply(cx, &reply);
+        }
     }
 
     /// The session with a node has ended. Both greet, to show the others that they live.
     fn on_node_down(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         self.connected.remove(&node);
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.forget(cx, node);
+        }
         self.set(cx, GREET_DELAY, Task::Greet);
         if let Some(state) = self.records.state(node) {
             let turn = (cx.me().node.as_u64() ^ node.as_u64()) % TURNS;
@@ -249,6 +342,7 @@ impl GroupServer {
                 self.compare(cx);
             }
             Task::Tell => self.tell(cx),
+            Task::CatchUp => self.ask_awaited(cx),
             Task::Greet => {
                 self.records.beat(cx.now(), me);
                 self.tell(cx);
@@ -314,8 +408,12 @@ impl GroupServer {
 
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
         let (node, me) = (part.state.node, cx.me().node);
-        let is_new = self.records.state(node).is_none();
-        if self.take(cx, part) {
+        let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
+        let is_behind = self.take(cx, part);
+        if is_behind && self.catch_up.is_some() {
+            // An answer about one node would count as a whole comparison.
+            self.ask(cx, node, false);
+        } else if is_behind {
             let known = self.records.state(node).into_iter().collect();
             let ask = GroupNews::Compare { from: me, known, all: false, mutual: false };
             Self::send(cx, node, &ask);
@@ -360,25 +458,48 @@ impl GroupServer {
                     self.on_own_state(cx, own);
                 }
                 let (parts, more) = self.records.newer(&known, all);
-                if !parts.is_empty() {
-                    Self::send(cx, from, &GroupNews::Answer { from: me, parts, more });
+                // Even an empty answer: the sender may wait for it.
+                Self::send(cx, from, &GroupNews::Answer { from: me, parts, more });
+                if let Some(catch_up) = &mut self.catch_up
+                    && all
+                    && !self.records.lacks_changes(&known)
+                {
+                    catch_up.on_compared(cx, from);
                 }
                 self.tell_lost(cx, from, &known);
                 if mutual && self.records.is_behind(&known) {
                     self.ask(cx, from, false);
                 }
             }
-            GroupNews::Answer { from, parts, more } => {
-                // Otherwise the next answer would bring the same nodes again.
-                let known: Vec<_> = parts.iter().map(|part| part.state).collect();
-                self.tell_lost(cx, from, &known);
-                for part in parts {
-                    self.take(cx, part);
-                }
-                if more {
-                    self.ask(cx, from, false);
-                }
+            GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
+        }
+    }
+
+    fn on_answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        parts: Vec<RecordPart>,
+        more: bool,
+    ) {
+        // Otherwise the next answer would bring the same nodes again.
+        let known: Vec<_> = parts.iter().map(|part| part.state).collect();
+        self.tell_lost(cx, from, &known);
+        let is_news = self.records.lacks_changes(&known);
+        for part in parts {
+            self.take(cx, part);
+        }
+        match &mut self.catch_up {
+            Some(catch_up) if !more => catch_up.on_compared(cx, from),
+            Some(catch_up) if is_news && !self.records.lacks_changes(&known) => {
+                catch_up.on_progress(cx.now());
             }
+            // The answer to a repeated question. The first one has asked for more.
+            Some(_) if !is_news => return,
+            _ => {}
+        }
+        if more {
+            self.ask(cx, from, false);
         }
     }
 }
@@ -401,6 +522,8 @@ impl GenServer for GroupServer {
             cx.subscribe(HandlerId::of(&name));
         }
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
+        cx.await_members(None);
+        self.begin_catch_up(cx);
         self.set(cx, GREET_DELAY, Task::Greet);
         self.set(cx, COMPARE_INTERVAL, Task::Compare);
         Init::Run(Next::Wait)
@@ -409,52 +532,30 @@ impl GenServer for GroupServer {
     fn handle_call(
         &mut self,
         call: GroupCall,
-        _: Caller<GroupReply>,
+        caller: Caller<GroupReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
-        let me = cx.me();
-        CallResult::reply(match call {
-            GroupCall::Join(_, process)
-            | GroupCall::Leave(_, process)
-            | GroupCall::Watch(_, process)
-            | GroupCall::Unwatch(_, process)
-            | GroupCall::Register(_, process)
-            | GroupCall::Unregister(_, process)
-                if (process.node, process.birth) != (me.node, me.birth) =>
-            {
-                GroupReply::NotHere
+        let waits = match &call {
+            GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
+                self.catch_up.is_some()
+                    && self.records.at(&Place::Name(name.clone())).next().is_none()
             }
-            GroupCall::Join(group, process) => self.join(cx, Place::Group(group), process),
-            GroupCall::Leave(group, process) => {
-                self.leave(cx, Place::Group(group), process);
-                GroupReply::Done
-            }
-            GroupCall::Register(name, process) => self.register(cx, Place::Name(name), process),
-            GroupCall::Unregister(name, process) => {
-                self.leave(cx, Place::Name(name), process);
-                GroupReply::Done
-            }
-            GroupCall::Whereis(name) => {
-                let holder = self.records.at(&Place::Name(name)).next();
-                holder.map_or(GroupReply::Free, GroupReply::Taken)
-            }
-            GroupCall::Processes(group) => {
-                GroupReply::Processes(self.records.processes(me.node, group))
-            }
-            GroupCall::Groups => GroupReply::Groups(self.records.groups()),
-            GroupCall::Watch(group, process) => {
-                self.watch(cx, &group, process);
-                GroupReply::Processes(self.records.processes(me.node, group))
-            }
-            GroupCall::Unwatch(group, process) => {
-                self.unwatch(cx, group, process);
-                GroupReply::Done
-            }
-        })
+            // It must not overtake a registration that waits.
+            GroupCall::Unregister(..) => true,
+            _ => false,
+        };
+        match self.catch_up.as_mut().filter(|_| waits) {
+            Some(catch_up) => match catch_up.keep(call, caller) {
+                true => CallResult::later(),
+                false => CallResult::reply(GroupReply::Full),
+            },
+            None => CallResult::reply(self.serve(cx, call)),
+        }
     }
 
     fn handle_cast(&mut self, news: GroupNews, cx: &mut ActorContext<'_>) -> Next<Self> {
         self.on_news(cx, news);
+        self.end_catch_up(cx);
         Next::Wait
     }
 
@@ -472,11 +573,18 @@ impl GenServer for GroupServer {
                     self.on_timer(cx, task);
                 }
             }
-            Info::Signal(Signal::Down { number, .. }) => self.on_process_end(cx, number),
+            Info::Signal(Signal::Down { number, target, .. }) => {
+                self.catch_up.iter_mut().for_each(|it| it.on_down(target.node(), number));
+                self.on_process_end(cx, number);
+            }
+            Info::Signal(Signal::Members { members, .. }) => {
+                self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
+            }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, .. }) => self.on_node_down(cx, instance.node),
             Info::Signal(_) | Info::Message { .. } => {}
         }
+        self.end_catch_up(cx);
         Next::Wait
     }
 }

@@ -281,3 +281,39 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
     });
     assert_eq!(exits.collect::<Vec<_>>(), [other.into()]);
 }
+
+#[test]
+fn a_node_has_as_many_places_and_watches_as_stated() {
+    type Call = fn(ProcessName, ProcessId) -> GroupCall;
+    let groups: Vec<_> = (0..1024).map(|number| name(&format!("{number:04}"))).collect();
+    for call in [GroupCall::Join as Call, GroupCall::Watch] {
+        let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+        let me = server.me();
+        let nth = |number: usize| {
+            let process = ProcessId { serial: Serial(2 + number as u64 / 1024), ..me };
+            call(groups[number % 1024].clone(), process)
+        };
+        for number in 0..MAX_JOINED {
+            assert_ne!(ask(&mut server, &nth(number)), GroupReply::Full);
+        }
+        assert_eq!(ask(&mut server, &nth(MAX_JOINED)), GroupReply::Full);
+        assert_ne!(ask(&mut server, &nth(0)), GroupReply::Full, "it needs no new place");
+    }
+}
+
+#[test]
+fn requests_about_names_wait_for_a_silent_cluster_within_bounds() {
+    let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+    let config = crate::Config::default();
+    let spec = alloc::sync::Arc::new(crate::connections::tests::net::spec(0, &config));
+    let instance = crate::Instance { node: spec.id(), incarnation: Incarnation(1) };
+    server.signal(crate::Signal::NodeUp { instance, spec });
+    let whereis = GroupCall::Whereis(name("leader"));
+    let payload = ServerRef::<GroupServer>::write_call(&whereis).unwrap();
+    let waiting: Vec<_> = (0..MAX_WAITING).map(|_| server.request(payload.clone())).collect();
+    assert_eq!(ask(&mut server, &whereis), GroupReply::Full);
+    server.advance(NAME_PATIENCE / 2);
+    assert_eq!(server.take_reply(waiting[0]), None);
+    server.advance(NAME_PATIENCE);
+    assert!(waiting.into_iter().all(|request| server.take_reply(request).is_some()));
+}

@@ -440,6 +440,8 @@ impl SupervisorEngine {
             _ => {
                 if let Some(key) = self.children.ended(from) {
                     self.waiting.push_back(Waiting::Ended { key, process: from, reason });
+                } else if crate::processes::groups::is_name_lost(cx.me(), from, &reason) {
+                    self.end_all(cx, reason);
                 }
             }
         }
