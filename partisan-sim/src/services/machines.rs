@@ -139,23 +139,27 @@ impl Simulation {
         }
     }
 
-    /// Stops and starts all machines, one at a time. Each waits until the node before it is
+    /// Stops a machine in order, starts it again, and waits until its node is
     /// [ready](partisan_tokio::Node::ready), but for at most a minute.
+    pub async fn restart_in_order(&self, node: NodeId) {
+        self.stop(node).await;
+        self.restart(node);
+        let deadline = Instant::now() + READY_WITHIN;
+        while Instant::now() < deadline {
+            sleep(PROBE).await;
+            if let Some(node) = self.0.network.node(node)
+                && node.ready().await.is_ok()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Calls [`Simulation::restart_in_order`] for all machines that run, one at a time.
     pub async fn restart_in_turn(&self) {
         for name in self.0.machines.nodes() {
-            if !self.is_running(name.id()) {
-                continue;
-            }
-            self.stop(name.id()).await;
-            self.restart(name.id());
-            let deadline = Instant::now() + READY_WITHIN;
-            while Instant::now() < deadline {
-                sleep(PROBE).await;
-                if let Some(node) = self.0.network.node(name.id())
-                    && node.ready().await.is_ok()
-                {
-                    break;
-                }
+            if self.is_running(name.id()) {
+                self.restart_in_order(name.id()).await;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Async services in virtual time.
 
 mod calls;
+mod everything;
 mod faults;
 mod machines;
 mod runner;

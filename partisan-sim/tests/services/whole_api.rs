@@ -356,6 +356,7 @@ async fn services(task: &Task) -> Outcome {
         node.whereis_in_cluster("one").await;
         node.unregister_in_cluster("one", me.id()).await;
         leases.acquire("one", me.id()).await.err();
+        async { leases.hold("one", me.id()).await?.check().await }.await;
         (leases.holder("one").await, leases.release("one", me.id()).await, group.leave(me.id()).await);
     }
     Ok(())

@@ -1,0 +1,217 @@
+//! Candidates that compete for leases, and holders that work with them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use partisan_tokio::{
+    ExitReason, Input, Lease, LeaseError, Leases, NodeId, Process, ProcessId, Signal, SpawnOptions,
+};
+use tokio::time::{Instant, timeout};
+
+use super::ledger::{Ledger, Phase};
+use super::member::{Member, idle};
+use super::{Outcome, SECOND};
+use crate::pass;
+
+const NAMES: [&str; 2] = ["writer", "janitor"];
+/// The first nodes have candidates.
+const CANDIDATES: usize = 6;
+/// The time between two steps of a holder.
+const STEP: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    /// The holders of each lease, in the order of their first steps.
+    holders: BTreeMap<&'static str, Vec<ProcessId>>,
+    last_steps: BTreeMap<&'static str, Instant>,
+    ends: BTreeMap<ProcessId, Instant>,
+}
+
+impl Record {
+    /// The node of the last holder of the first lease.
+    pub(super) fn holding_node(&self) -> Option<NodeId> {
+        Some(self.holders.get(NAMES[0])?.last()?.node)
+    }
+}
+
+pub(super) async fn begin(member: &Member) -> Outcome {
+    if member.number < CANDIDATES {
+        let leases = member.node.leases(member.ledger.plan.lease_options()).await?;
+        for name in NAMES {
+            let leases = leases.clone();
+            member.spawn(move |member| nominate(member, leases, name)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps one candidate running.
+async fn nominate(member: Member, leases: Leases, name: &'static str) {
+    while member.ledger.phase() != Phase::Over {
+        let leases = leases.clone();
+        let run = move |member, process| compete(member, process, leases, name);
+        let Ok(candidate) = member.spawn_with(SpawnOptions::default(), run).await else { return };
+        let Ok(mut monitor) = member.node.monitor(candidate).await else { return };
+        monitor.down().await;
+        pass(SECOND).await;
+    }
+}
+
+async fn compete(member: Member, mut process: Process, leases: Leases, name: &'static str) {
+    let (ledger, me) = (&member.ledger, process.id());
+    let mut random = member.random(&format!("{name} {}", me.serial.0));
+    let mut lease = loop {
+        if !member.rest(&mut random, 1000).await {
+            return;
+        }
+        // An impatient candidate gives up a request, and asks again.
+        if random.one_in(3) {
+            let _ = timeout(random.span(Duration::ZERO, STEP / 10), leases.acquire(name, me)).await;
+        }
+        let asked = Instant::now();
+        match leases.hold(name, me).await {
+            Ok(lease) => break lease,
+            Err(LeaseError::Taken(holder)) => check_taken(ledger, holder, asked),
+            Err(_) => {}
+        }
+    };
+    process.trap_exit(true).await;
+    let mut tenure = Tenure { member: member.clone(), me, began: Instant::now(), is_done: false };
+    // A request that fails must not take the lease from its holder.
+    let ask_again = async {
+        loop {
+            pass(SECOND).await;
+            let _ = leases.acquire(name, me).await;
+        }
+    };
+    let (span, grace) = (random.span(SECOND, 40 * SECOND), random.span(STEP, 4 * SECOND));
+    tenure.is_done = tokio::select! {
+        biased;
+        is_done = work(&member, &mut process, (name, &mut lease), (span, grace)) => is_done,
+        () = ask_again => false,
+    };
+}
+
+fn check_taken(ledger: &Ledger, holder: ProcessId, asked: Instant) {
+    let Some(ended) = ledger.records().leases.ends.get(&holder).copied() else { return };
+    if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
+        let since = asked.saturating_duration_since(ended);
+        ledger.check("leases: free when the holder has ended", since < SECOND, || {
+            format!("taken by a process of {} that ended {since:?} ago", ledger.name(holder.node))
+        });
+    }
+}
+
+/// Works for `span`, or for `grace` after the node has begun to stop. Returns whether it got that far.
+async fn work(
+    member: &Member,
+    process: &mut Process,
+    (name, lease): (&'static str, &mut Lease),
+    (span, grace): (Duration, Duration),
+) -> bool {
+    let (ledger, mut until) = (&member.ledger, Instant::now() + span);
+    while Instant::now() < until {
+        match timeout(STEP, process.receive()).await {
+            Ok(None) => return false,
+            Ok(Some(Input::Signal(Signal::Exit { .. }))) => {
+                until = until.min(Instant::now() + grace);
+                let is_ready = member.node.ready().await.is_ok();
+                ledger.check("stop: the node is not ready", !is_ready, || {
+                    member.node.name().to_string()
+                });
+            }
+            Ok(Some(_)) => {}
+            // No kill can precede the first step after a pause.
+            Err(_) => match lease.check().await {
+                Ok(()) => step(ledger, name, process.id()),
+                Err(_) => return false,
+            },
+        }
+    }
+    true
+}
+
+fn step(ledger: &Ledger, name: &'static str, me: ProcessId) {
+    let record = &mut ledger.records().leases;
+    record.last_steps.insert(name, Instant::now());
+    let holders = record.holders.entry(name).or_default();
+    if !holders.contains(&me) {
+        holders.push(me);
+    }
+    let last = holders[holders.len() - 1];
+    ledger.check("leases: one holder", last == me, || {
+        format!(
+            "{} works with `{name}` after {} got it",
+            ledger.name(me.node),
+            ledger.name(last.node)
+        )
+    });
+}
+
+/// Judges the end of a holder.
+struct Tenure {
+    member: Member,
+    me: ProcessId,
+    began: Instant,
+    /// The holder ended by itself.
+    is_done: bool,
+}
+
+impl Drop for Tenure {
+    fn drop(&mut self) {
+        let ledger = &self.member.ledger;
+        ledger.records().leases.ends.insert(self.me, Instant::now());
+        let promise = match ledger.phase() {
+            _ if !ledger.plan.is_mesh => return,
+            Phase::Upgrade if !self.member.is_running() => "stop: a holder gets its grace",
+            Phase::Upgrade => "leases: an upgrade kills no holder",
+            Phase::Load => "leases: load kills no holder",
+            Phase::Healed => "leases: a holder lives while nothing fails",
+            Phase::Unsettled | Phase::Over => return,
+        };
+        ledger.check(promise, self.is_done, || {
+            format!("killed on {} after {:?}", ledger.name(self.me.node), self.began.elapsed())
+        });
+    }
+}
+
+/// Checks that each lease was in use since this time.
+pub(super) fn check_in_use(ledger: &Ledger, since: Instant) {
+    for name in NAMES {
+        let last = ledger.records().leases.last_steps.get(name).copied();
+        ledger
+            .check("leases: a free lease can be had", last >= Some(since), || format!("`{name}`"));
+    }
+}
+
+/// Several nodes ask for a free lease at the same time.
+pub(super) async fn race(ledger: &Ledger) -> Outcome {
+    let mut candidates = Vec::new();
+    for node in ledger.nodes().into_iter().take(CANDIDATES) {
+        candidates.push((
+            node.leases(ledger.plan.lease_options()).await?,
+            idle(&node).await?,
+            node,
+        ));
+    }
+    for round in 0..3 {
+        let name = format!("race-{round}");
+        let asking = candidates.iter().map(|(leases, process, _)| leases.acquire(&name, *process));
+        let outcomes: Vec<_> = join_all(asking).await.into_iter().map(Result::err).collect();
+        let won = outcomes.iter().zip(&candidates).filter(|(error, _)| error.is_none());
+        let winners: Vec<_> = won.map(|(_, (_, process, _))| *process).collect();
+        ledger.check("leases: one candidate wins", winners.len() == 1, || format!("{outcomes:?}"));
+        for error in &outcomes {
+            if let Some(LeaseError::Taken(holder)) = error {
+                let is_real = winners.contains(holder);
+                ledger
+                    .check("leases: `Taken` names the holder", is_real, || format!("{outcomes:?}"));
+            }
+        }
+    }
+    for (_, process, node) in candidates {
+        node.exit(process, ExitReason::Kill).await?;
+    }
+    Ok(())
+}

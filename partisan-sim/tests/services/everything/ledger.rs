@@ -1,0 +1,116 @@
+//! What the nodes of a run did and saw, and which promises were broken.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use partisan_sim::services::Simulation;
+use partisan_tokio::{Node, NodeId, ProcessId};
+use tokio::time::Instant;
+
+use super::plan::Plan;
+use super::{leases, messages, names, servers, streams};
+
+/// What happens to the cluster. Promises of safety hold in every phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Anything may happen, or the cluster has not recovered from it yet.
+    Unsettled,
+    /// The nodes restart in turn, as in a rolling upgrade. Nothing else fails.
+    Upgrade,
+    /// Links are full and receivers do not read. Nothing fails.
+    Load,
+    /// All nodes run and reach each other.
+    Healed,
+    /// The nodes begin no more work.
+    Over,
+}
+
+/// How one promise fared in a run.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) checks: u64,
+    /// The first violation.
+    pub(super) violation: Option<String>,
+}
+
+/// What all nodes of a run share with the test.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) simulation: Simulation,
+    pub(super) plan: Plan,
+    phase: Mutex<(Phase, Instant)>,
+    promises: Mutex<BTreeMap<&'static str, Tally>>,
+    records: Mutex<Records>,
+}
+
+/// The observations, by subject.
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    /// How many programs have started.
+    pub(super) starts: u32,
+    pub(super) leases: leases::Record,
+    pub(super) messages: messages::Record,
+    pub(super) names: names::Record,
+    pub(super) servers: servers::Record,
+    pub(super) streams: streams::Record,
+}
+
+impl Ledger {
+    pub(super) fn new(simulation: Simulation, plan: Plan) -> Self {
+        let phase = Mutex::new((Phase::Unsettled, Instant::now()));
+        Self { simulation, plan, phase, promises: Mutex::default(), records: Mutex::default() }
+    }
+
+    pub(super) fn records(&self) -> MutexGuard<'_, Records> {
+        self.records.lock().unwrap()
+    }
+
+    pub(super) fn enter(&self, phase: Phase) {
+        *self.phase.lock().unwrap() = (phase, Instant::now());
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase.lock().unwrap().0
+    }
+
+    /// Whether one of these phases has lasted from `since` until now.
+    pub(super) fn has_lasted(&self, phases: &[Phase], since: Instant) -> bool {
+        let (phase, began) = *self.phase.lock().unwrap();
+        phases.contains(&phase) && began <= since
+    }
+
+    /// Checks a promise. `violation` describes what happened instead.
+    pub(super) fn check(
+        &self,
+        promise: &'static str,
+        holds: bool,
+        violation: impl FnOnce() -> String,
+    ) {
+        let mut promises = self.promises.lock().unwrap();
+        let tally = promises.entry(promise).or_default();
+        tally.checks += 1;
+        if !holds && tally.violation.is_none() {
+            let (at, phase) = (self.simulation.elapsed(), self.phase());
+            tally.violation = Some(format!("at {at:?} ({phase:?}): {}", violation()));
+        }
+    }
+
+    pub(super) fn promises(&self) -> BTreeMap<&'static str, Tally> {
+        self.promises.lock().unwrap().clone()
+    }
+
+    /// The nodes that run now.
+    pub(super) fn nodes(&self) -> Vec<Node> {
+        self.plan.ids().filter_map(|id| self.simulation.network().node(id)).collect()
+    }
+
+    pub(super) fn is_alive(&self, process: ProcessId) -> bool {
+        let node = self.simulation.network().node(process.node);
+        node.is_some_and(|node| node.processes().contains(&process))
+    }
+
+    /// The name of a node, for a report.
+    pub(super) fn name(&self, node: NodeId) -> &str {
+        self.plan.names.iter().find(|name| name.id() == node).map_or("?", |name| name.as_str())
+    }
+}

@@ -1,0 +1,132 @@
+//! The program that every machine runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_sim::draw::{Label, Stream};
+use partisan_tokio::{Contact, Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
+
+use super::ledger::{Ledger, Phase};
+use super::{Outcome, leases, messages, names, servers, streams};
+use crate::pass;
+
+/// One start of the program.
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) node: Node,
+    pub(super) ledger: Arc<Ledger>,
+    /// The number of its machine.
+    pub(super) number: usize,
+    /// No other start in the run has this number.
+    pub(super) start: u32,
+}
+
+/// Checks the counters of a node when its program ends.
+struct Audit(Member);
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        audit(&self.0.ledger, &self.0.node);
+    }
+}
+
+/// Checks that a node has accused none of its peers, which are all honest.
+pub(super) fn audit(ledger: &Ledger, node: &Node) {
+    let (counters, name) = (node.counters().protocol, node.name());
+    ledger.check("cluster: nobody misbehaves", counters.misbehaved == 0, || {
+        format!("{name} counts one")
+    });
+    let forged = counters.broadcast.forged;
+    ledger.check("cluster: no broadcast is forged", forged == 0, || {
+        format!("{name} counts {forged}")
+    });
+}
+
+pub(super) async fn program(ledger: Arc<Ledger>, number: usize, settings: Settings) -> Outcome {
+    let node = Node::start(ledger.plan.apply(settings)).await?;
+    let start = {
+        let mut records = ledger.records();
+        records.starts += 1;
+        records.starts
+    };
+    let member = Member { node, ledger, number, start };
+    let _audit = Audit(member.clone());
+    match member.begin().await {
+        Err(error) if member.is_running() => return Err(error),
+        _ => member.node.stopped().await,
+    }
+    Ok(())
+}
+
+impl Member {
+    async fn begin(&self) -> Outcome {
+        leases::begin(self).await?;
+        names::begin(self).await?;
+        servers::begin(self).await?;
+        streams::begin(self).await?;
+        messages::begin(self).await?;
+        let contact = |number| Contact::at(format!("h{number}:9000").parse().unwrap());
+        self.node.discover((0..3).map(contact).collect::<Vec<_>>()).detach();
+        Ok(())
+    }
+
+    /// Whether the machine is up, and its node is not stopping.
+    pub(super) fn is_running(&self) -> bool {
+        self.ledger.simulation.is_running(self.node.id())
+    }
+
+    /// Runs a part of the program as a process, so that it pauses and ends with its node.
+    pub(super) async fn spawn<T: Future<Output = ()> + Send + 'static>(
+        &self,
+        part: impl FnOnce(Self) -> T + Send + 'static,
+    ) -> Outcome<ProcessId> {
+        let run = |member, process| async move {
+            let _process = process;
+            part(member).await;
+        };
+        self.spawn_with(SpawnOptions::default(), run).await
+    }
+
+    pub(super) async fn spawn_with<T: Future<Output = ()> + Send + 'static>(
+        &self,
+        options: SpawnOptions,
+        part: impl FnOnce(Self, Process) -> T + Send + 'static,
+    ) -> Outcome<ProcessId> {
+        let member = self.clone();
+        Ok(self.node.spawn_with(options, |process| part(member, process)).await?)
+    }
+
+    /// The random numbers of one part of this program.
+    pub(super) fn random(&self, part: &str) -> Stream {
+        let subject = part.bytes().fold(u64::from(self.start), |sum, byte| {
+            sum.wrapping_mul(1_000_003).wrapping_add(byte.into())
+        });
+        Stream::new(self.ledger.simulation.seed(), Label::Application, subject)
+    }
+
+    /// Waits for about this many milliseconds. Returns whether the work goes on.
+    pub(super) async fn rest(&self, random: &mut Stream, millis: u64) -> bool {
+        pass(random.span(Duration::ZERO, Duration::from_millis(2 * millis))).await;
+        self.ledger.phase() != Phase::Over
+    }
+
+    /// Any other node.
+    pub(super) fn other(&self, random: &mut Stream) -> NodeId {
+        let names = &self.ledger.plan.names;
+        names[(self.number + 1 + random.below(names.len() - 1)) % names.len()].id()
+    }
+
+    /// A node that should be connected: any other in a mesh, otherwise a neighbor.
+    pub(super) fn peer(&self, random: &mut Stream) -> NodeId {
+        let peers = self.node.peers();
+        match self.ledger.plan.is_mesh || peers.is_empty() {
+            true => self.other(random),
+            false => peers[random.below(peers.len())],
+        }
+    }
+}
+
+/// A process that does nothing until it is ended.
+pub(super) async fn idle(node: &Node) -> Outcome<ProcessId> {
+    Ok(node.spawn(|mut process| async move { while process.receive().await.is_some() {} }).await?)
+}

@@ -1,0 +1,311 @@
+//! Acknowledged, ordered and causal messages, the newest value of a monotonic channel, and broadcasts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use partisan_tokio::{
+    Broadcast, Broadcasts, ChannelId, CommandError, Destination, Input, Instance, Mailbox, Node,
+    NodeId, Overflow, Process, ProcessName, SendError, SendOptions, SendReliable, SpawnOptions,
+};
+use tokio::time::Instant;
+
+use super::ledger::{Ledger, Phase};
+use super::member::Member;
+use super::{Outcome, SECOND};
+use crate::pass;
+
+/// The receiver of acknowledged messages.
+const ORDERS: &str = "orders";
+
+/// For each sender, the number of its last causal message that is known.
+type Clock = BTreeMap<Instance, usize>;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Acknowledged,
+    Ordered,
+    Causal,
+}
+
+/// A message of `send_reliable`. Its payload is its number.
+#[derive(Debug)]
+struct Order {
+    kind: Kind,
+    from: Instance,
+    to: NodeId,
+    sent: Instant,
+    /// What the sender knew, this message included.
+    past: Clock,
+    /// Until when it may have waited in its receiver's mailbox. `None` unless it was acknowledged.
+    read_by: Option<Instant>,
+    /// The starts that received it.
+    receivers: Vec<u32>,
+    is_overtaken: bool,
+}
+
+/// A broadcast. Its payload begins with its number.
+#[derive(Debug)]
+struct News {
+    origin: u32,
+    /// When `broadcast` returned `Ok`.
+    sent: Option<Instant>,
+    receivers: BTreeSet<u32>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    orders: Vec<Order>,
+    clocks: BTreeMap<Instance, Clock>,
+    /// The last ordered message of each sender that each start received.
+    last_ordered: BTreeMap<(Instance, u32), usize>,
+    /// When receivers ended, with whatever was in their mailboxes.
+    ends: Vec<(NodeId, Instant)>,
+    news: Vec<News>,
+    /// The last start of each node, and when it subscribed.
+    subscribers: BTreeMap<NodeId, (u32, Instant)>,
+}
+
+pub(super) async fn begin(member: &Member) -> Outcome {
+    let (node, broadcasts) = (&member.node, member.node.broadcasts("default", Overflow::Wait)?);
+    member.ledger.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
+    member.spawn(|member| hear(member, broadcasts)).await?;
+    member.spawn(announce).await?;
+    member.spawn(send_orders).await?;
+    if let Some(channel) = node.channel("level") {
+        let mailbox = node.register("level")?;
+        member.spawn(|member| read_levels(member, mailbox)).await?;
+        member.spawn(move |member| send_levels(member, channel)).await?;
+    }
+    let load_data = async |member: Member| {
+        pass(SECOND / 2).await;
+        let options = SpawnOptions::default().name(ProcessName::new(ORDERS).unwrap());
+        // This fails when the node stops.
+        let _ = member.spawn_with(options.mailbox(4, 1 << 20), take_orders).await;
+    };
+    member.spawn(load_data).await?;
+    Ok(())
+}
+
+async fn send_orders(member: Member) {
+    let mut random = member.random("orders");
+    while member.rest(&mut random, 1000).await {
+        let kind = [Kind::Acknowledged, Kind::Ordered, Kind::Causal, Kind::Causal][random.below(4)];
+        let to =
+            if kind == Kind::Causal { member.peer(&mut random) } else { member.other(&mut random) };
+        for _ in 0..if random.one_in(8) { 6 } else { 1 } {
+            // Causal messages overtake each other on different channels.
+            let is_second = kind != Kind::Ordered && random.one_in(2);
+            let channel = member.node.channel(if is_second { "second" } else { "default" });
+            send_order(&member, kind, to, channel.unwrap()).await;
+        }
+    }
+}
+
+async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId) {
+    let (node, ledger, from, sent) =
+        (&member.node, &member.ledger, member.node.instance(), Instant::now());
+    let number = {
+        let record = &mut ledger.records().messages;
+        let (number, mut past) = (record.orders.len(), Clock::new());
+        if kind == Kind::Causal {
+            let clock = record.clocks.entry(from).or_default();
+            clock.insert(from, number);
+            past.clone_from(clock);
+        }
+        let (read_by, receivers, is_overtaken) = (None, Vec::new(), false);
+        record.orders.push(Order { kind, from, to, sent, past, read_by, receivers, is_overtaken });
+        number
+    };
+    let order = SendReliable {
+        channel,
+        destination: Destination::name(ORDERS).unwrap(),
+        ordered: kind == Kind::Ordered,
+        label: (kind == Kind::Causal).then(|| node.label("room").unwrap()),
+        relay: kind != Kind::Causal && !ledger.plan.is_mesh,
+        ..SendReliable::new(to, postcard::to_allocvec(&number).unwrap())
+    };
+    let must_arrive = ledger.phase() == Phase::Healed && (ledger.plan.is_mesh || order.relay);
+    let (delivery, ledger) = (node.begin_reliable(order).await, ledger.clone());
+    tokio::spawn(async move {
+        let outcome = async { delivery?.await }.await;
+        // Only while nothing fails does a receiver read at once.
+        let wait = if ledger.has_lasted(&[Phase::Upgrade], sent) { SECOND } else { 60 * SECOND };
+        ledger.records().messages.orders[number].read_by =
+            outcome.is_ok().then(|| Instant::now() + wait);
+        if must_arrive {
+            let promise = match kind {
+                Kind::Causal => "causal: delivery recovers",
+                _ => "acknowledged: arrives while nothing fails",
+            };
+            let ends = [from.node, to].map(|node| ledger.name(node));
+            ledger.check(promise, outcome.is_ok(), || format!("{kind:?} {ends:?}: {outcome:?}"));
+        }
+    });
+}
+
+/// Notes the end of a receiver.
+struct Receiver(Member);
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.0.ledger.records().messages.ends.push((self.0.node.id(), Instant::now()));
+    }
+}
+
+fn take_orders(member: Member, mut process: Process) -> impl Future<Output = ()> {
+    // Outside the future, which a paused machine may never poll.
+    let receiver = Receiver(member);
+    async move {
+        let receiver = receiver;
+        while let Some(input) = process.receive().await {
+            if let Input::Message(message) = input {
+                on_order(&receiver.0, message.decode().unwrap());
+            }
+        }
+    }
+}
+
+fn on_order(member: &Member, number: usize) {
+    let (ledger, record) = (&member.ledger, &mut member.ledger.records().messages);
+    let order = &mut record.orders[number];
+    let is_first = !order.receivers.contains(&member.start);
+    ledger.check("acknowledged: once for each start", is_first, || describe(ledger, order));
+    order.receivers.push(member.start);
+    match order.kind {
+        Kind::Acknowledged => {}
+        Kind::Ordered => {
+            let last = record.last_ordered.entry((order.from, member.start)).or_default();
+            order.is_overtaken |= *last > number;
+            *last = number.max(*last);
+        }
+        Kind::Causal => {
+            let clock = record.clocks.entry(member.node.instance()).or_default();
+            order.is_overtaken |= clock.get(&order.from).is_some_and(|known| *known > number);
+            for (sender, number) in &order.past {
+                let known = clock.entry(*sender).or_default();
+                *known = (*number).max(*known);
+            }
+        }
+    }
+}
+
+fn describe(ledger: &Ledger, order: &Order) -> String {
+    let (from, to) = (ledger.name(order.from.node), ledger.name(order.to));
+    let at = ledger.simulation.elapsed() - order.sent.elapsed();
+    let outcome = if order.read_by.is_some() { "acknowledged" } else { "not acknowledged" };
+    format!("{:?} from {from} to {to}, sent at {at:?}, {outcome}", order.kind)
+}
+
+async fn send_levels(member: Member, channel: ChannelId) {
+    let (mut random, mut level) = (member.random("levels"), 0_u32);
+    while member.rest(&mut random, 1000).await {
+        level += 1;
+        let deadline = if random.one_in(4) { Duration::ZERO } else { SECOND };
+        let options = SendOptions::default().channel(channel).deadline(deadline);
+        let (to, options) = (member.peer(&mut random), options.destination("level").unwrap());
+        let sent = member.node.send(to, &(member.start, level), &options).await;
+        let is_refused = matches!(sent, Err(SendError::Command(CommandError::NotSupported(_))));
+        member.ledger.check("monotonic: `send` is supported", !is_refused, || format!("{sent:?}"));
+    }
+}
+
+async fn read_levels(member: Member, mut mailbox: Mailbox) {
+    let mut levels = BTreeMap::new();
+    while let Some(message) = mailbox.recv().await {
+        let (sender, level) = message.decode::<(u32, u32)>().unwrap();
+        let last = levels.insert(sender, level);
+        member.ledger.check("monotonic: never goes back", last <= Some(level), || {
+            format!("{level} after {last:?}")
+        });
+    }
+}
+
+async fn announce(member: Member) {
+    let mut random = member.random("broadcasts");
+    while member.rest(&mut random, 1000 * member.ledger.plan.names.len() as u64).await {
+        broadcast(&member.ledger, &member.node, member.start, 4).await;
+    }
+}
+
+async fn broadcast(ledger: &Ledger, node: &Node, origin: u32, length: usize) {
+    let number = {
+        let news = &mut ledger.records().messages.news;
+        news.push(News { origin, sent: None, receivers: BTreeSet::new() });
+        news.len() - 1
+    };
+    let mut payload = vec![0; length];
+    payload[..4].copy_from_slice(&(number as u32).to_le_bytes());
+    let sent = node.broadcast_bytes("default", Bytes::new(), payload.into()).await;
+    ledger.records().messages.news[number].sent = sent.is_ok().then(Instant::now);
+    let is_full = sent.as_ref().is_err_and(SendError::is_full);
+    ledger.check("broadcasts: wait for room", !is_full, || format!("{}: {sent:?}", node.name()));
+}
+
+async fn hear(member: Member, mut broadcasts: Broadcasts) {
+    while let Some(broadcast) = broadcasts.recv().await {
+        let Broadcast::Message(message) = broadcast else { continue };
+        let number = u32::from_le_bytes(message.payload()[..4].try_into().unwrap()) as usize;
+        let is_first = member.ledger.records().messages.news[number].receivers.insert(member.start);
+        let name = member.ledger.name(member.node.id());
+        member
+            .ledger
+            .check("broadcasts: once for each start", is_first, || format!("{number} on {name}"));
+    }
+}
+
+/// Many tasks of one node broadcast at once.
+pub(super) async fn crowd(ledger: &Ledger, node: &Node) {
+    let (origin, _) = ledger.records().messages.subscribers[&node.id()];
+    let task = async |_| {
+        for _ in 0..4 {
+            broadcast(ledger, node, origin, 8 << 10).await;
+        }
+    };
+    join_all((0..16).map(task)).await;
+}
+
+/// Checks what has arrived, after all messages had the time.
+pub(super) fn check_arrivals(ledger: &Ledger) {
+    let (nodes, record) = (ledger.nodes(), &ledger.records().messages);
+    for order in &record.orders {
+        if order.kind != Kind::Acknowledged && !order.receivers.is_empty() {
+            let promise = match order.kind {
+                Kind::Causal => "causal: after its past",
+                _ => "ordered: in the order of sending",
+            };
+            ledger.check(promise, !order.is_overtaken, || describe(ledger, order));
+        }
+        let Some(read_by) = order.read_by else { continue };
+        let ended = |(node, at): &(NodeId, Instant)| {
+            *node == order.to && (order.sent..=read_by).contains(at)
+        };
+        let is_explained = !order.receivers.is_empty() || record.ends.iter().any(ended);
+        ledger.check("acknowledged: means received", is_explained, || describe(ledger, order));
+    }
+    // A broadcast may be lost with its origin.
+    let lives = |news: &&News| record.subscribers.values().any(|(start, _)| *start == news.origin);
+    for node in nodes {
+        let (start, since) = record.subscribers[&node.id()];
+        let due = record
+            .news
+            .iter()
+            .filter(lives)
+            .filter(|news| news.sent > Some(since) && news.origin != start);
+        let missing: Vec<_> = due.filter(|news| !news.receivers.contains(&start)).collect();
+        let told = node.counters().protocol.broadcast.missed;
+        ledger.check(
+            "broadcasts: arrive, or the node is told",
+            missing.len() as u64 <= told,
+            || {
+                let ago = missing[0].sent.map(|sent| sent.elapsed());
+                format!(
+                    "{} misses {}, the first of {ago:?} ago; it was told of {told}",
+                    node.name(),
+                    missing.len()
+                )
+            },
+        );
+    }
+}

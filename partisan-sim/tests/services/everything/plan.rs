@@ -1,0 +1,81 @@
+//! The cluster of a run, as its seed draws it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use partisan_proto::config::{HyParViewConfig, ManagerConfig};
+use partisan_sim::draw::{Label, Stream};
+use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
+
+/// How long an acknowledged message is repeated. Short, so that ordinary faults outlast it.
+pub(super) const EXPIRY: Duration = Duration::from_secs(10);
+/// How many calls of one peer a node answers at a time.
+pub(super) const MAX_SERVED: usize = 256;
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) names: Vec<NodeName>,
+    /// Otherwise the manager is HyParView.
+    pub(super) is_mesh: bool,
+    /// The first nodes vote.
+    pub(super) voters: usize,
+    pub(super) lease_length: Duration,
+    /// Whether the singleton is a supervisor.
+    pub(super) has_supervised_singleton: bool,
+    keeps_state: bool,
+    lane_queue_bytes: usize,
+    config: Config,
+}
+
+impl Plan {
+    pub(super) fn draw(seed: u64, sizes: &Range<u64>, is_mesh: bool) -> Self {
+        let mut random = Stream::new(seed, Label::Size, 0);
+        let size = sizes.start as usize + random.below((sizes.end - sizes.start) as usize);
+        let name = |number| NodeName::new(&format!("n{number}@h{number}")).unwrap();
+        let mut text = format!(
+            "name = 'any'
+             config.calls.max_served = {MAX_SERVED}
+             config.delivery = {{ labels = ['room'], expire_after = '{EXPIRY:?}', causal_patience = '{:?}' }}
+             config.channels.default.parallelism = 1
+             config.channels.second.parallelism = {}\n",
+            2 * EXPIRY,
+            1 + random.below(2),
+        );
+        if random.one_in(3) {
+            text += "config.channels.level.monotonic = true";
+        }
+        let mut config = Settings::from_toml(&text).unwrap().config;
+        if Stream::new(seed, Label::Size, 1).one_in(2) {
+            // As full as the default limit is with a hundred times the messages.
+            config.delivery.max_waiting = 2;
+        }
+        if !is_mesh {
+            config.manager = ManagerConfig::from(HyParViewConfig::default());
+        }
+        Self {
+            names: (0..size).map(name).collect(),
+            is_mesh,
+            voters: if size >= 5 && random.one_in(2) { 5 } else { 3 },
+            lease_length: Duration::from_secs([3, 10][random.below(2)]),
+            has_supervised_singleton: random.one_in(2),
+            keeps_state: !random.one_in(4),
+            // A short queue is full more often.
+            lane_queue_bytes: if random.one_in(4) { 1 << 20 } else { 64 << 10 },
+            config,
+        }
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.names.iter().map(NodeName::id)
+    }
+
+    pub(super) fn lease_options(&self) -> LeaseOptions {
+        LeaseOptions::new(&self.names[..self.voters]).length(self.lease_length)
+    }
+
+    pub(super) fn apply(&self, mut settings: Settings) -> Settings {
+        settings.driver.lane_queue_bytes = self.lane_queue_bytes;
+        settings.state_dir = settings.state_dir.filter(|_| self.keeps_state);
+        settings.config(self.config.clone())
+    }
+}

@@ -1,0 +1,119 @@
+//! Streams between the nodes.
+
+use std::sync::LazyLock;
+
+use futures_util::future::join_all;
+use partisan_tokio::{CallOptions, Node, NodeId, ProcessName, StreamListener, StreamReader};
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+use super::ledger::{Ledger, Phase};
+use super::member::Member;
+use super::{Outcome, SECOND, check_waited};
+
+/// The longest stream.
+const LONGEST: usize = 400_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    /// Whether the receiver has confirmed each stream.
+    confirmed: Vec<bool>,
+}
+
+/// What a stream carries.
+fn content(number: usize, length: usize) -> &'static [u8] {
+    static BYTES: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..251).cycle().take(LONGEST + 251).collect());
+    &BYTES[number % 251..][..length]
+}
+
+fn listener_name() -> ProcessName {
+    ProcessName::new("files").unwrap()
+}
+
+pub(super) async fn begin(member: &Member) -> Outcome {
+    let listener = member.node.listen_for_streams(listener_name()).await?;
+    member.spawn(|member| accept(member, listener)).await?;
+    member.spawn(send_some).await?;
+    Ok(())
+}
+
+async fn accept(member: Member, mut listener: StreamListener) {
+    while let Some(stream) = listener.accept().await {
+        // This fails when the node stops.
+        let _ = member
+            .spawn(|member| async move {
+                drop(read(&member.ledger, stream).await.map(StreamReader::confirm))
+            })
+            .await;
+    }
+}
+
+/// Reads a stream to its end. The caller confirms it.
+pub(super) async fn read(ledger: &Ledger, mut stream: StreamReader) -> Outcome<StreamReader> {
+    let ((number, length), mut read) = (stream.header::<(usize, usize)>()?, Vec::new());
+    while let Some(piece) = stream.next().await? {
+        read.extend_from_slice(&piece);
+    }
+    let is_whole = read == content(number, length);
+    ledger.check("streams: an end means all was read", is_whole, || {
+        format!("{} of {length} bytes", read.len())
+    });
+    ledger.records().streams.confirmed[number] = true;
+    Ok(stream)
+}
+
+async fn send_some(member: Member) {
+    let (ledger, mut random) = (&member.ledger, member.random("streams"));
+    while member.rest(&mut random, 6000).await {
+        let channel = member.node.channel(["default", "second"][random.below(2)]).unwrap();
+        let (to, began) = ((member.peer(&mut random), listener_name()), Instant::now());
+        let options = CallOptions::default().channel(channel);
+        let sent = send(ledger, &member.node, to, random.below(100_000), options).await;
+        if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Healed], began) {
+            ledger
+                .check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
+        }
+    }
+}
+
+pub(super) async fn send(
+    ledger: &Ledger,
+    node: &Node,
+    to: (NodeId, ProcessName),
+    length: usize,
+    options: CallOptions,
+) -> Outcome {
+    let number = {
+        let confirmed = &mut ledger.records().streams.confirmed;
+        confirmed.push(false);
+        confirmed.len() - 1
+    };
+    let began = Instant::now();
+    let opened = node.open_stream(to, &(number, length), options.timeout(5 * SECOND)).await;
+    check_waited(
+        ledger,
+        "streams: opening waits for room",
+        opened.as_ref().err(),
+        began + 5 * SECOND,
+    );
+    let mut stream = opened?;
+    stream.write_all(content(number, length)).await?;
+    stream.finish().await?;
+    let is_confirmed = ledger.records().streams.confirmed[number];
+    ledger.check("streams: `finish` means confirmed", is_confirmed, || format!("stream {number}"));
+    Ok(())
+}
+
+/// Several workers copy long files on one channel.
+pub(super) async fn pool(ledger: &Ledger, from: &Node, to: NodeId) {
+    let options = CallOptions::default().channel(from.channel("second").unwrap());
+    let worker = async |_| {
+        for _ in 0..2 {
+            let sent = send(ledger, from, (to, listener_name()), LONGEST, options).await;
+            ledger
+                .check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
+        }
+    };
+    join_all((0..4).map(worker)).await;
+}
