@@ -59,7 +59,9 @@ fn a_pause_holds_a_whole_node_or_its_receivers() {
         let (node, peer) = (cluster.node(0), cluster.node(1));
         let counters = counters(&simulation, node).await?;
         assert_eq!(running(&counters).await, [true; 4]);
+        node.groups().await?;
         network.pause_receivers(node.id());
+        assert_eq!(node.groups().await, Ok(Vec::new()), "the servers of the node go on");
         assert_eq!(running(&counters).await, [false, false, true, true]);
         network.resume_receivers(node.id());
         network.pause(node.id());

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::Either;
+use partisan_proto::processes::groups::GROUP_SERVER;
+use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_proto::{NodeId, Serial};
 
 use super::SimulatedNetwork;
@@ -96,7 +98,10 @@ impl SimulatedNetwork {
     /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
     pub fn pause_receivers(&self, node: NodeId) {
         let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
-        let own = named.iter().filter(|(name, _)| !name.as_str().starts_with("partisan."));
+        let is_of_node = |name: &str| {
+            name.starts_with("partisan.") || [LEASE_SERVER, GROUP_SERVER].contains(&name)
+        };
+        let own = named.iter().filter(|(name, _)| !is_of_node(name.as_str()));
         self.change_pauses(node, |pauses| {
             pauses.of_receivers += 1;
             pauses.receivers = own.map(|(_, process)| process.serial).collect();
