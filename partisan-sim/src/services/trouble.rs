@@ -134,6 +134,10 @@ impl Simulation {
         }
         sleep_until(began + span).await;
         running.join_all().await;
+        // Not for `trouble`, whose seeds keep their runs.
+        if !more.is_empty() {
+            self.network().hasten();
+        }
     }
 
     /// Notes for the report that a fault strikes now.

@@ -232,6 +232,12 @@ impl SimulatedNetwork {
         self.wake();
     }
 
+    /// Lets all bytes that are on their way arrive now. Otherwise bytes that were sent on a slow
+    /// link keep its speed, and may block their connection long after the link is fast again.
+    pub fn hasten(&self) {
+        self.pipes().iter().for_each(|pipe| pipe.lock().hasten());
+    }
+
     /// Breaks all connections between two nodes. They can connect again at once.
     pub fn reset(&self, one: NodeId, other: NodeId) {
         let mut state = self.0.lock();

@@ -77,6 +77,13 @@ impl Pipe {
         self.from == host || self.to == host
     }
 
+    /// Lets what is on its way arrive now.
+    pub(super) fn hasten(&mut self) {
+        let now = Instant::now();
+        self.flying.iter_mut().for_each(|(at, _)| *at = now.min(*at));
+        self.wake();
+    }
+
     /// Breaks the connection. Both ends are told.
     pub(super) fn reset(&mut self) {
         self.is_reset = true;
