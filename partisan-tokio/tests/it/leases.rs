@@ -269,3 +269,26 @@ async fn many_leases_are_kept_and_given_back_together() {
         assert_eq!(voters.leases[1].holder(name).await, Ok(None));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its_end() {
+    let voters = Voters::start(5, 3).await;
+    let (node, last) = (voters.cluster.node(0), voters.cluster.node(2));
+    let trapping = partisan_tokio::SpawnOptions::default().trap_exit();
+    let mut holder = node.attach(trapping).await.unwrap();
+    let id = holder.id();
+    voters.leases[0].acquire("writer", id).await.unwrap();
+    let finish = async {
+        holder.receive().await.expect("the exit signal of the node");
+        assert!(node.ready().await.is_err());
+        // Longer than a lease, and shorter than the grace.
+        for _ in 0..80 {
+            pass(MOMENT).await;
+        }
+        assert_eq!(voters.leases[2].holder("writer").await, Ok(Some(id)));
+        drop(holder);
+    };
+    tokio::join!(node.shutdown(), finish);
+    assert_eq!(node.counters().named()["leases_lost"], 0);
+    voters.leases[2].acquire("writer", worker(last).await).await.unwrap();
+}

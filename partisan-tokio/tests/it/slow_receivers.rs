@@ -242,7 +242,7 @@ async fn a_node_that_stops_lets_supervisors_end_their_children_in_reverse_order(
     let tree = (0..5).fold(Supervisor::new(Strategy::OneForOne), |tree, number| {
         let ended = Arc::clone(&ended);
         let child = move || ServerProcess::new(Child(number, Arc::clone(&ended)));
-        tree.child(ChildSpec::new(&format!("child {number}"), child).trap_exit())
+        tree.child(ChildSpec::new(format!("child {number}"), child).trap_exit())
     });
     node.start_supervisor(tree).await.unwrap();
     node.shutdown().await;
