@@ -116,7 +116,7 @@ impl AsyncServer for Awaiter {
             3 => assert_eq!(calls.collect::<FuturesUnordered<_>>().count().await, 40),
             4 => tokio::select! {
                 biased;
-                () = cx.sleep(Duration::from_secs(3_600)) => unreachable!(),
+                () = cx.sleep(PAUSE * 1_000_000) => unreachable!(),
                 () = cx.sleep(PAUSE) => {}
             },
             5 => {

@@ -374,8 +374,11 @@ fn calls_wait_in_order_for_room_on_their_lane() {
 
     net.handle(0, Event::Drained { connection });
     net.settle();
-    let numbers = served(&mut net, 1).into_iter().map(|request| request.reply_to.request.number);
-    assert_eq!(numbers.collect::<Vec<_>>(), [1, 3]);
+    for request in served(&mut net, 1) {
+        reply(&mut net, 1, request.reply_to, "done");
+    }
+    net.settle();
+    assert_eq!(answers(&mut net, 0), [(1, Ok(bytes("done"))), (3, Ok(bytes("done")))]);
     assert!(!net.node(0).has_unsent_calls());
     assert_clean(&net);
 }
