@@ -291,6 +291,11 @@ impl Connections {
         match frame {
             Frame::Control(ControlMessage::Ping { id: ping }) => self.on_ping(cx, id, ping),
             Frame::Control(ControlMessage::Pong { id: ping }) => self.on_pong(cx, id, ping),
+            // The acceptor opens a connection first, and the dialer may still refuse its last step.
+            Frame::Refuse(refuse) if !id.is_dialled() => {
+                self.counters.refused_by_peer += 1;
+                self.close(cx, id, CloseReason::Refused(refuse.refusal), false);
+            }
             Frame::Hello(_) | Frame::Refuse(_) => {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
             }

@@ -198,13 +198,21 @@ fn the_spec_of_another_node_is_misbehavior() {
 }
 
 #[test]
+fn a_dialer_that_refuses_the_last_step_of_the_handshake_does_not_misbehave() {
+    let mut raw = Raw::open();
+    raw.say(Frame::Refuse(Refusal::NoSession.into()));
+    assert_eq!(raw.closed, [CloseReason::Refused(Refusal::NoSession)]);
+    assert_eq!(raw.net.node(0).counters().misbehaved, 0);
+    assert_eq!(raw.net.node(0).routes().peers().count(), 0);
+}
+
+#[test]
 fn each_breach_on_an_open_connection_closes_it() {
     let gossip = || Frame::Control(ControlMessage::Gossip(Gossip::Digest(Default::default())));
     let cases = [
         (app(), Misbehaviour::WrongChannel),
         (Raw::hello_with(|_| {}), Misbehaviour::HandshakeTwice),
         (Raw::confirm("raw@h"), Misbehaviour::HandshakeTwice),
-        (Frame::Refuse(Refusal::Cluster.into()), Misbehaviour::HandshakeTwice),
         (gossip(), Misbehaviour::OtherManager),
     ];
     for (frame, misbehaviour) in cases {
