@@ -209,6 +209,7 @@ impl Connections {
         let Some(peer) = self.peers.get_mut(slot.node) else {
             return;
         };
+        peer.moved_to = None;
         if slot.is_membership() {
             peer.dialling = id;
         } else if let Some(lane) = peer.session.as_mut().and_then(|session| session.lane_mut(slot))
@@ -399,9 +400,11 @@ impl Connections {
             Origin::ForContact(id) => {
                 Some(self.contacts.get(&id)?.target.addresses.as_slice().into())
             }
-            Origin::For(_) | Origin::Identify(_) | Origin::Accepted => {
-                Some(self.peers.get(spec.id())?.addresses())
+            Origin::For(_) => {
+                let peer = self.peers.get(spec.id())?;
+                Some(peer.moved_to.clone().unwrap_or_else(|| peer.addresses()))
             }
+            Origin::Identify(_) | Origin::Accepted => Some(self.peers.get(spec.id())?.addresses()),
         }
     }
 

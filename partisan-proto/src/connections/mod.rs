@@ -185,6 +185,8 @@ struct Peer {
     spec: Arc<NodeSpec>,
     /// Addresses at which the peer can be dialed, if its spec has none.
     fallback_addresses: Option<Arc<[Address]>>,
+    /// Where the present dial goes, if the peer has moved and it does not go to the known addresses.
+    moved_to: Option<Arc<[Address]>>,
     incarnation: Incarnation,
     last_epoch: Epoch,
     /// Without TLS, a connector proves one secret. This is the number of the one that the peer has,

@@ -69,7 +69,12 @@ impl Connections {
         let slot = Slot::membership(node);
         cx.timers.cancel(slot.timer());
         match self.open_to(cx, Origin::For(slot), addresses.clone()) {
-            Ok(id) => self.set_dialling(slot, Some(id)),
+            Ok(id) => {
+                self.set_dialling(slot, Some(id));
+                if let Some(peer) = self.peers.get_mut(node) {
+                    peer.moved_to = Some(addresses.clone());
+                }
+            }
             Err(error) => self.dial_failed(cx, slot, DialError::Open(error)),
         }
     }

@@ -94,6 +94,7 @@ impl Peer {
             lanes: false,
             spec,
             fallback_addresses: None,
+            moved_to: None,
             incarnation: instance.incarnation,
             last_epoch: Epoch(0),
             secret: 0,
