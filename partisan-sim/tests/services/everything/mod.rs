@@ -180,11 +180,14 @@ async fn bursts(ledger: &Ledger, random: &mut Stream) -> Outcome {
     Ok(())
 }
 
-/// Any node and its peers, of which there is at least one.
+/// Any node and its peers, of which there is at least one. Under HyParView these are its neighbors,
+/// since any other session is about to end.
 fn neighborhood(ledger: &Ledger, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
     let mut nodes = ledger.nodes();
     let node = nodes.remove(random.below(nodes.len()));
-    nodes.retain(|other| node.is_connected(other.id()));
+    let neighbors = node.neighbors();
+    let lasts = |id| ledger.plan.is_mesh || neighbors.iter().any(|neighbor| neighbor.node == id);
+    nodes.retain(|other| node.is_connected(other.id()) && lasts(other.id()));
     if nodes.is_empty() {
         Err(format!("{} is alone", node.name()).into())
     } else {
