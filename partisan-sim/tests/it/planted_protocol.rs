@@ -92,7 +92,7 @@ fn a_full_view_that_accepts_a_neighbor_is_found() {
 #[test]
 fn an_overlay_that_does_not_replace_neighbors_is_found() {
     let runs = overlay(&[Crash]);
-    find(Bug::NoPromotion, &runs, ViolationKind::Membership, &["crash", "crash"]);
+    find(Bug::NoPromotion, &runs, ViolationKind::Membership, &["crash", "crash", "crash"]);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_receiver_that_ignores_incarnations_is_found() {
 #[test]
 fn a_forgotten_causal_past_is_found() {
     let runs = mesh(3, Load::Processes, &[Clog]);
-    find(Bug::ForgetsCausalPast, &runs, ViolationKind::Causality, &["clog", "clog"]);
+    find(Bug::ForgetsCausalPast, &runs, ViolationKind::Causality, &["clog"]);
 }
 
 #[test]
