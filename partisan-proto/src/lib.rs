@@ -77,6 +77,7 @@
 //! | drive a node | [`Node`], [`NodeOptions`], [`Event`], [`Outbox`], [`Action`] |
 //! | ask something of it, and learn what happens | [`Command`], [`Answer`], [`Notification`] |
 //! | configure it | [`Config`], [`Channels`], [`config`] |
+//! | learn whether it has met its cluster | [`readiness`] |
 //! | restart it where it was | [`Snapshot`], [`Incarnation`] |
 //! | write a membership manager, or a strategy for the built-in one | [`Manager`], [`Context`], [`membership`] |
 //! | write servers, state machines, supervisors | [`processes::behaviour`] |
@@ -129,7 +130,7 @@ pub use messaging::broadcast::{BroadcastCounters, BroadcastTree};
 #[deprecated(note = "it is called `NodeOptions`")]
 #[doc(hidden)]
 pub use node::NodeOptions as Birth;
-pub use node::{Node, NodeOptions};
+pub use node::{Node, NodeOptions, readiness};
 #[cfg(feature = "cbor")]
 #[doc(inline)]
 pub use types::SelfDescribing;

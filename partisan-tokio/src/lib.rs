@@ -102,9 +102,9 @@ pub use processes::process::{
 };
 pub use processes::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
 pub use processes::{behaviour, process};
-pub use telemetry::HealthError;
 #[cfg(feature = "http")]
 pub use telemetry::http::{HttpOptions, HttpServer};
+pub use telemetry::{HealthError, ReadyGuard};
 pub use types::error::{NodeError, SendError, StartError};
 
 /// The protocol. Types in signatures of this crate that have no name here have one there.

@@ -295,6 +295,13 @@ impl ManagerConfig {
     pub fn is_full_mesh(&self) -> bool {
         matches!(self, Self::Pluggable(pluggable) if pluggable.strategy == StrategyConfig::Full)
     }
+
+    /// Whether the members of a node are a changing sample of the cluster, as under HyParView and
+    /// SCAMP. A node that stops being a member may then be running and still be in the cluster.
+    #[must_use]
+    pub fn has_partial_view(&self) -> bool {
+        matches!(self, Self::Pluggable(_) | Self::HyParView(_)) && !self.is_full_mesh()
+    }
 }
 
 impl From<HyParViewConfig> for ManagerConfig {

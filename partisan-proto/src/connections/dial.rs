@@ -347,6 +347,8 @@ impl Connections {
         dial.failures = dial.failures.saturating_add(1);
         let failures = dial.failures;
         cx.notify(Notification::DialFailed { node, error, failures });
+        let contact = dial.target.clone().into();
+        cx.notify(Notification::ContactDialFailed { contact, error, failures });
         cx.change(Change::ContactFailed { contact: id, error });
         self.dial_contact_later(cx, id, counted_failures(error, failures));
     }

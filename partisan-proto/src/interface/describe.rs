@@ -2,8 +2,9 @@
 
 use core::fmt;
 
+use crate::config::ManagerConfig;
 use crate::interface::{ExchangeOutcome, Notification};
-use crate::types::{NodeId, NodeName};
+use crate::types::{CloseReason, NodeId, NodeName};
 
 impl Notification {
     /// Describes the notification in words. `name_of` finds the names of nodes. A node for which it
@@ -22,7 +23,29 @@ impl Notification {
     where
         F: Fn(NodeId) -> Option<NodeName>,
     {
-        Description { notification: self, name_of }
+        Description { notification: self, name_of, is_partial: false }
+    }
+
+    /// As [`Notification::describe`], for a node with this manager. With a partial view, members come
+    /// and go while they stay in the cluster, and the words say so.
+    pub fn describe_under<F>(&self, manager: &ManagerConfig, name_of: F) -> impl fmt::Display
+    where
+        F: Fn(NodeId) -> Option<NodeName>,
+    {
+        Description { notification: self, name_of, is_partial: manager.has_partial_view() }
+    }
+
+    /// Whether the notification tells people nothing new. A peer that stays away is told of less and
+    /// less often, and a contact by its address.
+    #[must_use]
+    pub const fn is_repetition(&self) -> bool {
+        match self {
+            Self::DialFailed { node: None, .. } => true,
+            Self::DialFailed { failures, .. } | Self::ContactDialFailed { failures, .. } => {
+                !failures.is_power_of_two()
+            }
+            _ => false,
+        }
     }
 }
 
@@ -35,6 +58,8 @@ impl fmt::Display for Notification {
 struct Description<'a, F> {
     notification: &'a Notification,
     name_of: F,
+    /// Whether the node has a partial view.
+    is_partial: bool,
 }
 
 /// A node in a sentence: its name or its identifier.
@@ -60,6 +85,9 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
         match self.notification {
             Notification::MemberJoined { spec, incarnation } => {
                 write!(f, "{spec} is a member, incarnation {incarnation}")
+            }
+            Notification::MemberLeft { node } if self.is_partial => {
+                write!(f, "{} is out of this node's partial view", name(node))
             }
             Notification::MemberLeft { node } => write!(f, "{} left", name(node)),
             Notification::MemberForgotten { node } => {
@@ -113,6 +141,11 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::PeerTrusted { instance } => {
                 write!(f, "{} answers again", name(&instance.node))
             }
+            Notification::NodeDown { instance, reason: CloseReason::NotWanted, .. }
+                if self.is_partial =>
+            {
+                write!(f, "the session with {} is not needed any longer", name(&instance.node))
+            }
             Notification::NodeDown { instance, reason, .. } => {
                 write!(f, "{} is down: {reason}", name(&instance.node))
             }
@@ -129,6 +162,13 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
                 let node = maybe(node);
                 write!(f, "{node} cannot be reached: {error} ({failures} times so far)")
             }
+            Notification::ContactDialFailed { contact, error, failures } => {
+                f.write_str("the contact")?;
+                for (index, address) in contact.addresses.iter().enumerate() {
+                    write!(f, "{} {address}", if index == 0 { " at" } else { "," })?;
+                }
+                write!(f, " cannot be reached: {error} ({failures} times so far)")
+            }
             Notification::PeerRefused { node, refusal } => {
                 write!(f, "refused {}: {refusal}", maybe(node))
             }
@@ -137,6 +177,15 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             }
             Notification::EncryptionFailed { node, error } => {
                 write!(f, "closed a connection with {}: {error}", maybe(node))
+            }
+            Notification::TooManyPending { source } => {
+                f.write_str(
+                    "more than `connections.max_pending` connections wait in their handshake",
+                )?;
+                if let Some(source) = source {
+                    write!(f, ", the most from {source}")?;
+                }
+                f.write_str("; idle ones are closed to make room")
             }
             _ => self.messages(f),
         }

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::interface::ExchangeId;
+use crate::interface::{Contact, ExchangeId};
 use crate::types::{
     ChannelId, CloseReason, Duration, Epoch, HandlerId, Incarnation, Instance, JoinError,
     Misbehaviour, NodeId, NodeSpec, OpenError, ProcessId, ProcessName, Refusal, TlsError,
@@ -24,7 +24,9 @@ pub enum Notification {
         /// Its incarnation.
         incarnation: Incarnation,
     },
-    /// A node is not a member any longer, because it left or was removed.
+    /// A node is not a member any longer, because it left or was removed. With a
+    /// [partial view](crate::config::ManagerConfig::has_partial_view) it may just have made room for
+    /// another one.
     MemberLeft {
         /// The node.
         node: NodeId,
@@ -196,6 +198,22 @@ pub enum Notification {
         holder: ProcessId,
         /// Why the lease was lost.
         reason: LeaseLoss,
+    },
+    /// A dial of the contact of a join failed. This follows the [`DialFailed`](Self::DialFailed) of
+    /// that dial, and names the contact.
+    ContactDialFailed {
+        /// The contact, without the addresses of this node.
+        contact: Box<Contact>,
+        /// The reason.
+        error: DialError,
+        /// The number of failures in a row.
+        failures: u32,
+    },
+    /// More accepted connections are in their handshake than `connections.max_pending` allows, so the
+    /// node closes some of them. Told again only after a minute in which that did not happen.
+    TooManyPending {
+        /// The address with the most of these connections, if the driver names addresses.
+        source: Option<core::net::IpAddr>,
     },
 }
 

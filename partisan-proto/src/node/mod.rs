@@ -1,6 +1,7 @@
 //! The node: it owns the parts, passes events to them, and runs each step to its end.
 
 mod parts;
+pub mod readiness;
 mod services;
 mod transport;
 

@@ -4,9 +4,11 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use partisan_proto::readiness::Finding;
 use partisan_proto::{Address, Contact};
 use tokio::time::{sleep, timeout};
 
+use super::run::Progress;
 use super::{Discover, DiscoveryError, Found, MAX_FOUND};
 use crate::node::events::NodeEvent;
 use crate::node::shared::Shared;
@@ -24,7 +26,8 @@ const MAX_RETRY: Duration = Duration::from_secs(60);
 pub(super) async fn ask(
     mut provider: Box<dyn Discover>,
     shared: &Shared,
-    found: watch::Sender<Vec<Contact>>,
+    found: watch::Sender<Option<Vec<Contact>>>,
+    progress: &Progress,
 ) {
     let name = provider.name();
     let mut complaint = None;
@@ -36,9 +39,9 @@ pub(super) async fn ask(
                     tracing::info!(provider = name, "discovery works again");
                 }
                 retry = PAUSES.0;
-                let moved = |before: &mut Vec<Contact>| {
-                    let moved = *before != answer.contacts;
-                    *before = answer.contacts;
+                let moved = |before: &mut Option<Vec<Contact>>| {
+                    let moved = before.as_ref() != Some(&answer.contacts);
+                    *before = Some(answer.contacts);
                     moved
                 };
                 if found.send_if_modified(moved) {
@@ -47,9 +50,8 @@ pub(super) async fn ask(
                 sleep(answer.again.clamp(PAUSES.0, PAUSES.1)).await;
             }
             Err(error) => {
-                // Without contacts so far this tells that there are none.
-                found.send_if_modified(|before| before.is_empty());
                 let error = error.to_string();
+                progress.report(Finding::Failed(format!("{name}: {error}")));
                 if complaint.as_ref() != Some(&error) {
                     tracing::warn!(provider = name, error, "discovery failed; trying again");
                     shared.tell(NodeEvent::DiscoveryFailed {
@@ -70,8 +72,10 @@ async fn answer(provider: &mut Box<dyn Discover>) -> Result<Found, DiscoveryErro
     let asked = AssertUnwindSafe(async { provider.discover().await }).catch_unwind();
     let answer = timeout(PATIENCE, asked).await.map_err(|_| DiscoveryError::Slow)?;
     let Found { contacts, again } = answer.map_err(|_| DiscoveryError::Panicked)??;
+    // A fixed list is empty on the first node of a cluster. Any other source may just be late.
+    let is_first_node = contacts.is_empty() && again == Duration::MAX;
     let contacts = usable(contacts);
-    if contacts.is_empty() {
+    if contacts.is_empty() && !is_first_node {
         return Err(DiscoveryError::Empty);
     }
     Ok(Found { contacts, again })
@@ -134,6 +138,7 @@ mod tests {
         let asked = async |mut provider: Box<dyn Discover>| answer(&mut provider).await;
         assert!(matches!(asked(Box::new(Stuck)).await, Err(DiscoveryError::Slow)));
         assert!(matches!(asked(Box::new(Broken)).await, Err(DiscoveryError::Panicked)));
-        assert!(matches!(asked(Box::new(Vec::<Contact>::new())).await, Err(DiscoveryError::Empty)));
+        let undialable = vec![at("0.0.0.0:9000")];
+        assert!(matches!(asked(Box::new(undialable)).await, Err(DiscoveryError::Empty)));
     }
 }

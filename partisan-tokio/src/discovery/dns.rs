@@ -10,27 +10,30 @@ use hickory_resolver::config::{
 };
 use hickory_resolver::net::{NetError, runtime::TokioRuntimeProvider};
 use hickory_resolver::proto::rr::{Name, RData, Record};
+use hickory_resolver::system_conf::read_system_conf;
 use partisan_proto::{Address, Contact, Host};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
+use crate::connections::network::resolve::resolve;
 
 /// How many hosts of one service are looked up at a time.
 const MAX_LOOKUPS: usize = 16;
+/// How long an answer of the system waits for the lifetime of its records.
+const LIFETIME_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Finds nodes by a name in the domain name system: the addresses of a host, or the hosts and ports
 /// of a service.
 ///
-/// The name is looked up again when the lifetime of its records ends, but at least once in the
+/// A host name resolves as for every other program of the machine (`getent ahosts`), unless
+/// [`Dns::resolvers`] names others. The name is looked up again when the lifetime of its records ends, but at least once in the
 /// interval of [`Dns::every`].
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
     resolvers: Vec<SocketAddr>,
     every: Duration,
-    /// Created with the first lookup, and again after a failure, because the configuration of the
-    /// system may have changed.
-    resolver: Option<TokioResolver>,
 }
 
 /// The records to look up.
@@ -71,7 +74,7 @@ impl Dns {
     }
 
     const fn new(records: Records) -> Self {
-        Self { records, resolvers: Vec::new(), every: Duration::from_secs(10), resolver: None }
+        Self { records, resolvers: Vec::new(), every: Duration::from_secs(10) }
     }
 
     /// Asks these resolvers in place of those that the system is configured for. Names are then
@@ -89,10 +92,18 @@ impl Dns {
         self
     }
 
+    /// A resolver for one lookup, because the configuration of the system may change.
     fn open(&self) -> Result<TokioResolver, NetError> {
         let provider = TokioRuntimeProvider::default();
         let mut builder = if self.resolvers.is_empty() {
-            TokioResolver::builder(provider)?
+            let (mut config, mut options) =
+                read_system_conf().map_err(|error| error.to_string())?;
+            // As in the C library, the host's own domain counts only without a search list.
+            if !config.search.is_empty() {
+                config.domain = None;
+            }
+            options.use_hosts_file = ResolveHosts::Always;
+            TokioResolver::builder_with_config(config, provider).with_options(options)
         } else {
             let servers = self.resolvers.iter().copied().map(server).collect();
             let config = ResolverConfig::from_name_servers(servers);
@@ -107,28 +118,47 @@ impl Dns {
         builder.build()
     }
 
-    async fn find(&mut self) -> Result<Found, NetError> {
-        let resolver = match self.resolver.take() {
-            Some(resolver) => resolver,
-            None => self.open()?,
+    /// The addresses and their lifetime, or the failure in plain words.
+    async fn find(&self) -> Result<Answer, String> {
+        match &self.records {
+            Records::Host(name, port) if self.resolvers.is_empty() => {
+                self.ask_system(name, *port).await
+            }
+            _ => self.ask_resolvers().await.map_err(|error| reason(&error)),
+        }
+    }
+
+    async fn ask_resolvers(&self) -> Result<Answer, NetError> {
+        let resolver = self.open()?;
+        match &self.records {
+            Records::Host(name, port) => addresses(&resolver, name, *port).await,
+            Records::Service(name) => services(&resolver, name).await,
+        }
+    }
+
+    /// The system finds the addresses. It tells no lifetime, so that comes from the records, if they have
+    /// the same addresses.
+    async fn ask_system(&self, name: &str, port: u16) -> Result<Answer, String> {
+        let address = Address { host: Host::Name(name.into()), port };
+        let found = resolve(address).await.map_err(|error| error.to_string())?;
+        let found: BTreeSet<SocketAddr> = found.into_iter().collect();
+        let lifetime = match timeout(LIFETIME_PATIENCE, self.ask_resolvers()).await {
+            Ok(Ok((recorded, lifetime))) if recorded == found => lifetime,
+            _ => self.every,
         };
-        let (addresses, lifetime) = match &self.records {
-            Records::Host(name, port) => addresses(&resolver, name, *port).await?,
-            Records::Service(name) => services(&resolver, name).await?,
-        };
-        self.resolver = Some(resolver);
-        let contacts = addresses.into_iter().map(|address| Contact::at(address.into())).collect();
-        Ok(Found { contacts, again: lifetime.min(self.every) })
+        Ok((found, lifetime))
     }
 }
 
 impl Discover for Dns {
     fn discover(&mut self) -> Discovering<'_> {
         Box::pin(async move {
-            self.find().await.map_err(|error| {
+            let (addresses, lifetime) = self.find().await.map_err(|reason| {
                 let (Records::Host(name, _) | Records::Service(name)) = self.records.clone();
-                DiscoveryError::Lookup { name, reason: reason(&error) }
-            })
+                DiscoveryError::Lookup { name, reason }
+            })?;
+            let contacts = addresses.into_iter().map(|address| Contact::at(address.into()));
+            Ok(Found { contacts: contacts.collect(), again: lifetime.min(self.every) })
         })
     }
 

@@ -33,6 +33,10 @@
 //! node: one that is found no longer stays a member. It does not join nodes that have left the
 //! cluster, and it ends when this node leaves or is removed.
 //!
+//! The node is [ready](crate::Node::ready) once it has met a peer, or once the answers of all its
+//! providers have named only itself. A failure never counts, and an answer without contacts is a
+//! failure, except that of a list that never changes.
+//!
 //! An answer of a provider proves nothing: only a shared secret or certificates keep strangers out.
 
 mod ask;
@@ -62,7 +66,8 @@ pub const MAX_FOUND: usize = 1000;
 pub struct Found {
     /// All nodes that exist at present, as far as the provider knows. This node may be among them.
     pub contacts: Vec<Contact>,
-    /// When to ask again. At least a second and at most an hour passes.
+    /// When to ask again. At least a second and at most an hour passes. [`Duration::MAX`] says that the
+    /// answer never changes.
     pub again: Duration,
 }
 

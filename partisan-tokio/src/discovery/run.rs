@@ -1,10 +1,10 @@
 //! The task that asks a provider and joins what it finds.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use partisan_proto::readiness::{DiscoveryId, Finding};
 use partisan_proto::{Answer, Command, CommandError, Contact, Incarnation, NodeId, Notification};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -64,12 +64,15 @@ impl Node {
     /// # }
     /// ```
     pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
+        self.start_discovery(Box::new(provider), Progress::new(&self.shared))
+    }
+
+    fn start_discovery(&self, provider: Box<dyn Discover>, progress: Progress) -> Discovery {
         let joiner =
             Joiner { shared: Arc::clone(&self.shared), requests: self.requests.downgrade() };
         // Subscribed now, so that no event between this call and the start of the task is lost.
         let events = self.shared.subscribe();
-        let seeking = Seeking::new(Arc::clone(&self.shared));
-        let task = tokio::spawn(run(joiner, Box::new(provider), events, seeking));
+        let task = tokio::spawn(run(joiner, provider, events, progress));
         Discovery(Some(task.abort_handle()))
     }
 
@@ -78,56 +81,52 @@ impl Node {
     /// # Errors
     /// [`StartError::Discovery`] for a wrong name.
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
-        let providers = config.providers()?.into_iter();
-        Ok(providers.map(|provider| self.discover(provider)).collect())
+        let providers = config.providers()?;
+        // Readiness knows of all discoveries before the first one answers.
+        let all: Vec<_> = providers.iter().map(|_| Progress::new(&self.shared)).collect();
+        let start = |(provider, progress)| self.start_discovery(provider, progress);
+        Ok(providers.into_iter().zip(all).map(start).collect())
     }
 }
 
-/// Counts a discovery among those that have not found the cluster of the node yet. The node is not ready
-/// before.
-struct Seeking {
+/// Tells the readiness of the node what one discovery finds, and when it ends.
+pub(super) struct Progress {
     shared: Arc<Shared>,
-    is_counted: bool,
+    id: DiscoveryId,
 }
 
-impl Seeking {
-    fn new(shared: Arc<Shared>) -> Self {
-        shared.seeking.fetch_add(1, Ordering::Relaxed);
-        Self { shared, is_counted: true }
+impl Progress {
+    fn new(shared: &Arc<Shared>) -> Self {
+        Self { shared: Arc::clone(shared), id: shared.readiness.lock().begin_discovery() }
     }
 
-    fn set(&mut self, is_counted: bool) {
-        match (self.is_counted, is_counted) {
-            (false, true) => self.shared.seeking.fetch_add(1, Ordering::Relaxed),
-            (true, false) => self.shared.seeking.fetch_sub(1, Ordering::Relaxed),
-            _ => return,
-        };
-        self.is_counted = is_counted;
+    pub(super) fn report(&self, finding: Finding) {
+        self.shared.readiness.lock().on_finding(self.id, finding);
     }
 }
 
-impl Drop for Seeking {
+impl Drop for Progress {
     fn drop(&mut self) {
-        self.set(false);
+        self.shared.readiness.lock().end_discovery(self.id);
     }
 }
 
-async fn run(joiner: Joiner, provider: Box<dyn Discover>, events: EventStream, seeking: Seeking) {
-    let (answers, found) = watch::channel(Vec::new());
+async fn run(joiner: Joiner, provider: Box<dyn Discover>, events: EventStream, progress: Progress) {
+    let (answers, found) = watch::channel(None);
     let shared = Arc::clone(&joiner.shared);
     tokio::select! {
         biased;
-        () = ask(provider, &shared, answers) => {}
-        () = join_found(joiner, found, events, seeking) => {}
+        () = ask(provider, &shared, answers, &progress) => {}
+        () = join_found(joiner, found, events, &progress) => {}
     }
 }
 
 /// Joins contacts until the node has left its cluster or stopped.
 async fn join_found(
     joiner: Joiner,
-    mut found: watch::Receiver<Vec<Contact>>,
+    mut found: watch::Receiver<Option<Vec<Contact>>>,
     mut events: EventStream,
-    mut seeking: Seeking,
+    progress: &Progress,
 ) {
     let mut is_answered = false;
     let mut search = Search::default();
@@ -154,8 +153,10 @@ async fn join_found(
                     return;
                 }
                 let own = Arc::clone(&joiner.shared.published.load().view.spec);
-                is_answered = true;
-                search.update(&found.borrow_and_update(), &own, Instant::now());
+                if let Some(contacts) = &*found.borrow_and_update() {
+                    is_answered = true;
+                    search.update(contacts, &own, Instant::now());
+                }
             }
             Some(ended) = tried.join_next(), if !tried.is_empty() => {
                 if let Ok((contact, result)) = ended {
@@ -181,7 +182,9 @@ async fn join_found(
                 (contact, result)
             });
         }
-        seeking.set(!is_answered || search.has_strangers());
+        if is_answered {
+            progress.report(search.finding());
+        }
         look_at = search.wake_at().map_or(now + CHECK, |at| at.min(now + CHECK));
         if tried.len() >= MAX_TRIED {
             look_at = now + CHECK;

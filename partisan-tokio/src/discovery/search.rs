@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use partisan_proto::readiness::Finding;
 use partisan_proto::{
     Address, CommandError, Contact, JoinError, Member, NodeId, NodeSpec, Refusal,
 };
@@ -138,10 +139,16 @@ impl Search {
         Some(self.next.map_or(first, |next| first.max(next)))
     }
 
-    /// Whether there are contacts that this node has never met.
-    pub(super) fn has_strangers(&self) -> bool {
-        let mut states = self.contacts.iter().map(|(_, state)| state);
-        states.any(|state| matches!(state, State::Unknown { .. } | State::Tried { .. }))
+    /// What the contacts say about the cluster of this node.
+    pub(super) fn finding(&self) -> Finding {
+        let states = || self.contacts.iter().map(|(_, state)| state);
+        if states().any(|state| matches!(state, State::Unknown { .. } | State::Tried { .. })) {
+            Finding::Strangers
+        } else if states().all(|state| *state == State::Own) {
+            Finding::OnlyItself
+        } else {
+            Finding::Known
+        }
     }
 
     /// A join has ended.
@@ -276,6 +283,7 @@ mod tests {
         cluster.set_members(&[1, 2, 3, 4]);
         assert_eq!(cluster.next(), None);
         assert_eq!(cluster.search.wake_at(), None);
+        assert_eq!(cluster.search.finding(), Finding::Strangers, "two joins are under way");
     }
 
     #[test]
@@ -296,6 +304,7 @@ mod tests {
         let mut cluster = Cluster::new(&[9]);
         assert!(cluster.next().is_some());
         cluster.joined(9, timeout(Some(JoinError::Refused(Refusal::SelfConnection))));
+        assert_eq!(cluster.search.finding(), Finding::OnlyItself);
         cluster.now += REMEMBERED * 2;
         assert_eq!(cluster.next(), None);
     }

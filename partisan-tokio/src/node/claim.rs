@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,8 +23,8 @@ const CHECKSUM: Range<usize> = 10..42;
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
     /// The file stays locked while it is open. The operating system releases the lock when the
-    /// process ends in any way.
-    _lock: Option<File>,
+    /// process ends in any way. Empty while the file cannot be made.
+    lock: OnceLock<File>,
     /// The manager of this node; `None` when the application provides its own.
     manager: Option<&'static str>,
     /// Where the membership is stored.
@@ -42,7 +43,7 @@ impl Claim {
     ) -> Result<Self, StartError> {
         if disk.is_simulated() {
             // No other program uses this disk.
-            return Ok(Self { _lock: None, manager, disk });
+            return Ok(Self { lock: OnceLock::new(), manager, disk });
         }
         if let Some(directory) = file.parent() {
             // An error is ignored here: reading the membership reports it.
@@ -52,7 +53,7 @@ impl Claim {
         let end = Instant::now() + PATIENCE;
         loop {
             match try_lock(&path) {
-                Ok(Some(lock)) => return Ok(Self { _lock: Some(lock), manager, disk }),
+                Ok(Some(lock)) => return Ok(Self { lock: lock.into(), manager, disk }),
                 Ok(None) if Instant::now() >= end => {
                     let process = fs::read_to_string(&path).ok();
                     let process = process.and_then(|text| text.trim().parse().ok());
@@ -62,11 +63,28 @@ impl Claim {
                 // Storing the membership reports a directory that is not writable.
                 Err(error) => {
                     let path = path.display();
-                    tracing::warn!(%error, %path, "cannot lock; a second node is not noticed");
-                    return Ok(Self { _lock: None, manager, disk });
+                    tracing::warn!(%error, %path, "cannot lock; trying again before each write");
+                    return Ok(Self { lock: OnceLock::new(), manager, disk });
                 }
             }
         }
+    }
+
+    /// Takes the lock before a write, if the start could not, for example on a full disk.
+    ///
+    /// # Errors
+    /// When another node has taken the lock meanwhile.
+    pub(crate) fn renew(&self, file: &Path) -> io::Result<()> {
+        if self.disk.is_simulated() || self.lock.get().is_some() {
+            return Ok(());
+        }
+        match try_lock(&file.with_extension("lock")) {
+            Ok(Some(lock)) => drop(self.lock.set(lock)),
+            Ok(None) => return Err(io::Error::other("another node of this name has locked it")),
+            // Some file systems have no locks. The write reports every other cause.
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Writes the name of the manager that wrote this membership into a file beside it.
@@ -102,8 +120,8 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
     let Some(mut file) = open_locked(path)? else {
         return Ok(None);
     };
-    file.set_len(0)?;
-    file.write_all(format!("{}\n", std::process::id()).as_bytes())?;
+    // The identifier only improves an error message. The lock holds without it, as on a full disk.
+    let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
     Ok(Some(file))
 }
 
@@ -134,4 +152,23 @@ fn open_locked(path: &Path) -> io::Result<Option<File>> {
 #[cfg(not(any(unix, windows)))]
 fn open_locked(path: &Path) -> io::Result<Option<File>> {
     OpenOptions::new().write(true).create(true).truncate(false).open(path).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn of_two_nodes_that_started_without_the_lock_only_one_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("membership.state");
+        let obstacle = file.with_extension("lock");
+        fs::create_dir(&obstacle).unwrap();
+        let first = Claim::new(Disk::default(), &file, None).await.unwrap();
+        let second = Claim::new(Disk::default(), &file, None).await.unwrap();
+        fs::remove_dir(&obstacle).unwrap();
+        first.renew(&file).unwrap();
+        assert!(second.renew(&file).unwrap_err().to_string().contains("another node"));
+        first.renew(&file).unwrap();
+    }
 }

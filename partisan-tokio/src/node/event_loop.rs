@@ -364,7 +364,8 @@ impl EventLoop {
             Request::Command(command, reply) => self.command(command, reply),
             Request::Calls(reply) => drop(reply.send(self.calls())),
             Request::Status(peers, reply) => {
-                drop(reply.send(Status::of(&self.core, self.calls(), peers)));
+                let (calls, readiness) = (self.calls(), self.shared.readiness.lock());
+                drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
             Request::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
             Request::Views(reply) => drop(reply.send(self.core.views())),

@@ -37,6 +37,18 @@ pub enum NodeEvent {
     /// This subscriber was too slow and missed this many events. The current state is available
     /// from [`Node::members`](crate::Node::members) and similar methods.
     Missed(u64),
+    /// The certificate of this node needs attention: it expires soon, has expired or is revoked, or its
+    /// files cannot be read again.
+    CertificateWarning {
+        /// What is wrong, and what to do.
+        text: String,
+    },
+    /// The HTTP port has too many connections, so the node closes idle ones. Told again only after a
+    /// minute in which that did not happen.
+    TooManyHttpConnections {
+        /// The address with the most connections.
+        source: std::net::IpAddr,
+    },
 }
 
 /// The events of a node since the subscription. A slow subscriber misses the oldest events and is

@@ -71,7 +71,7 @@ impl EventLoop {
             }
             Action::Notify(notification) => {
                 self.log(&notification);
-                self.shared.company.observe(&notification, self.core.instance().incarnation);
+                self.shared.readiness.lock().on_notification(&self.core, &notification);
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
                     self.shared.answerers.exchange_over(handler, exchange);
                 }
@@ -134,22 +134,26 @@ impl EventLoop {
         subscriptions.unreceived.fetch_add(missed + u64::from(nobody), Ordering::Relaxed);
     }
 
-    /// Logs a notification, and learns the names in it. Failed dials repeat, so they are logged
-    /// only at a level that is off by default.
+    /// Logs a notification, and learns the names in it. Failed dials of members repeat, so they are
+    /// logged only at a level that is off by default.
     fn log(&self, notification: &Notification) {
         if let Notification::MemberJoined { spec, .. } | Notification::NodeUp { spec, .. } =
             notification
         {
             self.shared.names.learn(spec.name());
         }
-        let told = notification.describe(|node| self.shared.name_of(node));
+        let told = self.shared.describe(notification);
         match notification {
             Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
                 tracing::error!(target: CLUSTER, "{told}")
             }
+            Notification::ContactDialFailed { .. } if !notification.is_repetition() => {
+                tracing::warn!(target: CLUSTER, "{told}");
+            }
             Notification::Removed { .. }
             | Notification::BroadcastsMissed { .. }
             | Notification::EncryptionFailed { .. }
+            | Notification::TooManyPending { .. }
             | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{told}"),
             Notification::MemberJoined { .. }
             | Notification::MemberLeft { .. }

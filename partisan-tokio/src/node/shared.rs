@@ -1,14 +1,16 @@
 //! The state that the event loop and all handles of a node share.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use partisan_proto::readiness::Readiness;
 use partisan_proto::wire::PartitionId;
 use partisan_proto::{
     Config, ConnectionId, ConnectionInfo, Counters, Instance, Instant, Member, NodeId, NodeName,
-    NodeSpec, ProcessId, Routes, Serial,
+    NodeSpec, Notification, ProcessId, Routes, Serial,
 };
 use tokio::sync::broadcast;
 
@@ -25,7 +27,7 @@ use crate::node::store::{Recovered, StoreFailures};
 use crate::node::tags::Tags;
 use crate::processes::process::{OperationSender, ProcessState};
 use crate::processes::rpc::Functions;
-use crate::telemetry::{Company, Traffic};
+use crate::telemetry::Traffic;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -193,9 +195,9 @@ pub(crate) struct Shared {
     pub(crate) counters: DriverCounters,
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
-    pub(crate) company: Company,
-    /// How many discoveries have not found the cluster of the node yet.
-    pub(crate) seeking: AtomicUsize,
+    pub(crate) readiness: Mutex<Readiness>,
+    /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
+    pub(crate) ready_guards: Arc<()>,
     pub(crate) recovered: Option<Recovered>,
     pub(crate) names: Names,
     pub(crate) erlang: Arc<ErlangConnections>,
@@ -222,6 +224,10 @@ impl Shared {
             let found = published.view.members.iter().find(|member| member.spec.id() == node);
             found.map(|member| member.spec.name().clone())
         })
+    }
+
+    pub(crate) fn describe(&self, notification: &Notification) -> impl fmt::Display {
+        notification.describe_under(&self.config.manager, |node| self.name_of(node))
     }
 
     /// The serial number for a new process.

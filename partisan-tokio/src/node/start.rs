@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use partisan_proto::readiness::Readiness;
 use partisan_proto::types::{Bounded, Seed};
 use partisan_proto::{
     Address, Config, ConfigError, Counters, Incarnation, Instance, Instant, Manager, NodeOptions,
@@ -32,14 +33,13 @@ use crate::messaging::reliable::Intake;
 use crate::node::Node;
 use crate::node::claim::Claim;
 use crate::node::event_loop::{EventLoop, Store};
-use crate::node::events::NodeEvent;
+use crate::node::events::{EventStream, NodeEvent};
 use crate::node::names::Names;
 use crate::node::shared::{DriverCounters, Published, Shared, View};
 use crate::node::store::{self, Loaded};
 use crate::processes::process::{OperationSender, Order, ProcessState};
 use crate::processes::rpc::Functions;
 use crate::security::{self, Security};
-use crate::telemetry::Company;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -56,6 +56,15 @@ impl Node {
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
+        Ok(Self::start_with_events(settings).await?.0)
+    }
+
+    /// As [`Node::start`], and returns all events since the start. [`Node::events`] may come too late
+    /// for the first ones: a node dials its stored members and begins its discovery at once.
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing of the node is left running then.
+    pub async fn start_with_events(settings: Settings) -> Result<(Self, EventStream), StartError> {
         Self::start_as(settings, true, |_| Ok(None)).await
     }
 
@@ -86,14 +95,14 @@ impl Node {
         settings: Settings,
         manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
-        Self::start_as(settings, false, |birth| manager(birth).map(Some)).await
+        Ok(Self::start_as(settings, false, |birth| manager(birth).map(Some)).await?.0)
     }
 
     async fn start_as(
         settings: Settings,
         built_in: bool,
         manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
-    ) -> Result<Self, StartError> {
+    ) -> Result<(Self, EventStream), StartError> {
         settings.validate()?;
         let security = security::prepare(&settings).await?;
         let file = settings.state_dir.as_deref();
@@ -128,7 +137,7 @@ impl Node {
         let warnings = settings.warnings();
         let discovery = settings.driver.discovery.clone();
         let state = file.map(|file| (file, claim));
-        let node = run(settings, birth, recovered, listeners, state, security)?;
+        let (node, events) = run(settings, birth, recovered, listeners, state, security)?;
         tracing::info!(node = %node.spec(), "started");
         for warning in warnings {
             tracing::warn!("{warning}");
@@ -136,7 +145,7 @@ impl Node {
         for discovery in node.discover_all(&discovery)? {
             discovery.detach();
         }
-        Ok(node)
+        Ok((node, events))
     }
 }
 
@@ -193,12 +202,12 @@ fn run(
     listeners: Vec<Listener>,
     state: Option<(PathBuf, Claim)>,
     security: Option<Security>,
-) -> Result<Node, ConfigError> {
+) -> Result<(Node, EventStream), ConfigError> {
     // Each line that the node and its processes log names the node: a program may run several.
     let _speaks = tracing::error_span!("partisan", name = %settings.name).entered();
     let Settings { config, driver, .. } = settings;
     let config = Arc::new(config);
-    let company = Company::new(&birth);
+    let readiness = Readiness::new(&birth);
     let mut out = Outbox::default();
     let mut core =
         partisan_proto::Node::start(Instant::ZERO, birth, Arc::clone(&config), &mut out)?;
@@ -217,7 +226,7 @@ fn run(
     let store = state.map(|(file, claim)| keep(file, claim, &counters, &told));
     let warning = warn_of_loopback(Arc::clone(core.spec()), told.subscribe());
     let shared =
-        Arc::new(share(config, &driver, &core, recovered, company, counters, told, operations));
+        Arc::new(share(config, &driver, &core, recovered, readiness, counters, told, operations));
     let around = Arc::new(Surroundings {
         max_frame: shared.config.connections.max_frame,
         mailboxes: Arc::clone(&shared.mailboxes),
@@ -242,12 +251,13 @@ fn run(
     let (id, order) = (core.instance().node, Order::default());
     let (shared_here, around_here) = (Arc::clone(&shared), Arc::clone(&around));
     let node = Node { id, shared: shared_here, requests, around: around_here, order };
+    let first_events = node.events();
     let event_loop = EventLoop::new(core, out, shared, around, helpers, store, weak);
     let running = event_loop.run(events_received, requests_received, told_by_processes);
     let network = node.around.config.network.as_ref();
     network.inspect(|network| network.on_start(&node));
     tokio::spawn(pausable(network, id, TaskKind::Node, running.in_current_span()));
-    Ok(node)
+    Ok((node, first_events))
 }
 
 /// Starts the task that stores the membership.
@@ -276,7 +286,7 @@ fn share(
     driver: &DriverConfig,
     core: &partisan_proto::Node,
     recovered: Option<store::Recovered>,
-    company: Company,
+    readiness: Readiness,
     counters: DriverCounters,
     told: broadcast::Sender<NodeEvent>,
     operations: OperationSender,
@@ -305,8 +315,8 @@ fn share(
         counters,
         protocol_counters: Mutex::new(Counters::default()),
         traffic: Arc::default(),
-        company,
-        seeking: AtomicUsize::new(0),
+        readiness: Mutex::new(readiness),
+        ready_guards: Arc::default(),
         recovered,
         names: Names::of(&core.members()),
         erlang: Arc::default(),

@@ -172,7 +172,8 @@ pub(crate) async fn write_latest(
             let claim = Arc::clone(&claim);
             let is_simulated = claim.disk.is_simulated();
             let write = move || {
-                let result = replace(&target, &claim.disk, &bytes);
+                let result =
+                    claim.renew(&target).and_then(|()| replace(&target, &claim.disk, &bytes));
                 if result.is_ok() {
                     claim.sign(&target, &bytes);
                 }

@@ -126,13 +126,7 @@ impl Node {
     /// Waits for the first session of a node that looks for its cluster.
     async fn await_cluster(&self) {
         let has_peer = |view: &View| view.routes().peers().next().is_some();
-        if self.shared.protocol_counters.lock().sessions > 0 {
-            return;
-        }
-        let view = self.view();
-        let seeks = self.shared.seeking.load(Ordering::Relaxed) > 0
-            || self.shared.company.is_lost(view.instance.incarnation, &self.shared.config)
-            || self.joins().await.is_ok_and(|joins| !joins.is_empty());
+        let seeks = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
         if seeks && self.wait_until(NAME_PATIENCE, has_peer).await.is_ok() {
             // The event loop answers after it has told the group server of the session.
             _ = self.joins().await;

@@ -1,13 +1,12 @@
 //! Whether a node does its work.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::config::{ManagerConfig, StrategyConfig};
-use partisan_proto::{CloseReason, Config, Incarnation, NodeOptions, Notification};
+use partisan_proto::readiness::NotReady;
 use thiserror::Error;
 
-use super::sample::Sample;
+use super::sample::{Sample, Status};
 use crate::node::Node;
 
 /// Why a node is not healthy, or not ready.
@@ -39,6 +38,32 @@ pub enum HealthError {
         /// The time until it votes.
         left: Duration,
     },
+    /// The node is connected to no other node, and one of its discoveries has only failed so far.
+    #[error("the node is alone, and its discovery fails: {reason}")]
+    NotDiscovered {
+        /// The provider, and its last error.
+        reason: String,
+    },
+    /// The application holds a [`ReadyGuard`].
+    #[error("the node is still starting")]
+    Starting,
+}
+
+impl HealthError {
+    fn of(reason: &NotReady) -> Self {
+        match reason {
+            NotReady::NotDiscovered(reason) => Self::NotDiscovered { reason: reason.clone() },
+            NotReady::NotVoting(left) => Self::NotVoting { left: *left },
+            _ => Self::Alone,
+        }
+    }
+}
+
+/// Keeps a node from being ready until it is dropped: see [`Node::delay_ready`].
+#[derive(Debug)]
+#[must_use = "the node may be ready as soon as this is dropped"]
+pub struct ReadyGuard {
+    _count: Arc<()>,
 }
 
 impl Node {
@@ -54,24 +79,38 @@ impl Node {
         Sample::take(self).await.health()
     }
 
-    /// Whether the node is ready for the traffic of its application: it answers, and it was connected
-    /// to its cluster at least once since its start, if it has one. A node that was ready stays so
-    /// when it loses its cluster. A voter of [leases](Node::leases) is not ready until it votes, and no
-    /// node is ready once it has begun to stop.
+    /// Whether the node is ready for the traffic of its application: it answers, and it has met its
+    /// cluster, if it has one. A node with discovery is ready once it has met a peer, or once its lookups
+    /// have named only itself; a failed lookup never counts. A node that has met its cluster stays ready
+    /// when it loses it. A voter of [leases](Node::leases) is not ready until it votes, and no node is
+    /// ready once it has begun to stop.
     ///
     /// # Errors
     /// [`HealthError`].
     pub async fn ready(&self) -> Result<(), HealthError> {
         Sample::take(self).await.ready()
     }
+
+    /// Whether the event loop of the node answers within a second. A restart can help a node for which
+    /// this fails again and again.
+    ///
+    /// # Errors
+    /// [`HealthError`] `Unresponsive` or `Stopped`.
+    pub async fn live(&self) -> Result<(), HealthError> {
+        Sample::take(self).await.status().map(drop)
+    }
+
+    /// Keeps the node from being [ready](Node::ready) while the guard lives. A node that has no contact
+    /// and no discovery yet is a cluster of one, and ready. So take a guard before probes can reach the
+    /// node, and drop it after [`Node::join`] or [`Node::discover`].
+    pub fn delay_ready(&self) -> ReadyGuard {
+        ReadyGuard { _count: Arc::clone(&self.shared.ready_guards) }
+    }
 }
 
 impl Sample {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
-        self.answers()?;
-        if self.is_alone() {
-            return Err(HealthError::Alone);
-        }
+        self.status()?.company.as_ref().map_err(HealthError::of)?;
         match &self.not_stored {
             Some(error) => Err(HealthError::NotStored { error: error.clone() }),
             None => Ok(()),
@@ -79,77 +118,21 @@ impl Sample {
     }
 
     pub(crate) fn ready(&self) -> Result<(), HealthError> {
-        self.answers()?;
+        let status = self.status()?;
         if self.is_stopping {
             return Err(HealthError::Stopped);
         }
-        let was_connected = self.counters.protocol.sessions > 0;
-        if self.is_alone() && !was_connected {
-            return Err(HealthError::Alone);
+        if self.is_starting {
+            return Err(HealthError::Starting);
         }
-        match self.status.as_ref().and_then(|status| status.votes_from) {
-            Some(from) if from > self.uptime => {
-                Err(HealthError::NotVoting { left: from - self.uptime })
-            }
-            _ => Ok(()),
-        }
+        status.ready.as_ref().map_err(HealthError::of).copied()
     }
 
-    fn answers(&self) -> Result<(), HealthError> {
-        match self.status {
-            Some(_) => Ok(()),
+    const fn status(&self) -> Result<&Status, HealthError> {
+        match &self.status {
+            Some(status) => Ok(status),
             None if self.stopped => Err(HealthError::Stopped),
             None => Err(HealthError::Unresponsive),
         }
-    }
-
-    fn is_alone(&self) -> bool {
-        let joins = self.status.as_ref().is_some_and(|status| status.joins > 0);
-        let seeks = joins || self.is_seeking;
-        let expects_others = self.view.members.len() > 1 || seeks || self.lost_company;
-        expects_others && self.view.routes().peers().next().is_none()
-    }
-}
-
-/// Remembers whether a node has lost its last peer without a leave. Managers with partial views
-/// forget unreachable members, so the list of members alone does not tell.
-#[derive(Debug, Default)]
-pub(crate) struct Company {
-    /// The incarnation that lost a peer, or 0.
-    lost_in: AtomicU64,
-}
-
-impl Company {
-    /// A node that remembers others from before its start expects to find them.
-    pub(crate) fn new(options: &NodeOptions) -> Self {
-        let me = options.spec.id();
-        let entries = options.snapshot.iter().flat_map(|snapshot| &snapshot.entries);
-        let mut others = entries.filter(|entry| entry.node != me && entry.presence.is_some());
-        let lost_in = others.next().map_or(0, |_| options.incarnation.0);
-        Self { lost_in: AtomicU64::new(lost_in) }
-    }
-
-    pub(crate) fn observe(&self, notification: &Notification, incarnation: Incarnation) {
-        let lost_in = match notification {
-            Notification::NodeUp { .. } => 0,
-            Notification::NodeDown { reason, .. }
-                if *reason == CloseReason::Stopped || !reason.is_on_purpose() =>
-            {
-                incarnation.0
-            }
-            _ => return,
-        };
-        self.lost_in.store(lost_in, Ordering::Relaxed);
-    }
-
-    /// Whether the present incarnation has lost its company. Always false for managers that list
-    /// every member, reachable or not.
-    pub(crate) fn is_lost(&self, incarnation: Incarnation, config: &Config) -> bool {
-        let lists_all = match &config.manager {
-            ManagerConfig::Pluggable(pluggable) => pluggable.strategy == StrategyConfig::Full,
-            ManagerConfig::HyParView(_) => false,
-            _ => true,
-        };
-        !lists_all && self.lost_in.load(Ordering::Relaxed) == incarnation.0
     }
 }

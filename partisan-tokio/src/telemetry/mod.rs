@@ -15,7 +15,6 @@ mod sample;
 mod text;
 mod traffic;
 
-pub(crate) use health::Company;
-pub use health::HealthError;
+pub use health::{HealthError, ReadyGuard};
 pub(crate) use sample::Status;
 pub(crate) use traffic::{Amount, Traffic};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use partisan_proto::readiness::{NotReady, Readiness};
 use partisan_proto::{ChannelId, ChannelName, Config, Instant, NodeId, PeerInfo};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -38,9 +38,8 @@ pub(crate) struct Sample {
     pub(crate) is_stopping: bool,
     /// Why the membership cannot be stored.
     pub(crate) not_stored: Option<String>,
-    pub(crate) lost_company: bool,
-    /// Whether a discovery has not found the cluster of the node yet.
-    pub(crate) is_seeking: bool,
+    /// Whether a [`ReadyGuard`](crate::ReadyGuard) exists.
+    pub(crate) is_starting: bool,
 }
 
 /// Another node, as this one sees it.
@@ -72,25 +71,37 @@ pub(crate) struct Status {
     pub(crate) joins: usize,
     /// Calls of this node that wait for an answer, and requests that it has to answer.
     pub(crate) calls: (usize, usize),
-    /// The uptime from which the node votes on leases, if it is a voter.
-    pub(crate) votes_from: Option<Duration>,
+    pub(crate) ready: Result<(), NotReady>,
+    pub(crate) company: Result<(), NotReady>,
+    /// Whether the node looks for its first peer.
+    pub(crate) is_seeking: bool,
 }
 
 impl Status {
     pub(crate) fn of(
         core: &partisan_proto::Node,
+        readiness: &Readiness,
+        now: Instant,
         calls: (usize, usize),
         peers: Vec<NodeId>,
     ) -> Self {
         let peers = peers.into_iter().filter_map(|id| Some((id, core.peer(id)?)));
-        let votes_from = core.votes_from().map(|at| at.since(Instant::ZERO));
-        Self { peers: peers.collect(), joins: core.joins().len(), calls, votes_from }
+        Self {
+            peers: peers.collect(),
+            joins: core.joins().len(),
+            calls,
+            ready: readiness.check_ready(core, now),
+            company: readiness.check_company(core),
+            is_seeking: readiness.is_seeking(core),
+        }
     }
 }
 
 impl Sample {
     pub(crate) async fn take(node: &Node) -> Self {
         let shared = &node.shared;
+        // Before the status: the guard is dropped after the joins have begun.
+        let is_starting = Arc::strong_count(&shared.ready_guards) > 1;
         let view = node.view();
         let config = Arc::clone(&shared.config);
         let connected = view.routes().peers().map(|peer| peer.instance.node);
@@ -99,7 +110,7 @@ impl Sample {
         others.sort_unstable();
         others.dedup();
         others.retain(|id| *id != node.id());
-        let (status, stopped) = match timeout(PATIENCE, ask(node, others.clone())).await {
+        let (status, stopped) = match timeout(PATIENCE, node.status(others.clone())).await {
             Ok(Ok(status)) => (Some(status), false),
             Ok(Err(_)) => (None, true),
             Err(_) => (None, false),
@@ -118,8 +129,7 @@ impl Sample {
             stopped,
             is_stopping: shared.is_stopping(),
             not_stored: shared.counters.persist_failures.last.lock().clone(),
-            lost_company: shared.company.is_lost(view.instance.incarnation, &config),
-            is_seeking: shared.seeking.load(Ordering::Relaxed) > 0,
+            is_starting,
             view,
             config,
         }
@@ -131,10 +141,13 @@ impl Sample {
     }
 }
 
-async fn ask(node: &Node, others: Vec<NodeId>) -> Result<Status, NodeError> {
-    let (reply, answer) = oneshot::channel();
-    node.ask(Request::Status(others, reply)).await?;
-    answer.await.map_err(|_| NodeError::Stopped)
+impl Node {
+    /// Asks the event loop about the node and these peers.
+    pub(crate) async fn status(&self, peers: Vec<NodeId>) -> Result<Status, NodeError> {
+        let (reply, answer) = oneshot::channel();
+        self.ask(Request::Status(peers, reply)).await?;
+        answer.await.map_err(|_| NodeError::Stopped)
+    }
 }
 
 fn peers(

@@ -1,11 +1,13 @@
 //! Nodes that know no other node at first, and find each other by names and files.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::process::Command;
 
-use partisan_tokio::discovery::{ContactFile, Dns};
+use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Dns};
 use partisan_tokio::{
-    Contact, DiscoveryConfig, HealthError, Node, NodeEvent, Notification, Settings, View,
+    Contact, DiscoveryConfig, HealthError, Node, NodeEvent, Notification, Settings,
+    SimulatedNetwork, View,
 };
 
 use crate::support::dns::DnsServer;
@@ -98,6 +100,49 @@ async fn a_node_that_looks_for_its_cluster_is_ready_when_it_has_found_it() {
     let _later = Node::start(at(3, port)).await.unwrap();
     ready(&node).await;
     assert_eq!(node.members().len(), 2);
+}
+
+#[tokio::test]
+async fn a_node_whose_lookups_fail_is_not_ready_until_one_names_only_itself() {
+    let (server, port) = (DnsServer::start().await, free_port());
+    let settings = at(2, port).discovery(by_name(&server, port));
+    let (node, mut events) = Node::start_with_events(settings).await.unwrap();
+    let first = soon(events.next()).await;
+    assert!(matches!(first, Some(NodeEvent::DiscoveryFailed { .. })), "{first:?}");
+    for verdict in [node.ready().await, node.health().await] {
+        let Err(HealthError::NotDiscovered { reason }) = verdict else { panic!("{verdict:?}") };
+        assert!(reason.contains(NAME) && reason.contains("does not exist"), "{reason}");
+    }
+    server.host(NAME, [ip(2)]);
+    soon(async { while node.ready().await.is_err() {} }).await;
+    assert_eq!(node.health().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_provider_is_silent_is_never_ready() {
+    struct Silent;
+    impl Discover for Silent {
+        fn discover(&mut self) -> Discovering<'_> {
+            Box::pin(std::future::pending())
+        }
+    }
+    let mut settings = Settings::new("a@one".parse().unwrap());
+    settings.driver.network = Some(SimulatedNetwork::new(1));
+    let node = Node::start(settings).await.unwrap();
+    let _discovery = node.discover(Silent);
+    let mut seconds = tokio::time::interval(std::time::Duration::from_secs(1));
+    for _ in 0..200 {
+        seconds.tick().await;
+        assert!(node.ready().await.is_err() && node.health().await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_host_name_resolves_as_for_other_programs() {
+    let mut dns = Dns::host(&"localhost:9000".parse().unwrap()).unwrap();
+    let found = dns.discover().await.unwrap().contacts;
+    let expected: BTreeSet<_> = ("localhost", 9000).to_socket_addrs().unwrap().collect();
+    assert_eq!(found, expected.into_iter().map(|at| Contact::at(at.into())).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! `partisan ctl`: sends a request to a running node.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -58,9 +58,9 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
         return watch(connection, &reply, arguments.json).await;
     }
     if arguments.json {
-        print(&answer);
+        print(&answer)?;
     } else if problem.is_none() {
-        print(&render(&reply));
+        print(&render(&reply))?;
     }
     problem.map_or(Ok(()), |text| Err(Failure::refused(text)))
 }
@@ -87,7 +87,7 @@ async fn watch(mut connection: Connection, first: &Reply, json: bool) -> Result<
     let _ = std::io::stderr().write_all(render(first).as_bytes());
     while let Some((line, reply)) = connection.next().await? {
         let text = if json { line } else { render(&reply) };
-        if !print(&text) {
+        if !print(&text)? {
             return Ok(());
         }
     }
@@ -95,9 +95,16 @@ async fn watch(mut connection: Connection, first: &Reply, json: bool) -> Result<
 }
 
 /// Prints a text. Returns whether anything reads it: the reader of a pipe may have closed it.
-fn print(text: &str) -> bool {
+///
+/// # Errors
+/// For every other cause, such as a full disk.
+fn print(text: &str) -> Result<bool, Failure> {
     let mut output = std::io::stdout();
-    output.write_all(text.as_bytes()).and_then(|()| output.flush()).is_ok()
+    match output.write_all(text.as_bytes()).and_then(|()| output.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Failure::failed(format!("the output cannot be written: {error}"))),
+    }
 }
 
 fn request(ask: Ask) -> (Request, Duration) {

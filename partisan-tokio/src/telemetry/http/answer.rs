@@ -40,6 +40,7 @@ async fn serve(site: &Site, path: &str) -> Response<String> {
         "/" => page::page(),
         "/metrics" => content(PROMETHEUS, text::text(&sample.await)),
         "/health" => verdict(sample.await.health(), "healthy"),
+        "/live" => verdict(site.node.live().await, "live"),
         "/ready" => verdict(sample.await.ready(), "ready"),
         "/state.json" => match state::state(&sample.await, &site.recent) {
             Ok(state) => content("application/json", state),
@@ -50,7 +51,8 @@ async fn serve(site: &Site, path: &str) -> Response<String> {
             Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
         _ => {
-            let text = "There are /, /metrics, /health, /ready, /state.json and /overlay.json.";
+            let text =
+                "There are /, /metrics, /health, /ready, /live, /state.json and /overlay.json.";
             plain(StatusCode::NOT_FOUND, text.into())
         }
     }

@@ -46,14 +46,8 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
             | Notification::NeighborDown { .. }
             | Notification::ExchangeEnded { .. },
         ) => return None,
-        NodeEvent::Notification(Notification::DialFailed { failures, .. })
-            if !failures.is_power_of_two() =>
-        {
-            return None;
-        }
-        NodeEvent::Notification(notification) => {
-            notification.describe(|id| node.name_of(id)).to_string()
-        }
+        NodeEvent::Notification(notification) if notification.is_repetition() => return None,
+        NodeEvent::Notification(notification) => node.shared.describe(notification).to_string(),
         NodeEvent::Recovered(recovered) => format!(
             "the stored membership is unusable ({}); it is kept as {}: join again",
             recovered.error,
@@ -62,6 +56,10 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
         NodeEvent::PersistFailed { error } => format!("the membership cannot be stored: {error}"),
         NodeEvent::DiscoveryFailed { provider, error } => {
             format!("{provider} found no nodes: {error}")
+        }
+        NodeEvent::CertificateWarning { text } => text.clone(),
+        NodeEvent::TooManyHttpConnections { source } => {
+            format!("this port has too many connections, the most from {source}")
         }
         NodeEvent::Missed(count) => format!("{count} events were not recorded"),
     })

@@ -34,6 +34,24 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
 }
 
 #[test]
+fn a_node_that_finds_no_peer_says_why_from_its_start_and_is_not_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let missing = format!("file:{}", directory.path().join("missing").display());
+    let gone = Process::start(directory.path(), "gone", &[]).address();
+    let unreached = format!("the contact at {gone} cannot be reached");
+    for format in ["text", "json"] {
+        for (flag, value, told) in
+            [("--discover", &missing, "missing"), ("--join", &gone, &unreached)]
+        {
+            let mut a =
+                Process::start(directory.path(), "a", &[flag, value, "--log-format", format]);
+            assert_eq!(a.ctl(&["health", "--ready"]).status.code(), Some(3));
+            a.await_line(told);
+        }
+    }
+}
+
+#[test]
 fn a_monitor_prints_events_until_the_node_stops() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);

@@ -196,6 +196,25 @@ async fn a_node_that_never_found_its_cluster_is_not_ready() {
     assert_eq!(node.health().await, Err(HealthError::Stopped));
 }
 
+#[test]
+fn a_node_whose_event_loop_hangs_is_not_live() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (of_node, of_server) = (runtime(), runtime());
+    let node = of_node.block_on(async {
+        let node = start("a@h").await;
+        let (_server, at) = serve(&node).await;
+        let _starting = node.delay_ready();
+        assert_eq!((get(at, "/live").await.0, get(at, "/ready").await.0), (200, 503));
+        node
+    });
+    // Nothing runs the event loop from here on.
+    of_server.block_on(async {
+        let (_server, at) = serve(&node).await;
+        let (status, text) = get(at, "/live").await;
+        assert_eq!((status, text.trim()), (503, &*HealthError::Unresponsive.to_string()));
+    });
+}
+
 #[tokio::test]
 async fn a_node_that_cannot_store_its_membership_is_not_healthy() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! The terminal or pipe that a node was started from. Output does not disturb a line that is being
 //! typed.
 
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{BufRead, IsTerminal, Read, Write};
 use std::time::{Duration, Instant};
 
 use partisan_tokio::NodeName;
@@ -14,6 +14,10 @@ use crate::output::{Output, Print};
 
 /// How long to wait for the last lines to be read when the program ends.
 const LAST_LINES: Duration = Duration::from_secs(1);
+/// The greatest length of a line of input, in bytes.
+const MAX_LINE: usize = 1 << 20;
+/// How many characters of an error are printed. An error may quote a line of input.
+const MAX_ERROR: usize = 400;
 
 /// A line of input, or its end.
 #[derive(Debug)]
@@ -43,11 +47,11 @@ impl Console {
         let before = nix::sys::termios::tcgetattr(std::io::stdin()).ok();
         let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let editor = (terminal && !log.is_json()).then(|| prompt(name, &sender)).flatten();
-        let print = editor.unwrap_or_else(|| {
-            std::thread::spawn(move || pipe(&sender));
-            // The output may be closed. The node continues.
-            Box::new(|text| drop(std::io::stdout().write_all(text.as_bytes())))
-        });
+        let has_editor = editor.is_some();
+        // The output may be closed. The node continues.
+        let plain =
+            || -> Print { Box::new(|text| drop(std::io::stdout().write_all(text.as_bytes()))) };
+        let print = editor.unwrap_or_else(plain);
         let output = Output::new(print);
         log.print_to(output.clone());
         let console = Self {
@@ -57,6 +61,10 @@ impl Console {
             #[cfg(unix)]
             before,
         };
+        if !has_editor {
+            let console = console.clone();
+            std::thread::spawn(move || pipe(&sender, &console));
+        }
         (console, lines)
     }
 
@@ -68,6 +76,17 @@ impl Console {
         match text.strip_prefix("! ") {
             Some(warning) => tracing::warn!(target: "partisan::console", "{warning}"),
             None => tracing::info!(target: "partisan::console", "{text}"),
+        }
+    }
+
+    /// Prints why a line of input was refused. The middle of a long text is left out.
+    pub(crate) fn error(&self, text: &str) {
+        let mut starts = text.char_indices().map(|(at, _)| at);
+        match (starts.nth(MAX_ERROR / 2), starts.nth_back(MAX_ERROR / 2)) {
+            (Some(head), Some(tail)) => {
+                self.print(&format!("error: {}...{}", &text[..head], &text[tail..]));
+            }
+            _ => self.print(&format!("error: {text}")),
         }
     }
 
@@ -126,11 +145,26 @@ fn prompt(name: &NodeName, lines: &mpsc::Sender<Line>) -> Option<Print> {
     Some(Box::new(move |text| drop(printer.print(text))))
 }
 
-fn pipe(lines: &mpsc::Sender<Line>) {
-    for line in std::io::stdin().lock().lines() {
-        let Ok(text) = line else { return };
-        if lines.blocking_send(Line::Text(text)).is_err() {
-            return;
+/// Passes on the lines of standard input until it ends or fails.
+fn pipe(lines: &mpsc::Sender<Line>, console: &Console) -> Option<()> {
+    let mut input = std::io::stdin().lock();
+    loop {
+        let mut line = Vec::new();
+        let read = input.by_ref().take(MAX_LINE as u64 + 1).read_until(b'\n', &mut line).ok()?;
+        if read == 0 {
+            return None;
+        }
+        if read > MAX_LINE && !line.ends_with(b"\n") {
+            console.error("a line of input is longer than 1 MiB, and is ignored");
+            input.skip_until(b'\n').ok()?;
+            continue;
+        }
+        match std::str::from_utf8(&line) {
+            Ok(text) => {
+                let text = text.trim_end_matches(['\r', '\n']).to_owned();
+                lines.blocking_send(Line::Text(text)).ok()?;
+            }
+            Err(_) => console.error("a line of input is not UTF-8, and is ignored"),
         }
     }
 }

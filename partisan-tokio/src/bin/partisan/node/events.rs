@@ -1,6 +1,6 @@
 //! The events of a node in words, for its console and for `partisan ctl monitor`.
 
-use partisan_tokio::{Node, NodeEvent, NodeId, Notification};
+use partisan_tokio::{Node, NodeEvent, NodeId, NodeName, Notification};
 
 /// An event in words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,9 +18,11 @@ pub(crate) struct Described {
 pub(crate) fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
     let warning = |kind, text| Described { mark: '!', kind, node: None, text };
     Some(match event {
+        NodeEvent::Notification(notification) if notification.is_repetition() => return None,
         NodeEvent::Notification(notification) => {
             let (mark, kind, about) = sort(notification)?;
-            let text = notification.describe(|id| node.name_of(id)).to_string();
+            let manager = &node.config().manager;
+            let text = notification.describe_under(manager, |id| node.name_of(id)).to_string();
             Described { mark, kind, node: about, text }
         }
         NodeEvent::Recovered(recovered) => warning(
@@ -39,6 +41,13 @@ pub(crate) fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
         NodeEvent::DiscoveryFailed { provider, error } => {
             warning("discovery-failed", format!("{provider}: no nodes were found: {error}"))
         }
+        NodeEvent::CertificateWarning { text } => warning("certificate-warning", text.clone()),
+        NodeEvent::TooManyHttpConnections { source } => warning(
+            "too-many-pending",
+            format!(
+                "the HTTP port has too many connections, the most from {source}; idle ones are closed"
+            ),
+        ),
         NodeEvent::Missed(count) => {
             warning("events-missed", format!("{count} events were missed: the reader was too slow"))
         }
@@ -62,14 +71,15 @@ fn sort(notification: &Notification) -> Option<(char, &'static str, Option<NodeI
         Notification::JoinEnded { result: Err(_) } => ('!', "join-failed", None),
         Notification::PartitionResolved { .. } => ('=', "partition-resolved", None),
         Notification::PartitionInjected { .. } => ('!', "partition-injected", None),
-        // A peer that stays away is told of less and less often.
-        Notification::DialFailed { node, failures, .. } if failures.is_power_of_two() => {
-            (' ', "dial-failed", *node)
+        Notification::DialFailed { node, .. } => (' ', "dial-failed", *node),
+        Notification::ContactDialFailed { contact, .. } => {
+            (' ', "dial-failed", contact.name.as_ref().map(NodeName::id))
         }
         Notification::Removed { .. } => ('!', "removed", None),
         Notification::PeerRefused { node, .. } => ('!', "node-refused", *node),
         Notification::PeerMisbehaved { node, .. } => ('!', "node-misbehaved", *node),
         Notification::EncryptionFailed { node, .. } => ('!', "encryption-failed", *node),
+        Notification::TooManyPending { .. } => ('!', "too-many-pending", None),
         Notification::RelayFailed { to, .. } => ('!', "relay-failed", Some(*to)),
         Notification::BroadcastsMissed { origin, .. } => {
             ('!', "broadcasts-missed", Some(origin.node))

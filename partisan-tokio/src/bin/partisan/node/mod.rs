@@ -22,7 +22,8 @@ mod wall_clock;
 use std::sync::Arc;
 
 use partisan_tokio::{
-    Broadcast, Broadcasts, Contact, DiscoveryConfig, Mailbox, Node, Overflow, StartError,
+    Address, Broadcast, Broadcasts, Contact, DiscoveryConfig, EventStream, Mailbox, Node, Overflow,
+    StartError,
 };
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -58,11 +59,14 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     // Discovery is one of the services, which can change.
     settings.driver.discovery = DiscoveryConfig::default();
     let log = Log::start(settings.name.clone(), plan.log_format, plan.log_level);
-    let node = tokio::select! {
+    let (node, events) = tokio::select! {
         biased;
-        node = Node::start(settings) => node.map_err(start_failure)?,
+        started = Node::start_with_events(settings) => started.map_err(start_failure)?,
         () = signals.stop() => return Ok(()),
     };
+    let broadcasts = node.broadcasts(overlay::HANDLER, Overflow::DropOldest).ok();
+    // Probes reach the node before its joins and its discovery have begun.
+    let starting = node.delay_ready();
     let (stop, ends) = (Arc::default(), partitions::Ends::default());
     let host = Host { node: node.clone(), stop, ends, log: log.clone() };
     let mut services = match Services::open(&host, &plan).await {
@@ -72,6 +76,8 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
             return Err(failure);
         }
     };
+    let refused = join_all(&node, &plan.join).await;
+    drop(starting);
     let (console, lines) = Console::open(&node.name(), log);
     console.print(&format!("{} listens; cluster {}", node.spec(), node.config().cluster));
     for page in services.pages() {
@@ -80,12 +86,8 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     for warning in &plan.warnings {
         console.print(&format!("! {warning}"));
     }
-    let events = print_all(&host, &console);
-    for address in &plan.join {
-        if let Err(error) = node.join(Contact::at(address.clone())).await {
-            console.print(&format!("cannot join {address}: {error}"));
-        }
-    }
+    refused.iter().for_each(|line| console.print(line));
+    let events = print_all(&host, &console, events, broadcasts);
     tokio::spawn(manager.clone().report(node.clone()));
     obey(&host, &console, lines, &mut signals, async |host| {
         manager.reloading();
@@ -108,21 +110,39 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Begins to join each address. Returns a line for each one that the node refuses to join.
+async fn join_all(node: &Node, addresses: &[Address]) -> Vec<String> {
+    let mut refused = Vec::new();
+    for address in addresses {
+        if let Err(error) = node.join(Contact::at(address.clone())).await {
+            refused.push(format!("cannot join {address}: {error}"));
+        }
+    }
+    refused
+}
+
 /// Prints events, messages and broadcasts. The returned task ends with the node.
-fn print_all(host: &Host, console: &Console) -> JoinHandle<()> {
+fn print_all(
+    host: &Host,
+    console: &Console,
+    events: EventStream,
+    broadcasts: Option<Broadcasts>,
+) -> JoinHandle<()> {
     let node = &host.node;
     if let Ok(inbox) = node.inbox() {
         tokio::spawn(messages(node.clone(), inbox, console.clone()));
     }
-    if let Ok(broadcasts) = node.broadcasts(overlay::HANDLER, Overflow::DropOldest) {
+    if let Some(broadcasts) = broadcasts {
         tokio::spawn(told_to_all(node.clone(), broadcasts, console.clone()));
     }
     let reminders = console.clone();
     let tell = move |text: &str| reminders.tell(text);
     tokio::spawn(partitions::remind(node.clone(), host.ends.clone(), partitions::REMINDER, tell));
-    tokio::spawn(tell::events(node.clone(), node.events(), console.clone()))
+    tokio::spawn(tell::events(node.clone(), events, console.clone()))
 }
 
+/// Wrong settings are usage errors, after which a service manager does not restart the node. An address or
+/// a certificate that is missing at boot may be there a moment later.
 fn start_failure(error: StartError) -> Failure {
     let usage = matches!(
         error,
@@ -130,9 +150,7 @@ fn start_failure(error: StartError) -> Failure {
             | StartError::SettingsFile { .. }
             | StartError::Config(_)
             | StartError::Spec(_)
-            | StartError::NothingToAdvertise { .. }
             | StartError::IncompleteTls { .. }
-            | StartError::TlsFile { .. }
             | StartError::Discovery(_)
     );
     let text = format!("the node cannot start: {error}");
@@ -167,7 +185,7 @@ async fn obey(
                         () = answer(host, console, request) => {}
                         () = signals.stop() => return,
                     },
-                    Err(error) => console.print(&format!("error: {error}")),
+                    Err(error) => console.error(&error),
                 },
                 Some(Line::Quit) => return,
                 None => more = false,
@@ -179,6 +197,7 @@ async fn obey(
 async fn answer(host: &Host, console: &Console, request: Request) {
     match perform::perform(host, request).await {
         Reply::Done(text) if text.is_empty() => {}
+        Reply::Error(text) => console.error(&text),
         reply => console.print(render(&reply).trim_end()),
     }
 }

@@ -5,10 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use partisan_tokio::Node;
+use partisan_tokio::{HealthError, Node};
+use tokio::time::{Instant, sleep};
 
-/// How often a node that is not ready yet asks for more time to start.
-const PATIENCE: Duration = Duration::from_secs(10);
+use super::tell::harmless;
+
+/// How long the start of the service waits for the node to be ready. The boot of the machine waits for
+/// that start, and the other nodes may be down for any length of time.
+const MAX_START: Duration = Duration::from_secs(20);
+/// The longest time between two looks at a node that is not ready.
+const CHECK: Duration = Duration::from_secs(1);
 
 /// The service manager that started the program, if there is one that wants to be told. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +23,7 @@ pub(crate) struct ServiceManager(Option<Arc<Manager>>);
 #[derive(Debug)]
 struct Manager {
     socket: Socket,
-    is_ready: AtomicBool,
+    has_started: AtomicBool,
     /// How often the manager wants to hear that the node works.
     watchdog: Option<Duration>,
 }
@@ -34,45 +40,28 @@ impl ServiceManager {
         let watchdog = number("WATCHDOG_USEC").filter(|micros| is_meant && *micros > 0);
         Ok(Self(Some(Arc::new(Manager {
             socket: Socket::new(&address)?,
-            is_ready: AtomicBool::new(false),
+            has_started: AtomicBool::new(false),
             watchdog: watchdog.map(Duration::from_micros),
         }))))
     }
 
-    /// Reports when the node is ready, and then, if the manager asks for it, that it works. Ends when
-    /// the node has stopped.
+    /// Reports the end of the start, whether the node is ready, and, if the manager asks for it, that the
+    /// node works. Ends when the node has stopped.
     pub(crate) async fn report(self, node: Node) {
-        let Some(manager) = self.0 else { return };
-        let mut events = node.events();
-        while let Err(error) = node.ready().await {
-            let wait = 3 * PATIENCE.as_micros();
-            manager.tell(&format!("STATUS=not ready: {error}\nEXTEND_TIMEOUT_USEC={wait}"));
-            tokio::select! {
-                biased;
-                event = events.next() => if event.is_none() { return },
-                () = tokio::time::sleep(PATIENCE) => {}
-            }
-        }
-        drop(events);
-        manager.is_ready.store(true, Ordering::Relaxed);
-        manager.tell(&format!("READY=1\nSTATUS={} is ready", node.name()));
-        let Some(watchdog) = manager.watchdog else { return };
-        // The answer comes from the event loop of the node. A node that hangs gives none.
-        while node.joins().await.is_ok() {
-            manager.tell("WATCHDOG=1");
-            tokio::time::sleep(watchdog / 3).await;
+        if let Some(manager) = self.0 {
+            tokio::join!(biased; manager.report_start(&node), manager.feed_watchdog(&node));
         }
     }
 
     /// Reports that the node reads its settings again, until [`ServiceManager::reloaded`].
     pub(crate) fn reloading(&self) {
-        if let Some(manager) = self.ready() {
+        if let Some(manager) = self.started() {
             manager.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", monotonic_micros()));
         }
     }
 
     pub(crate) fn reloaded(&self) {
-        if let Some(manager) = self.ready() {
+        if let Some(manager) = self.started() {
             manager.tell("READY=1");
         }
     }
@@ -83,12 +72,54 @@ impl ServiceManager {
         }
     }
 
-    fn ready(&self) -> Option<&Manager> {
-        self.0.as_deref().filter(|manager| manager.is_ready.load(Ordering::Relaxed))
+    fn started(&self) -> Option<&Manager> {
+        self.0.as_deref().filter(|manager| manager.has_started.load(Ordering::Relaxed))
     }
 }
 
 impl Manager {
+    /// Tells the status until the node is ready. The start ends then, or after [`MAX_START`].
+    async fn report_start(&self, node: &Node) {
+        let end = Instant::now() + MAX_START;
+        let mut events = node.events();
+        loop {
+            let status = match node.ready().await {
+                Ok(()) => return self.end_start(&format!("STATUS={} is ready", node.name())),
+                Err(HealthError::Stopped) => return,
+                Err(error) => format!("STATUS=not ready: {}", harmless(&error.to_string())),
+            };
+            if Instant::now() < end {
+                self.tell(&format!("{status}\nEXTEND_TIMEOUT_USEC={}", MAX_START.as_micros()));
+            } else {
+                self.end_start(&status);
+            }
+            tokio::select! {
+                biased;
+                event = events.next() => if event.is_none() { return },
+                () = sleep(CHECK) => {}
+            }
+        }
+    }
+
+    /// Tells a status, and the first time that the start has ended.
+    fn end_start(&self, status: &str) {
+        match self.has_started.swap(true, Ordering::Relaxed) {
+            false => self.tell(&format!("READY=1\n{status}")),
+            true => self.tell(status),
+        }
+    }
+
+    async fn feed_watchdog(&self, node: &Node) {
+        let Some(watchdog) = self.watchdog else { return };
+        // The answer comes from the event loop of the node. A node that hangs gives none.
+        while node.joins().await.is_ok() {
+            if self.has_started.load(Ordering::Relaxed) {
+                self.tell("WATCHDOG=1");
+            }
+            sleep(watchdog / 3).await;
+        }
+    }
+
     fn tell(&self, state: &str) {
         // The node does its work without the manager, too.
         let _ = self.socket.send(state);
@@ -170,5 +201,48 @@ mod elsewhere {
 
     pub(super) fn monotonic_micros() -> i64 {
         0
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use partisan_tokio::{Settings, SimulatedNetwork};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_start_ends_after_a_bounded_wait_while_the_node_is_still_not_ready() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("notify");
+        let systemd = UnixDatagram::bind(&path).unwrap();
+        systemd.set_nonblocking(true).unwrap();
+        let socket = Socket::new(path.as_os_str()).unwrap();
+        let manager = Manager { socket, has_started: false.into(), watchdog: Some(3 * CHECK) };
+        let mut settings = Settings::new("a@one".parse().unwrap());
+        settings.driver.network = Some(SimulatedNetwork::new(1));
+        let node = Node::start(settings).await.unwrap();
+        let starting = node.delay_ready();
+        tokio::spawn(ServiceManager(Some(manager.into())).report(node.clone()));
+        let told_within = async |seconds: u64| {
+            let (mut told, mut buffer) = (String::new(), [0; 512]);
+            for _ in 0..seconds {
+                sleep(Duration::from_secs(1)).await;
+                while let Ok(length) = systemd.recv(&mut buffer) {
+                    told += &format!("{}\n", String::from_utf8_lossy(&buffer[..length]));
+                }
+            }
+            told
+        };
+        let told = told_within(MAX_START.as_secs() - 1).await;
+        assert!(told.contains("STATUS=not ready") && !told.contains("READY=1"), "{told}");
+        let told = told_within(5).await;
+        assert_eq!(told.matches("READY=1\nSTATUS=not ready").count(), 1, "{told}");
+        assert!(told.contains("WATCHDOG=1"), "{told}");
+        assert_eq!(node.ready().await, Err(HealthError::Starting));
+        drop(starting);
+        let told = told_within(2).await;
+        assert!(told.contains("STATUS=a@one is ready") && !told.contains("READY=1"), "{told}");
     }
 }

@@ -1,30 +1,15 @@
 //! Prints the events of a node in plain words.
 
-use std::collections::BTreeMap;
-
 use partisan_tokio::{Address, EventStream, Node, NodeEvent, NodeSpec, Notification};
 
 use super::console::Console;
 use super::events::describe;
-use super::overlay;
 
 /// Prints events until the node has stopped.
 pub(crate) async fn events(node: Node, mut events: EventStream, console: Console) {
-    // Sessions may have begun before the subscription, since a node with a stored membership dials
-    // at once. Each is removed when its own event arrives.
-    let mut told = BTreeMap::new();
-    for peer in node.view().routes().peers() {
-        told.insert(peer.instance.node, peer.epoch);
-        console.tell_event(&format!("^ {} is up", overlay::name(&node, peer.instance.node)));
-    }
     let mut warned = false;
     while let Some(event) = events.next().await {
-        let is_told = matches!(
-            &event,
-            NodeEvent::Notification(Notification::NodeUp { instance, epoch, .. })
-                if told.remove(&instance.node) == Some(*epoch)
-        );
-        if !is_told && let Some(event) = describe(&node, &event) {
+        if let Some(event) = describe(&node, &event) {
             console.tell_event(&format!("{} {}", event.mark, event.text));
         }
         if let NodeEvent::Notification(Notification::NodeUp { spec, .. }) = &event

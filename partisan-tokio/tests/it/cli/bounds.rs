@@ -1,0 +1,66 @@
+//! What the program does with endless input, full disks and files that come late.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use crate::support::program::{Process, errors, output, partisan};
+
+#[test]
+fn a_bad_line_of_input_gets_a_short_refusal_and_the_next_one_is_obeyed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut a = Process::start(directory.path(), "a", &[]);
+    // The refusal comes before the line ends.
+    a.child.stdin.as_ref().unwrap().write_all(&vec![b'x'; 2 << 20]).unwrap();
+    a.await_line("longer than 1 MiB");
+    a.child.stdin.as_ref().unwrap().write_all(b"quit\n\xff\n").unwrap();
+    a.await_line("not UTF-8");
+    a.type_line(&"\u{e9}".repeat(100_000));
+    a.await_line("is no command");
+    a.type_line(&format!("remove {}", "y".repeat(100_000)));
+    a.type_line("members");
+    a.await_line("self");
+    assert!(a.seen.iter().all(|line| line.chars().count() < 500));
+}
+
+#[test]
+fn a_node_that_starts_on_a_full_disk_keeps_the_lock_of_its_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().to_str().unwrap();
+    let arguments = ["node", "--name", "a@127.0.0.1", "--state-dir", state];
+    // With this limit every write to a file fails.
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"trap "" XFSZ; ulimit -f 0; exec "$@""#, "sh"]);
+    limited.arg(env!("CARGO_BIN_EXE_partisan")).args(arguments);
+    let _first = Process::run(limited, directory.path().join("unused"));
+    let mut second = partisan(&arguments);
+    let mut second = second.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // This ends a second node that has started by mistake.
+    let _ = second.stdin.take().unwrap().write_all(b"quit\n");
+    let second = second.wait_with_output().unwrap();
+    assert!(errors(&second).contains("runs already"), "{}", errors(&second));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn ctl_fails_when_it_cannot_write_its_answer() {
+    let directory = tempfile::tempdir().unwrap();
+    let a = Process::start(directory.path(), "a", &[]);
+    for words in [&["members"][..], &["health", "--json"]] {
+        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
+        let mut ctl = partisan(&["ctl", "--control"]);
+        let ended = ctl.arg(&a.socket).args(words).stdout(full).output().unwrap();
+        assert_eq!(ended.status.code(), Some(1));
+        assert!(errors(&ended).contains("cannot be written"), "{}", errors(&ended));
+    }
+}
+
+#[test]
+fn a_certificate_that_is_not_there_yet_allows_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let (settings, late) = (directory.path().join("a.toml"), directory.path().join("late.pem"));
+    let text = format!("[tls]\ncertificate = {late:?}\nkey = {late:?}\nauthority = {late:?}\n");
+    std::fs::write(&settings, text).unwrap();
+    let ended = output(&["node", "--name", "a", "--config", settings.to_str().unwrap()]);
+    assert_eq!(ended.status.code(), Some(1), "{}", errors(&ended));
+    assert!(errors(&ended).contains("late.pem"), "{}", errors(&ended));
+}
