@@ -1,28 +1,36 @@
-//! Plain messages need no memory allocation of their own, neither at the sender nor at the
-//! receiver.
+//! What a node allocates: nothing for a plain message, and no more without end for nodes that come
+//! and go.
 
 #[path = "it/support/mod.rs"]
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::cell::Cell;
+use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_tokio::SendOptions;
-use support::{pair, soon};
+use partisan_proto::config::{ManagerConfig, PluggableConfig};
+use partisan_tokio::{Node, SendOptions, Settings, SimulatedNetwork};
+use support::{DEADLINE, contact, name, pair, pass, soon};
 
 struct Counting;
 
-static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+// Each test runs all its nodes on its own thread.
+thread_local! {
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    static BYTES: Cell<isize> = const { Cell::new(0) };
+}
 
 // SAFETY: everything is passed on to the system's allocator as it is.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        BYTES.set(BYTES.get().wrapping_add_unsigned(layout.size()));
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        BYTES.set(BYTES.get().wrapping_sub_unsigned(layout.size()));
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -38,7 +46,7 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
     let payload = Bytes::from(vec![7; 64]);
     let mut rounds = Vec::new();
     for _ in 0..20 {
-        let before = ALLOCATIONS.load(Ordering::Relaxed);
+        let before = ALLOCATIONS.get();
         for number in 0..1_000_u64 {
             if number % 2 == 0 {
                 a.try_send_bytes(b.id(), &payload, &options).unwrap();
@@ -49,10 +57,53 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
         for _ in 0..1_000 {
             soon(inbox.recv()).await.unwrap();
         }
-        rounds.push(ALLOCATIONS.load(Ordering::Relaxed) - before);
+        rounds.push(ALLOCATIONS.get() - before);
     }
     // There are two allocations for each read buffer of 64 KiB, which holds several hundred
     // messages, and sometimes one for a timer of the protocol.
     let warm = rounds[10..].iter().max().unwrap();
     assert!(*warm < 100, "allocations for each 1,000 messages: {rounds:?}");
+}
+
+/// The bytes that a node with small bounds holds after visits of this many different nodes. The visitors
+/// broadcast once, and leave, stop and crash in turn.
+async fn held_after(visits: usize) -> isize {
+    let network = SimulatedNetwork::new(1);
+    let start = async |text: &str| {
+        let mut settings = Settings::new(name(text));
+        let mesh = PluggableConfig { max_members: 8, max_removals: 8, ..Default::default() };
+        settings.config.manager = ManagerConfig::Pluggable(mesh);
+        settings.config.broadcast.max_origins = 16;
+        settings.driver.network = Some(network.clone());
+        // The slots of this queue keep their last events.
+        settings.driver.event_queue = 16;
+        Node::start(settings).await.unwrap()
+    };
+    let node = start("idle@host").await;
+    for visit in 0..visits {
+        let visitor = start(&format!("visitor{visit}@host{visit}")).await;
+        visitor.sync_join(contact(&node), DEADLINE).await.unwrap();
+        visitor.broadcast("default", "hello").await.unwrap();
+        pass(Duration::from_secs(1)).await;
+        match visit % 3 {
+            0 => visitor.leave().await.unwrap(),
+            1 => visitor.shutdown().await,
+            _ => {}
+        }
+        visitor.abort().await;
+        pass(Duration::from_secs(10)).await;
+    }
+    let before = BYTES.get();
+    node.abort().await;
+    drop(node);
+    pass(Duration::from_secs(1)).await;
+    before - BYTES.get()
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_come_and_go_leave_only_their_names_once_the_bounds_are_reached() {
+    let (early, late) = (held_after(48).await, held_after(108).await);
+    assert!(early > 10_000, "the measurement sees the node: {early}");
+    // The table of names has a bound of its own, and takes about 80 bytes for each.
+    assert!(late - early < 60 * 120, "{early} bytes, and {late} after 60 more visits");
 }
