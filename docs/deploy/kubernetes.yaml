@@ -59,7 +59,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe:          # not /health: a restart connects no cluster
-            httpGet: {path: /metrics, port: http}
+            httpGet: {path: /live, port: http}
             periodSeconds: 20
             timeoutSeconds: 5
             failureThreshold: 3
