@@ -67,7 +67,7 @@ impl Member {
         messages::begin(self).await?;
         let contact = |number| Contact::at(format!("h{number}:9000").parse().unwrap());
         self.node.discover((0..3).map(contact).collect::<Vec<_>>()).detach();
-        Ok(())
+        names::begin_singleton(self).await
     }
 
     /// Whether the machine is up, and its node is not stopping.

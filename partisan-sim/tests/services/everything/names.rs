@@ -28,6 +28,12 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     let watched = group.clone();
     member.spawn(|member| async move { drop(replace_workers(&member, &group).await) }).await?;
     member.spawn(|member| watch_workers(member, watched)).await?;
+    Ok(())
+}
+
+/// Call this once the node looks for its cluster. Before that, a node without stored state is a
+/// cluster of one.
+pub(super) async fn begin_singleton(member: &Member) -> Outcome {
     member.spawn(|member| async move { drop(keep_singleton(&member).await) }).await?;
     Ok(())
 }
