@@ -149,19 +149,11 @@ impl DriverConfig {
     }
 }
 
-const fn within(
-    key: &'static str,
-    given: usize,
-    least: usize,
-    most: usize,
-) -> Result<(), ConfigError> {
+/// The bounds have 64 bits on every platform, so the same settings are valid everywhere.
+const fn within(key: &'static str, given: usize, least: u64, most: u64) -> Result<(), ConfigError> {
+    let given = given as u64;
     if given < least || given > most {
-        return Err(ConfigError::Range {
-            key,
-            given: given as u64,
-            least: least as u64,
-            most: most as u64,
-        });
+        return Err(ConfigError::Range { key, given, least, most });
     }
     Ok(())
 }
