@@ -91,9 +91,11 @@ pub enum LeaseError {
 }
 
 impl Node {
-    /// Returns the leases of the cluster. A lease is a name that never belongs to two processes. Call this
-    /// right after the start of each voter, which is not [ready](Node::ready) from then until it votes, and on each node whose processes need a lease, always with the
-    /// same options. What leases promise is documented in [`partisan_proto::processes::leases`].
+    /// Returns the leases of the cluster. A lease is a name that never belongs to two processes.
+    /// What leases promise is documented in [`partisan_proto::processes::leases`].
+    ///
+    /// Call this right after the start of each voter, and on each node whose processes need a lease,
+    /// always with the same options. A voter is not [ready](Node::ready) from then until it votes.
     ///
     /// ```
     /// use std::time::Duration;

@@ -147,8 +147,9 @@ pub struct DeliveryCounters {
     pub delivered: u64,
     /// Messages that had been delivered here before.
     pub duplicates: u64,
-    /// Arrivals of messages that had no receiver here, or came before earlier ones when there was no
-    /// room for that. Their senders retransmit them, or are told. Also relayed messages of an earlier incarnation of their sender.
+    /// Arrivals of messages that had no receiver here, or came before earlier ones when there was
+    /// no room for that. Their senders retransmit them, or are told. Also relayed messages of an
+    /// earlier incarnation of their sender.
     pub refused: u64,
     /// Ordered and causal messages that arrived after a later one of their order. Their sender had given them
     /// up, so they are not delivered.

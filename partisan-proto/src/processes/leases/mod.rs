@@ -33,14 +33,17 @@
 //!    process that more than half of the voters have elected.
 //! 4. Votes travel on the membership connection, so the messages of the application do not delay them.
 //!
-//! **Not promised.** A process that does not return to its driver, or a machine that stops for a while,
-//! can go on with what it was doing after its lease has ended. So compare the time with that of
-//! [`LeaseReply::Held`] in each step that must not happen twice; the clock of a node may stand still while
-//! its machine is suspended, so a driver must also compare it with the time of day. Voters keep their votes in memory, so they give none for
-//! the length of a lease after their start. Votes are not relayed: in overlays in which not all nodes are
-//! connected, choose voters to which all users are connected. A node without
-//! [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel, and these promises do not
-//! cover its holders.
+//! **Not promised.**
+//! - A process that does not return to its driver, or a machine that stops for a while, can go on
+//!   with what it was doing after its lease has ended. So compare the time with that of
+//!   [`LeaseReply::Held`] in each step that must not happen twice. The clock of a node may stand
+//!   still while its machine is suspended, so a driver must also compare it with the time of day.
+//! - Voters keep their votes in memory, so they give none for the length of a lease after their
+//!   start.
+//! - Votes are not relayed. In overlays in which not all nodes are connected, choose voters to which
+//!   all users are connected.
+//! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel,
+//!   and these promises do not cover its holders.
 //!
 //! **How it works.** A server asks all voters about many leases in one message, so the cost of keeping
 //! leases is linear in their number. If candidates split the votes, the one with the smallest identifier
@@ -88,8 +91,9 @@ impl LeaseOptions {
         Self { voters, length: Duration::from_secs(10) }
     }
 
-    /// Sets how long a lease lasts without being renewed, at least a second. After the end of its node, a
-    /// name is free after this time. Holders renew their leases from a quarter of it on, and are killed a quarter before its end.
+    /// Sets how long a lease lasts without being renewed, at least a second. After the end of its
+    /// node, a name is free after this time. Holders renew their leases from a quarter of it on, and
+    /// are killed a quarter before its end.
     #[must_use]
     pub fn length(mut self, length: Duration) -> Self {
         self.length = length.max(Duration::from_secs(1));

@@ -46,9 +46,10 @@
 //!
 //! **The end.** A process ends when its code returns or panics, when it is killed, or when it
 //! receives an exit signal that it does not trap. In the last two cases its task is dropped at the
-//! point where it waits. When the node stops in good order, its processes end with
-//! [`ExitReason::Shutdown`]. Those that trap exits get a signal first, and have
-//! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace) to end.
+//! point where it waits. When the node stops, its processes end in
+//! [order](partisan_proto::processes::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
+//! exits get a signal first, and are killed after
+//! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace).
 //!
 //! **Blocking work** must not run in the task of a process. Use `tokio::task::spawn_blocking(work)`
 //! and await the result. When the process is killed while it waits, the work still runs to its end,

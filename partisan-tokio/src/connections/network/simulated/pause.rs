@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::Either;
-use partisan_proto::processes::groups::GROUP_SERVER;
-use partisan_proto::processes::leases::LEASE_SERVER;
-use partisan_proto::{NodeId, Serial};
+use partisan_proto::processes::host::is_service;
+use partisan_proto::{NodeId, ProcessName, Serial};
 
 use super::SimulatedNetwork;
 use crate::types::sync::Mutex;
@@ -98,10 +97,9 @@ impl SimulatedNetwork {
     /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
     pub fn pause_receivers(&self, node: NodeId) {
         let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
-        let is_of_node = |name: &str| {
-            name.starts_with("partisan.") || [LEASE_SERVER, GROUP_SERVER].contains(&name)
-        };
-        let own = named.iter().filter(|(name, _)| !is_of_node(name.as_str()));
+        let is_of_node =
+            |name: &ProcessName| name.as_str().starts_with("partisan.") || is_service(name);
+        let own = named.iter().filter(|(name, _)| !is_of_node(name));
         self.change_pauses(node, |pauses| {
             pauses.of_receivers += 1;
             pauses.receivers = own.map(|(_, process)| process.serial).collect();
