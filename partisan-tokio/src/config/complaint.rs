@@ -1,11 +1,21 @@
 //! Describes mistakes in settings files: the line, the key, the value found and what to write
 //! instead.
+//!
+//! A slip can put a secret on any line. So a description repeats only what it knows to be another
+//! setting, and all of that passes through [`excerpt`].
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::Path;
 
+use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue};
+
+use crate::config::excerpt::excerpt;
+use crate::config::shape::shape;
+
+/// Stands for a value that is not repeated.
+const HIDDEN: &str = "a value that is not shown";
 
 const CURLY: [char; 8] = ['“', '”', '„', '‟', '‘', '’', '‚', '‛'];
 
@@ -44,38 +54,59 @@ fn characters(bytes: &[u8]) -> io::Result<String> {
     }
 }
 
-/// Describes a mistake, with the file, the line and the key.
-pub(crate) fn complaint(file: &Path, text: &str, error: &toml::de::Error) -> String {
-    let file = file.display();
+/// Describes a mistake in settings of the type `T`, with the file, the line and the key.
+pub(crate) fn complaint<T: DeserializeOwned>(
+    file: &Path,
+    text: &str,
+    error: &toml::de::Error,
+) -> String {
+    let (file, message) = (file.display(), error.message().trim());
     let Some(span) = error.span().filter(|span| text.get(span.clone()).is_some()) else {
-        return format!("{file}: {}", error.message().trim());
+        return format!("{file}: {}", excerpt(message));
     };
     let number = text[..span.start].matches('\n').count() + 1;
-    let line = text.lines().nth(number - 1).unwrap_or("").trim_end();
+    let line = text.lines().nth(number - 1).unwrap_or("");
     let parsed = DeTable::parse(text);
-    let (key, what) = match &parsed {
-        Ok(table) => {
-            let keys = path(table.get_ref(), span.start).unwrap_or_default();
-            let what = wrong_value(table.get_ref(), &keys, error.message().trim(), &text[span]);
-            (keys.join("."), what)
-        }
-        Err(_) => (key_of_line(text, number), wrong_syntax(error.message(), line, &text[span])),
+    let keys = match &parsed {
+        Ok(table) => path(table.get_ref(), span.start).unwrap_or_default(),
+        Err(_) => keys_of_line(text, number),
     };
+    // A comment may hold an earlier secret.
+    let code = line.split('#').next().unwrap_or("").trim_end();
+    let is_shown = is_public::<T>(&keys, code) && code.matches('=').count() == 1;
+    let found = &text[span];
+    let what = match &parsed {
+        Ok(table) => wrong_value::<T>(table.get_ref(), &keys, message, found),
+        Err(_) => wrong_syntax(message, line, (is_shown && code.contains(found)).then_some(found)),
+    };
+    let key = excerpt(&keys.join("."));
     let key = if key.is_empty() { key } else { format!(", `{key}`") };
-    format!("{file}, line {number}{key}: {what}\n  {number} | {line}")
+    let line = if is_shown { format!("\n  {number} | {}", excerpt(code)) } else { String::new() };
+    format!("{file}, line {number}{key}: {what}{line}")
 }
 
 /// Says what to write in place of the one setting in `text`, which came from elsewhere than a file.
-pub(crate) fn correction(text: &str, error: &toml::de::Error) -> String {
+pub(crate) fn correction<T: DeserializeOwned>(text: &str, error: &toml::de::Error) -> String {
     let message = error.message().trim();
     match (error.span(), DeTable::parse(text)) {
         (Some(span), Ok(table)) if text.get(span.clone()).is_some() => {
             let keys = path(table.get_ref(), span.start).unwrap_or_default();
-            let what = wrong_value(table.get_ref(), &keys, message, &text[span]);
+            let what = wrong_value::<T>(table.get_ref(), &keys, message, &text[span]);
             what.replace(", without quotes", "")
         }
-        _ => message.to_owned(),
+        _ => excerpt(message),
     }
+}
+
+/// Whether a text at these keys may be repeated: they lead to a setting that is neither a secret nor a
+/// private key, and the text holds no further settings.
+fn is_public<T: DeserializeOwned>(keys: &[String], text: &str) -> bool {
+    let is_private = |key: &String| key.contains("secret") || key == "key";
+    !keys.is_empty()
+        && shape::<T>(keys).is_some()
+        && !keys.iter().any(is_private)
+        && !text.contains('{')
+        && !text.to_ascii_lowercase().contains("secret")
 }
 
 /// The keys that lead to the position `at` in the text: to a key at that position, or else to the
@@ -104,21 +135,29 @@ fn search(table: &DeTable<'_>, wanted: Wanted<'_>) -> Option<Vec<String>> {
     })
 }
 
-/// The key in a line that cannot be parsed, prefixed with the table above it.
-fn key_of_line(text: &str, number: usize) -> String {
+/// The keys of a line that cannot be parsed, with those of the table above it.
+fn keys_of_line(text: &str, number: usize) -> Vec<String> {
     let before: Vec<&str> = text.lines().take(number).collect();
     let key = before.last().and_then(|line| line.split_once('=')).map(|(key, _)| key.trim());
-    let Some(key) = key else { return String::new() };
-    let header = |line: &&str| line.trim().strip_prefix('[')?.strip_suffix(']').map(str::to_owned);
-    let table = before.iter().rev().find_map(header);
-    table.map_or_else(|| key.to_owned(), |table| format!("{table}.{key}"))
+    let is_bare = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+    let Some(key) = key.filter(|key| key.chars().all(is_bare)) else { return Vec::new() };
+    let table = before.iter().rev().find_map(|it| it.trim().strip_prefix('[')?.strip_suffix(']'));
+    table.into_iter().chain([key]).flat_map(|keys| keys.split('.')).map(str::to_owned).collect()
 }
 
 /// Says what to write in place of a value that is valid TOML but not a valid setting.
-fn wrong_value(table: &DeTable<'_>, keys: &[String], message: &str, found: &str) -> String {
-    let last = keys.last().map_or("", String::as_str);
+fn wrong_value<T: DeserializeOwned>(
+    table: &DeTable<'_>,
+    keys: &[String],
+    message: &str,
+    found: &str,
+) -> String {
+    let last = excerpt(keys.last().map_or("", String::as_str));
+    let is_shown = is_public::<T>(keys, found);
+    let is_table = found.contains('\n') || found.starts_with('{');
+    let found = if is_shown { excerpt(found) } else { HIDDEN.into() };
     if message.starts_with("wanted exactly 1 element") {
-        let all = names_below(table, keys).join("` and `");
+        let all = excerpt(&names_below(table, keys).join("` and `"));
         return format!("found `{all}`, of which only one can be; remove the others");
     }
     if message.contains("expected newtype variant") {
@@ -126,24 +165,27 @@ fn wrong_value(table: &DeTable<'_>, keys: &[String], message: &str, found: &str)
         return format!("found {found}; write a table instead: [{}.{name}]", keys.join("."));
     }
     if let Some(rest) = message.strip_prefix("unknown field ") {
-        let known = rest.split_once(", expected ").map_or("", |(_, known)| known);
+        let known = rest.rsplit_once(", expected ").map_or("", |(_, known)| known);
         let known = known.strip_prefix("one of ").unwrap_or(known);
         return format!("there is no key `{last}` here; write one of {known}");
     }
     if let Some(rest) = message.strip_prefix("unknown variant ") {
-        let (name, known) = rest.split_once(", expected ").unwrap_or((rest, ""));
+        let (name, known) = rest.rsplit_once(", expected ").unwrap_or((rest, ""));
         let known = known.strip_prefix("one of ").unwrap_or(known);
-        return format!("found {name}; write {known}");
+        return format!("found {}; write {known}", excerpt(name));
     }
     let invalid = ["invalid type: ", "invalid value: "];
     let invalid = invalid.iter().find_map(|start| message.strip_prefix(start));
     match invalid.and_then(|rest| rest.rsplit_once(", expected ")) {
         Some((kind, expected)) => {
             // The span of a table is its header.
-            let shown = if found.contains('\n') || kind == "map" { "a table" } else { found };
+            let shown = if is_table || kind == "map" { "a table" } else { &found };
             format!("found {shown}; write {}", right(expected))
         }
-        None => message.to_owned(),
+        None if !is_shown && keys.iter().any(|key| key.contains("secret")) => {
+            format!("found {HIDDEN}; write a text in quotes")
+        }
+        None => excerpt(message),
     }
 }
 
@@ -175,9 +217,11 @@ fn right(expected: &str) -> String {
     }
 }
 
-/// Says what to write in place of text that is not valid TOML.
-fn wrong_syntax(message: &str, line: &str, found: &str) -> String {
-    let message = message.trim();
+/// Says what to write in place of text that is not valid TOML. `found` is that text, if it may be
+/// repeated.
+fn wrong_syntax(message: &str, line: &str, found: Option<&str>) -> String {
+    let found = found.map(excerpt);
+    let (shown, example) = found.as_deref().map_or((HIDDEN, "..."), |found| (found, found));
     if line.contains(CURLY) {
         return "found curly quotes; write straight ones: \"...\"".into();
     }
@@ -185,13 +229,14 @@ fn wrong_syntax(message: &str, line: &str, found: &str) -> String {
         return "found a non-breaking space; write a plain one".into();
     }
     if message.starts_with("string values must be quoted") {
-        return format!("found {found}; a text needs quotes: \"{found}\"");
+        return format!("found {shown}; a text needs quotes: \"{example}\"");
     }
     if message.starts_with("invalid boolean") {
-        return format!("found {found}; write true or false, in small letters");
+        return format!("found {shown}; write true or false, in small letters");
     }
     if message.starts_with("duplicate key") {
-        return format!("`{found}` is written twice; remove one of them");
+        let key = found.map_or_else(|| "the key".into(), |key| format!("`{key}`"));
+        return format!("{key} is written twice; remove one of them");
     }
     if message.starts_with("key with no value") {
         return "the value is missing; write: key = value".into();
@@ -199,7 +244,7 @@ fn wrong_syntax(message: &str, line: &str, found: &str) -> String {
     if line.contains('\\') && (message.contains("escape") || message.contains("unicode")) {
         return "a backslash within \"...\" needs a second one; or write '...'".into();
     }
-    message.to_owned()
+    excerpt(message)
 }
 
 #[cfg(test)]
@@ -209,7 +254,7 @@ mod tests {
 
     fn told(text: &str) -> String {
         let error = toml::from_str::<Settings>(text).unwrap_err();
-        complaint(Path::new("p.toml"), text, &error)
+        complaint::<Settings>(Path::new("p.toml"), text, &error)
     }
 
     #[test]

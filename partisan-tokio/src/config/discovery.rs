@@ -204,7 +204,7 @@ mod tests {
             ("dns = '10.0.0.1:9000'", "`10.0.0.1:9000` is no host name with a port; write"),
             ("srv = 'store.example'", "`store.example` is no service name; write one such as"),
             ("resolvers = ['dns.example']", "`dns.example` is no resolver; write an IP address"),
-            ("names = 'a'", "unknown field `names`"),
+            ("names = 'a'", "there is no key `names`"),
         ] {
             let error = read(table).unwrap_err();
             assert!(error.contains(expected), "{error}");

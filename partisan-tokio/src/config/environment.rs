@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
 use crate::config::complaint::correction;
+use crate::config::excerpt::excerpt;
 use crate::config::file::mistake;
 use crate::config::shape::{Shape, shape};
 use crate::types::error::StartError;
@@ -18,7 +19,7 @@ const CONFIG: &str = "config";
 ///
 /// The variable of a key is `PARTISAN_` and the key in capitals, with `_` in place of `.` and `-`, and
 /// without `config.`: `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION`, `PARTISAN_CLUSTER`.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Variables {
     /// The keys that lead to each setting, and its value.
     settings: Vec<(Vec<String>, Value)>,
@@ -45,7 +46,7 @@ impl Variables {
                     read.settings.push((keys, value));
                 }
                 None if is_of_kubernetes(key, &value) => {}
-                None => read.unknown.push(name),
+                None => read.unknown.push(excerpt(&name)),
             }
         }
         // Variables come in no order. A whole table has to come before single keys of it.
@@ -140,7 +141,7 @@ fn parse<T: DeserializeOwned>(
     let written = toml::to_string(&alone).map_err(|error| wrong(variable, &error.to_string()))?;
     match toml::from_str::<T>(&written) {
         Ok(_) => Ok(value),
-        Err(error) => Err(wrong(variable, &correction(&written, &error))),
+        Err(error) => Err(wrong(variable, &correction::<T>(&written, &error))),
     }
 }
 

@@ -1,25 +1,33 @@
 //! Reading settings files, in the encodings in which editors save them.
 
 use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use partisan_proto::config::Secret;
 use partisan_proto::{Address, Config, NodeName, Tag};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use toml::Table;
 
 use crate::config::complaint::{complaint, decode};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::environment::Variables;
+use crate::config::excerpt::{excerpt, path_of_secret};
 use crate::config::settings::{Settings, addresses_as_text, loopback};
 use crate::config::tls::TlsConfig;
 use crate::types::error::StartError;
+
+/// The longest file with settings or a secret, in MiB.
+const TEXT_MIB_MAX: u64 = 1;
 
 /// A settings file of the program `partisan`: [`Settings`], and the additional keys of the program.
 ///
 /// The file is TOML in UTF-8, or in UTF-16 as some editors save it. A leading `~` in a path means
 /// the home directory. Errors name the file, the line and the key, and say what to write instead.
+/// They never repeat a secret. The file has at most 1 MiB.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SettingsFile {
@@ -84,6 +92,8 @@ impl Keys {
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
         let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
+        let of_secret =
+            |path: Option<PathBuf>| path.as_deref().map(full_path_of_secret).transpose();
         let state_dir = full(state_dir)?;
         Ok(SettingsFile {
             settings: Settings { name, listen, advertise, tags, state_dir, config, driver },
@@ -91,8 +101,8 @@ impl Keys {
             control: full(self.control)?,
             http: self.http,
             http_hosts: self.http_hosts,
-            secret_file: full(self.secret_file)?,
-            previous_secret_file: full(self.previous_secret_file)?,
+            secret_file: of_secret(self.secret_file)?,
+            previous_secret_file: of_secret(self.previous_secret_file)?,
             unknown_variables,
         })
     }
@@ -134,13 +144,12 @@ impl SettingsFile {
     ) -> Result<Self, StartError> {
         let text = path.map(read_text).transpose()?.unwrap_or_default();
         let file = path.unwrap_or_else(|| Path::new("settings"));
-        let mut keys: Keys =
-            toml::from_str(&text).map_err(|error| mistake(complaint(file, &text, &error)))?;
+        let mut keys: Keys = parse(file, &text)?;
         let mut variables = Variables::read::<Keys>(variables)?;
         let unknown_variables = std::mem::take(&mut variables.unknown);
         if !variables.is_empty() {
             let wrong = |error: toml::de::Error| {
-                let message = error.message().trim();
+                let message = excerpt(error.message().trim());
                 mistake(format!("the environment does not fit the settings file: {message}"))
             };
             let mut table: Table = text.parse().map_err(wrong)?;
@@ -196,18 +205,42 @@ impl Settings {
 }
 
 fn read_secret(path: &Path) -> Result<Secret, StartError> {
-    let path = SettingsFile::full_path(path)?;
-    let text = read_text(&path)?;
+    let path = full_path_of_secret(path)?;
+    let failed = |error| StartError::SettingsFile { path: path_of_secret(&path), error };
+    let text =
+        read_bounded(&path, TEXT_MIB_MAX).and_then(|bytes| decode(&bytes)).map_err(failed)?;
     if let Some(warning) = SettingsFile::secret_warning(&path) {
         tracing::warn!("{warning}");
     }
     Ok(Secret(text.trim().to_owned()))
 }
 
+/// As [`SettingsFile::full_path`], for a text that may be the secret itself.
+fn full_path_of_secret(path: &Path) -> Result<PathBuf, StartError> {
+    SettingsFile::full_path(path).map_err(|_| StartError::NoHome { path: path_of_secret(path) })
+}
+
 /// Reads a text file in any of the supported encodings.
 pub(crate) fn read_text(path: &Path) -> Result<String, StartError> {
     let failed = |error| StartError::SettingsFile { path: path.to_owned(), error };
-    decode(&std::fs::read(path).map_err(failed)?).map_err(failed)
+    decode(&read_bounded(path, TEXT_MIB_MAX).map_err(failed)?).map_err(failed)
+}
+
+/// Reads a file of at most this many MiB. A device or a pipe has no length, and may never end.
+pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
+    let (max, mut bytes) = (mib_max << 20, Vec::new());
+    File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max {
+        let text = format!("it has more than {mib_max} MiB; is it the right file?");
+        return Err(io::Error::new(ErrorKind::FileTooLarge, text));
+    }
+    Ok(bytes)
+}
+
+/// Reads settings from the text of a file. The parser's own error holds the whole text, secrets
+/// included, so it goes no further.
+pub(crate) fn parse<T: DeserializeOwned>(file: &Path, text: &str) -> Result<T, StartError> {
+    toml::from_str(text).map_err(|error| mistake(complaint::<T>(file, text, &error)))
 }
 
 /// Wraps the complete description of a mistake in a settings file.
@@ -248,6 +281,62 @@ mod tests {
         }
         let error = read(b"name = 'a'\n# caf\xe9\n").unwrap_err().to_string();
         assert!(error.contains("line 2") && error.contains("save it as UTF-8"), "{error}");
+    }
+
+    #[test]
+    fn no_slip_puts_a_secret_into_an_error() {
+        let slips = [
+            "secret = S",
+            "secret = \"S",
+            "secret = “S”",
+            "secret: \"S\"",
+            "secret \"S\"",
+            "secret = [\"S\"]",
+            "secret = { a = \"S\" }",
+            "secret = \"S\" x",
+            "secret = \"S\\q\"",
+            "secret =\n\"S\"",
+            "secret = \"\"\"\nS",
+            "secret = \"S\"\nsecret = \"S\"",
+            "previous-secret = \"S\"",
+            "secrte = \"S\"",
+            "passphrase = S",
+            "S",
+            "cluster = 5 # was S",
+            "cluster = \"a\" secrte = \"S\"",
+            "relay = { ttl = \"x\", secret = \"S\" }",
+            "[driver]\nsecret = \"S\"",
+            "[tls]\nkey = S",
+        ];
+        let inline = ["config = { secret = \"S\", cluster = 5 }", "config = [{ secret = \"S\" }]"];
+        let texts = slips.map(|slip| format!("[config]\n{slip}"));
+        for text in texts.iter().map(String::as_str).chain(inline) {
+            for secret in ["hush hush, not a word", "hush0123456789abcdef=", "hush.1.2.3.4.5.6.7"] {
+                let text = format!("name = 'a'\n{}\n", text.replace('S', secret));
+                for error in [read(&text).unwrap_err(), Settings::from_toml(&text).unwrap_err()] {
+                    let told = format!("{error} {error:?}");
+                    assert!(!told.contains("hush") && told.contains(", line "), "{text}{told}");
+                }
+            }
+        }
+        let error = read("name = 'a'\n[config]\nsecret = 12345678901234567").unwrap_err();
+        assert!(!error.to_string().contains("1234"), "{error}");
+        let error = Settings::new("a".parse().unwrap()).secret_file("hush hush, not a word");
+        assert!(!format!("{error:?}").contains("hush"), "{error:?}");
+    }
+
+    #[test]
+    fn long_files_and_long_lines_get_a_short_refusal() {
+        let error = read(vec![b'#'; (1 << 20) + 1]).unwrap_err().to_string();
+        assert!(error.contains("more than 1 MiB"), "{error}");
+        #[cfg(unix)]
+        assert!(Settings::new("a".parse().unwrap()).secret_file("/dev/zero").is_err());
+        let long = "x y ".repeat(10_000);
+        for line in ["L", "L = 1", "'L' = 1", "name = L", "name = 'L'", "join = ['L']", "http = 'L"]
+        {
+            let error = read(line.replace('L', &long)).unwrap_err().to_string();
+            assert!(error.len() < 1_500, "{line}: {}", error.len());
+        }
     }
 
     #[test]

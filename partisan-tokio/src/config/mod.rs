@@ -4,6 +4,7 @@ pub(crate) mod complaint;
 pub(crate) mod discovery;
 pub(crate) mod driver;
 pub(crate) mod environment;
+pub(crate) mod excerpt;
 pub(crate) mod file;
 pub(crate) mod settings;
 pub(crate) mod shape;

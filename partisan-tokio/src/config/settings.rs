@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use partisan_proto::{Address, Config, Host, NodeName, Tag};
 use serde::{Deserialize, Serialize};
 
-use crate::config::complaint::complaint;
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
-use crate::config::file::{SettingsFile, mistake, read_text};
+use crate::config::file::{SettingsFile, parse, read_text};
 use crate::config::tls::TlsConfig;
 use crate::node::disk::Disk;
 use crate::types::error::StartError;
@@ -144,7 +143,7 @@ impl Settings {
     /// # Errors
     /// [`StartError::Settings`], with the line, for a missing name, an unknown key or a bad value.
     pub fn from_toml(text: &str) -> Result<Self, StartError> {
-        toml::from_str(text).map_err(|error| StartError::Settings(Box::new(error)))
+        parse(Path::new("settings"), text)
     }
 
     /// Reads settings from a TOML file. A leading `~` in `state_dir` means the home directory. To
@@ -156,8 +155,7 @@ impl Settings {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, StartError> {
         let path = path.as_ref();
         let text = read_text(path)?;
-        let mut settings: Self =
-            toml::from_str(&text).map_err(|error| mistake(complaint(path, &text, &error)))?;
+        let mut settings: Self = parse(path, &text)?;
         if let Some(directory) = &mut settings.state_dir {
             *directory = SettingsFile::full_path(directory)?;
         }

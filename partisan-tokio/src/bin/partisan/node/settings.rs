@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use partisan_proto::config::{
-    ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
-    StrategyConfig,
+    ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, Secret,
+    StaticConfig, StrategyConfig,
 };
 use partisan_tokio::{Address, DiscoveryConfig, HttpOptions, Settings, SettingsFile, StartError};
 
@@ -97,8 +97,11 @@ fn with_environment(
     for (name, value) in variables {
         let text = value.to_string_lossy().trim().to_owned();
         let wrong = |why: String| {
+            // A longer value may be a secret in the wrong variable.
+            let is_short = text.len() < Secret::SHORTEST;
+            let found = if is_short { format!("found `{text}`; ") } else { String::new() };
             let name = name.to_string_lossy();
-            Failure::usage(format!("the environment variable {name}: found `{text}`; {why}"))
+            Failure::usage(format!("the environment variable {name}: {found}{why}"))
         };
         match name.to_str() {
             Some(

@@ -1,0 +1,98 @@
+//! What an error may repeat of its input: little, and nothing that looks like a secret.
+
+use std::path::{Component, Path, PathBuf};
+
+use partisan_proto::config::Secret;
+
+/// The longest excerpt, in characters.
+const LENGTH_MAX: usize = 400;
+/// Stands for what is left out.
+const GAP: &str = "[...]";
+/// Stands for a path that is not repeated.
+const HIDDEN_PATH: &str = "(not shown: it may be the secret itself, and no path)";
+
+/// A text for an error. Words that look like a secret are left out, and so is the middle of a long
+/// text. Control characters are replaced, since a terminal would execute them.
+pub(crate) fn excerpt(text: &str) -> String {
+    let is_of_word = |c: char| c.is_ascii_alphanumeric() || "+/-_".contains(c);
+    let mut shown = String::new();
+    for piece in text.split_inclusive(|c| !is_of_word(c)) {
+        let word = piece.trim_end_matches(|c| !is_of_word(c));
+        shown += if looks_random(word) { GAP } else { word };
+        let harmless = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
+        shown.extend(piece[word.len()..].chars().map(harmless));
+    }
+    if shown.chars().nth(LENGTH_MAX).is_none() {
+        return shown;
+    }
+    let mut starts = shown.char_indices().map(|(at, _)| at);
+    let (head, tail) = (starts.nth(LENGTH_MAX / 2), starts.nth_back(LENGTH_MAX / 3));
+    shown.replace_range(head.unwrap_or(0)..tail.unwrap_or(shown.len()), GAP);
+    shown
+}
+
+/// Whether a word is long enough for a secret, and looks like hexadecimal digits or Base64.
+fn looks_random(word: &str) -> bool {
+    let has = |class: fn(&u8) -> bool| word.as_bytes().iter().any(class);
+    let mut parts = word.split(|c: char| !c.is_ascii_alphanumeric());
+    let mixes_cases = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
+    let is_long = |text: &str| text.len() >= Secret::SHORTEST;
+    (is_long(word) && mixes_cases) || parts.any(is_long)
+}
+
+/// The path of a file with a secret or a key that cannot be read, for an error. People write the
+/// content where its path belongs, so the text is repeated only if it is plainly a path.
+pub(crate) fn path_of_secret(path: &Path) -> PathBuf {
+    let text = path.to_string_lossy();
+    let first_name = path.components().position(|part| matches!(part, Component::Normal(_)));
+    let start: PathBuf = path.components().take(first_name.map_or(0, |at| at + 1)).collect();
+    let is_short_word = |end: &str| end.len() <= 6 && end.bytes().all(|c| c.is_ascii_lowercase());
+    let has_extension = path.extension().and_then(|end| end.to_str()).is_some_and(is_short_word);
+    let is_path = text.len() < Secret::SHORTEST
+        || start.symlink_metadata().is_ok()
+        || (has_extension && excerpt(&text) == text);
+    if is_path && text.len() <= LENGTH_MAX { path.to_owned() } else { HIDDEN_PATH.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRETS: [&str; 4] = [
+        "3f9a1c77e0b24d5c8a6f3f9a1c77e0b24d5c8a6f",
+        "/k2J+xQ9vB/7mZp1+Lq0sTw=",
+        "x-Fa93_kLm2-QpZ7_r1Tn",
+        "correcthorsebatterystaple",
+    ];
+
+    #[test]
+    fn an_excerpt_keeps_settings_and_leaves_out_secrets() {
+        let line = "previous_secret_file = \"/etc/partisan/store-1.example\" # für 10.0.0.1:9000";
+        assert_eq!(excerpt(line), line);
+        for secret in SECRETS {
+            assert_eq!(excerpt(&format!("a \"{secret}\" b")).replace('=', ""), "a \"[...]\" b");
+        }
+        assert_eq!(excerpt("a\u{1b}[2J"), "a\u{fffd}[2J");
+    }
+
+    #[test]
+    fn an_excerpt_of_a_long_text_has_its_start_and_its_end() {
+        for count in [LENGTH_MAX - 5, LENGTH_MAX, 100_000] {
+            let shown = excerpt(&format!("start {} end", "ü".repeat(count)));
+            assert!(shown.starts_with("start ü") && shown.ends_with("ü end"), "{shown}");
+            assert!(shown.chars().count() <= LENGTH_MAX);
+        }
+    }
+
+    #[test]
+    fn a_path_is_repeated_unless_it_may_be_the_secret() {
+        let missing = std::env::temp_dir().join("no such folder/3f9a1c77e0b24d5c8a6f");
+        for path in [&missing, Path::new("secret"), Path::new("no-such-folder/cluster.key")] {
+            assert_eq!(path_of_secret(path), path);
+        }
+        let others = ["a long and secret text", "-----BEGIN PRIVATE KEY-----\nMIGH/AgEA"];
+        for secret in SECRETS.into_iter().chain(others) {
+            assert_eq!(path_of_secret(Path::new(secret)), Path::new(HIDDEN_PATH));
+        }
+    }
+}
