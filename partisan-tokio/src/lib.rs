@@ -102,6 +102,7 @@ pub use processes::process::{
 };
 pub use processes::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
 pub use processes::{behaviour, process};
+pub use security::CertificateStatus;
 #[cfg(feature = "http")]
 pub use telemetry::http::{HttpOptions, HttpServer};
 pub use telemetry::{HealthError, ReadyGuard};

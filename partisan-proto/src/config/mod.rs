@@ -169,8 +169,8 @@ pub struct ConnectionsConfig {
     /// The greatest size of a frame without its length field, 1 KiB to 1 GiB. The node announces it
     /// in the handshake, and closes a connection that brings a longer frame. Default 16 MiB.
     pub max_frame: u32,
-    /// The greatest number of accepted connections whose handshake is not complete. The node closes
-    /// further ones at once. Default 256.
+    /// The greatest number of accepted connections whose handshake is not complete. For each further
+    /// one the node closes [one of them](crate::connections::Pending). Default 256.
     pub max_pending: usize,
     /// The greatest number of connections of all kinds. At this limit, the node closes accepted
     /// connections at once and dials no others. Default 65,536.

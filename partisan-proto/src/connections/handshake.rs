@@ -19,7 +19,8 @@
 //!
 //! If both hellos offer [`FEATURE_TLS`](crate::wire::FEATURE_TLS), the connection turns to TLS after
 //! them. The acceptor offers it only to a connector that does. Everything else then travels
-//! encrypted, refusals included.
+//! encrypted, refusals included. The TLS handshake covers both hellos
+//! ([`tls_protocol`](crate::wire::tls_protocol)).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -369,9 +369,10 @@ impl Connections {
     fn check_theirs(&mut self, cx: &mut Context<'_>, theirs: &Hello) -> Result<(), Stop> {
         let result = check_hello(cx.me, cx.config, theirs);
         let newer = theirs.incarnation > cx.me.instance.incarnation;
-        // Without a secret there is no proof to wait for. With one, the manager learns of this from
-        // a proven refusal.
-        if result == Err(Refusal::DuplicateName) && newer && cx.config.secret.is_none() {
+        // Without a secret and certificates there is no proof to wait for. With them, the manager
+        // learns of this from a proven refusal.
+        let is_open = cx.config.secret.is_none() && self.encryption.is_none();
+        if result == Err(Refusal::DuplicateName) && newer && is_open {
             cx.notify(Notification::DuplicateName { at: None });
         }
         result.map_err(Stop::Refuse)

@@ -23,6 +23,7 @@ mod info;
 mod keep_alive;
 mod liveness;
 mod moved;
+mod pending;
 mod proof;
 mod round_trips;
 mod session;
@@ -33,11 +34,13 @@ pub(crate) mod tests;
 #[doc(no_inline)]
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
+pub use pending::{Overflow, Pending};
 pub use round_trips::RoundTrips;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::net::IpAddr;
 
 use self::dial::ContactDial;
 use self::handshake::Step;
@@ -65,7 +68,7 @@ pub struct Connections {
     table: Table,
     peers: Sorted<NodeId, Box<Peer>>,
     /// The accepted connections that are in their handshake.
-    pending: Sorted<ConnectionId, ()>,
+    pending: Pending<ConnectionId>,
     random: Random,
     /// How many connections this node has dialed. The next one gets this number.
     dialled: u64,
@@ -215,7 +218,7 @@ impl Connections {
             nonces: Nonces::new(seed),
             dialled: 0,
             table: Table::default(),
-            pending: Sorted::new(),
+            pending: Pending::default(),
             peers: Sorted::new(),
             contacts: OrderedMap::new(),
             counters: Counts::default(),
@@ -234,11 +237,15 @@ impl Connections {
         self.nonces.mix(seed);
     }
 
-    pub(crate) fn accepted(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
+    pub(crate) fn accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        from: Option<IpAddr>,
+    ) {
         let limits = &cx.config.connections;
         self.counters.accepted += 1;
-        let full = self.pending.len() >= limits.max_pending;
-        if cx.me.stopping || full || self.table.len() >= limits.max_connections {
+        if cx.me.stopping || self.table.len() >= limits.max_connections {
             self.counters.too_many += u64::from(!cx.me.stopping);
             let reason = CloseReason::TooMany;
             return cx.act(Action::Close { connection: id, reason, flush: false });
@@ -247,9 +254,16 @@ impl Connections {
             // The number is taken: a mistake of the driver.
             return;
         }
-        self.pending.insert(id, ());
+        let (max, timeout) = (limits.max_pending, limits.handshake_timeout);
         self.table.insert(id, Connection::handshaking(Origin::Accepted, Step::ExpectFirstHello));
-        cx.set_timer(Timer::EndHandshake(id), limits.handshake_timeout);
+        cx.set_timer(Timer::EndHandshake(id), timeout);
+        if let Some(overflow) = self.pending.admit(cx.now, id, from, max, timeout / 2) {
+            self.counters.too_many += 1;
+            if overflow.is_news {
+                cx.notify(Notification::TooManyPending { source: overflow.source });
+            }
+            self.close(cx, overflow.close, CloseReason::TooMany, false);
+        }
     }
 
     pub(crate) fn open_failed(&mut self, cx: &mut Context<'_>, id: ConnectionId, error: OpenError) {
@@ -269,7 +283,10 @@ impl Connections {
     ) -> Option<(Source, Frame)> {
         match &mut self.table.get_mut(&id)?.stage {
             Stage::Opening(_) => self.misbehaved(cx, id, Misbehaviour::OutOfTurn),
-            Stage::Handshaking(_) => self.on_handshake_frame(cx, id, frame),
+            Stage::Handshaking(_) => {
+                self.pending.on_heard(id);
+                self.on_handshake_frame(cx, id, frame);
+            }
             Stage::Open(open) => {
                 let trusted = open.keep_alive.heard(cx.now);
                 let (slot, peer) = (open.slot, open.from());
@@ -293,6 +310,8 @@ impl Connections {
         match frame {
             Frame::Control(ControlMessage::Ping { id: ping }) => self.on_ping(cx, id, ping),
             Frame::Control(ControlMessage::Pong { id: ping }) => self.on_pong(cx, id, ping),
+            // Only a driver can check certificates.
+            Frame::Control(ControlMessage::Certificate(_)) => {}
             // The acceptor opens a connection first, and the dialer may still refuse its last step.
             Frame::Refuse(refuse) if !id.is_dialled() => {
                 self.counters.refused_by_peer += 1;

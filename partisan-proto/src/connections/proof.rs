@@ -89,7 +89,8 @@ impl Prover<'_> {
         first: &Hello,
         second: &Hello,
     ) -> Result<u8, Refusal> {
-        if self.key(0).is_none() && given.is_none() {
+        // A node with a secret refuses everybody if its driver gave it no keys.
+        if self.key(0).or_else(|| self.plain(0)).is_none() && given.is_none() {
             return Ok(0);
         }
         let given = [given, self.shown.previous];
@@ -227,6 +228,7 @@ mod tests {
             (&new, proof(&new, 0), None),
             (&new, prover(&plain, None).proof(0, Role::Connector, &a, &b), BINDING),
             (&new, None, BINDING),
+            (&keys(&[]), None, BINDING),
         ] {
             assert_eq!(check(by, given, binding, None), Err(Refusal::Secret));
         }

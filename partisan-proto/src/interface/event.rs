@@ -1,6 +1,7 @@
 //! What a driver tells a node.
 
 use alloc::boxed::Box;
+use core::net::IpAddr;
 
 use crate::interface::{Command, ProcessAct, QuestionId, Response};
 use crate::types::{CloseReason, ConnectionId, NodeId, OpenError, Seed, Serial, Ticket};
@@ -133,4 +134,13 @@ pub enum Event {
     },
     /// The clock reached [`Outbox::wake_at`](crate::Outbox::wake_at). An early event does no harm.
     Wake,
+    /// As [`Event::Accepted`], from a driver that knows the peer's address. Idle connections from one
+    /// address then keep no other peer out ([`Pending`](crate::connections::Pending)).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    AcceptedFrom {
+        /// The new connection.
+        connection: ConnectionId,
+        /// The address of the peer.
+        source: IpAddr,
+    },
 }

@@ -41,7 +41,12 @@ impl Parts<'_> {
     /// Passes an event to the part that handles it.
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>, event: Event) {
         match event {
-            Event::Accepted { connection } => self.transport.connections.accepted(cx, connection),
+            Event::Accepted { connection } => {
+                self.transport.connections.accepted(cx, connection, None)
+            }
+            Event::AcceptedFrom { connection, source } => {
+                self.transport.connections.accepted(cx, connection, Some(source));
+            }
             Event::Opened { connection } => self.transport.connections.opened(cx, connection),
             Event::OpenFailed { connection, error } => {
                 self.transport.connections.open_failed(cx, connection, error);

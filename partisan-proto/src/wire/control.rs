@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Acknowledgement, Bounded, DecodeError, FlowMessage, HyParViewMessage, LeaseMessage,
-    PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage, ScampMessage, StarMessage,
+    PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage, RenewedCertificate,
+    ScampMessage, StarMessage,
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
 
@@ -82,6 +83,10 @@ pub enum ControlMessage {
     /// A message between lease servers. Sent only to peers with
     /// [`FEATURE_LEASES`](super::FEATURE_LEASES).
     Lease(Box<LeaseMessage>),
+    /// The sender's driver shows a renewed certificate. Sent only to peers that agreed on
+    /// [`tls_protocol`](super::tls_protocol).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Certificate(Box<RenewedCertificate>),
 }
 
 /// See [`ControlMessage::Confirm`].

@@ -49,6 +49,7 @@ mod star;
 pub(crate) mod strategies;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod varint;
 
 #[doc(no_inline)]
@@ -102,3 +103,4 @@ pub use relay::{
 };
 pub use scamp::{Introduction, ScampMessage};
 pub use star::{StarMessage, StarPiece};
+pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};

@@ -459,6 +459,11 @@ fn control() -> BoxedStrategy<ControlMessage> {
             process_message().prop_map(|message| ControlMessage::Process(Box::new(message))),
             acknowledgement().prop_map(|told| ControlMessage::Acknowledge(Box::new(told))),
         ],
+        any::<([[u8; 4]; 2], u16, [u8; 8])>().prop_map(|(chain, scheme, signature)| {
+            let chain = Bounded::from_first(chain.map(Bounded::from_first));
+            let signature = Bounded::from_first(signature);
+            ControlMessage::Certificate(RenewedCertificate { chain, scheme, signature }.into())
+        }),
         scamp().prop_map(ControlMessage::Scamp),
         star().prop_map(ControlMessage::Star),
         plumtree().prop_map(ControlMessage::Plumtree),

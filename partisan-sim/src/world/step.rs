@@ -38,7 +38,9 @@ pub enum Happened {
 impl Happened {
     fn of(event: &Event) -> Self {
         match event {
-            Event::Accepted { connection } => Self::Accepted(*connection),
+            Event::Accepted { connection } | Event::AcceptedFrom { connection, .. } => {
+                Self::Accepted(*connection)
+            }
             Event::Opened { connection } => Self::Opened(*connection),
             Event::OpenFailed { connection, .. } => Self::OpenFailed(*connection),
             Event::Received { connection, .. } | Event::Heard { connection } => {

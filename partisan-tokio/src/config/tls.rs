@@ -1,7 +1,10 @@
 //! The settings of encryption and certificates.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::time::Duration;
 
+use partisan_proto::ConfigError;
+use partisan_proto::config::duration_text;
 use serde::{Deserialize, Serialize};
 
 use crate::config::file::SettingsFile;
@@ -11,7 +14,7 @@ use crate::types::error::StartError;
 ///
 /// Nothing here is required. Nodes with a shared secret encrypt their connections without
 /// certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsConfig {
@@ -32,6 +35,26 @@ pub struct TlsConfig {
     /// name or an IP address, or by its whole name, as the URI `partisan:NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<PathBuf>,
+    /// A file with revocation lists (CRLs) of the authorities: any number in PEM, or one in DER. The
+    /// node refuses the certificates in them, and closes their connections. Needs `authority`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revocation_list: Option<PathBuf>,
+    /// How often the files are read again. Default 5 s.
+    #[serde(with = "duration_text")]
+    pub reload_interval: Duration,
+}
+
+impl Default for TlsConfig {
+    fn default() -> Self {
+        Self {
+            encryption: EncryptionMode::default(),
+            certificate: None,
+            key: None,
+            authority: None,
+            revocation_list: None,
+            reload_interval: Duration::from_secs(5),
+        }
+    }
 }
 
 /// Whether connections are encrypted. Only nodes with a secret or an authority encrypt at all.
@@ -63,6 +86,13 @@ impl TlsConfig {
         self
     }
 
+    /// Refuses the certificates that the lists in this file revoke.
+    #[must_use]
+    pub fn with_revocation_list(mut self, path: impl Into<PathBuf>) -> Self {
+        self.revocation_list = Some(path.into());
+        self
+    }
+
     /// Connections are encrypted in this way.
     #[must_use]
     pub const fn encryption(mut self, mode: EncryptionMode) -> Self {
@@ -72,7 +102,9 @@ impl TlsConfig {
 
     /// Replaces a leading `~` in all paths with the home directory.
     pub(crate) fn with_full_paths(mut self) -> Result<Self, StartError> {
-        for path in [&mut self.certificate, &mut self.key, &mut self.authority] {
+        for path in
+            [&mut self.certificate, &mut self.key, &mut self.authority, &mut self.revocation_list]
+        {
             *path = path.as_deref().map(SettingsFile::full_path).transpose()?;
         }
         Ok(self)
@@ -80,6 +112,9 @@ impl TlsConfig {
 
     /// Checks that the settings fit together.
     pub(crate) fn validate(&self, has_secret: bool) -> Result<(), StartError> {
+        if self.reload_interval.is_zero() {
+            return Err(ConfigError::Zero { key: "tls.reload_interval" }.into());
+        }
         let required = self.encryption == EncryptionMode::Required;
         let missing = match (&self.certificate, &self.key, &self.authority) {
             (Some(_), None, _) => {
@@ -91,6 +126,9 @@ impl TlsConfig {
             (None, None, Some(_)) => {
                 "`tls.authority` is set without `tls.certificate`; set both, or neither"
             }
+            (_, _, None) if self.revocation_list.is_some() => {
+                "`tls.revocation_list` is set without `tls.authority`; set both, or neither"
+            }
             (_, _, None) if required && !has_secret => {
                 "`tls.encryption` is \"required\", and there is neither a secret nor `tls.authority`; \
                  set one of them"
@@ -98,10 +136,5 @@ impl TlsConfig {
             _ => return Ok(()),
         };
         Err(StartError::IncompleteTls { missing })
-    }
-
-    /// The files of this node's identity.
-    pub(crate) fn files(&self) -> Option<(&Path, &Path, Option<&Path>)> {
-        Some((self.certificate.as_deref()?, self.key.as_deref()?, self.authority.as_deref()))
     }
 }

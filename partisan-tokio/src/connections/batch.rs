@@ -64,8 +64,8 @@ pub(crate) struct Batch {
     written: usize,
     /// When the copied bytes last needed a large buffer.
     filled: Option<Instant>,
-    /// The last frame is a hello after which the connection turns to TLS.
-    pub(crate) begins_tls: bool,
+    /// The last frame, if it is a hello that offers TLS.
+    pub(crate) hello: Option<Box<wire::Hello>>,
 }
 
 impl Batch {
@@ -83,7 +83,7 @@ impl Batch {
             return self.put_payload(Payload::Shared(payload));
         }
         if let Frame::Hello(hello) = frame {
-            self.begins_tls = hello.begins_tls();
+            self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
         }
         wire::encode(frame, &mut self.copied);
         self.frames += 1;
@@ -151,7 +151,7 @@ impl Batch {
         self.shared.clear();
         (self.shared_bytes, self.frames, self.permits) = (0, 0, 0);
         (self.piece, self.offset, self.written) = (0, 0, 0);
-        self.begins_tls = false;
+        self.hello = None;
     }
 
     /// Even numbers are sections of `copied`, odd numbers are shared payloads.

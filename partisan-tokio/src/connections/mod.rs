@@ -1,6 +1,7 @@
 //! One connection: the state that its task, the event loop and the senders share.
 
 mod batch;
+mod certified;
 mod compress;
 pub(crate) mod network;
 mod queue;
@@ -94,6 +95,8 @@ pub(crate) struct Connection {
     phase: watch::Sender<Phase>,
     /// An injected partition separates this node from the peer.
     cut: AtomicBool,
+    /// The connection has turned to TLS.
+    encrypted: AtomicBool,
     /// How many frames the core has handled.
     handled: AtomicU64,
     progress: Notify,
@@ -121,6 +124,7 @@ impl Connection {
             lane: OnceLock::new(),
             phase: watch::Sender::new(Phase::Running),
             cut: AtomicBool::new(false),
+            encrypted: AtomicBool::new(false),
             handled: AtomicU64::new(0),
             progress: Notify::new(),
             pending: Mutex::new(pending),
@@ -161,6 +165,28 @@ impl Connection {
 
     pub(crate) fn set_cut(&self, cut: bool) {
         self.cut.store(cut, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.encrypted.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection may wait for the peer to close its side. Refused strangers that stay
+    /// must leave half of the `backlog` to new connections.
+    fn can_linger(&self, backlog: usize) -> bool {
+        let pending = self.pending.lock();
+        pending.as_ref().is_none_or(|permit| permit.semaphore().available_permits() >= backlog / 2)
+    }
+
+    /// Waits until the handshake is over, in whichever way.
+    async fn until_shaken(&self) {
+        loop {
+            let progress = self.progress.notified();
+            if *self.gate.lock() != Gate::Handshaking {
+                return;
+            }
+            progress.await;
+        }
     }
 
     /// Waits until the connection ends.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use partisan_proto::CloseReason;
 use partisan_proto::types::{DecodeError, TlsError};
-use partisan_proto::wire::{self, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun};
+use partisan_proto::wire::{
+    self, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun,
+};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, Sleep, sleep};
@@ -22,7 +24,8 @@ use crate::messaging::mailbox::MailboxQueue;
 use crate::messaging::mailboxes::Arrived;
 use crate::node::event_loop::LoopEvent;
 use crate::processes::calls::is_of_call;
-use crate::security::close_reason;
+use crate::security::{Renewal, close_reason};
+use crate::types::watch;
 
 /// After this many bytes of messages in a row, their receivers run.
 const LONG_BURST: usize = 64 << 10;
@@ -68,6 +71,8 @@ pub(crate) struct Reader {
     shaken: bool,
     /// The hello of the peer, if the connection may turn to TLS.
     greeting: Option<Box<Hello>>,
+    /// Takes the renewed certificates of the peer, if this node has a certificate.
+    pub(super) renewals: Option<watch::Sender<Renewal>>,
     /// When this connection last waited in vain for a full mailbox.
     in_vain: Option<Instant>,
     /// Ends the wait for a full mailbox.
@@ -103,6 +108,7 @@ impl Reader {
             told: Instant::now(),
             shaken: false,
             greeting: None,
+            renewals: None,
             in_vain: None,
             patience: None,
         }
@@ -230,6 +236,12 @@ impl Reader {
                 {
                     frames += 1;
                     self.keep(Arrived { destination, payload });
+                }
+                Ok(Decoded::Frame(Frame::Control(ControlMessage::Certificate(renewal))))
+                    if self.renewals.is_some() =>
+                {
+                    frames += 1;
+                    self.renewals.as_ref().inspect(|to| to.send_replace(Some(renewal)));
                 }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;

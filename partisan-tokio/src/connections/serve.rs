@@ -5,9 +5,11 @@ use std::mem;
 use std::panic::RefUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use partisan_proto::types::TlsError;
+use partisan_proto::wire::tls_protocol;
 use partisan_proto::{CloseReason, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -17,7 +19,7 @@ use tokio::time::timeout;
 use super::network::stream::{Duplex, Stream};
 use super::reader::Reader;
 use super::writer::Writer;
-use super::{Connection, Outgoing, Phase, Pressure, PutError};
+use super::{Connection, Outgoing, Phase, Pressure, PutError, certified};
 use crate::config::driver::DriverConfig;
 use crate::messaging::broadcasts::Subscriptions;
 use crate::messaging::interception::Interception;
@@ -25,7 +27,7 @@ use crate::messaging::mailboxes::Mailboxes;
 use crate::node::event_loop::LoopEvent;
 use crate::processes::process::OperationSender;
 use crate::processes::rpc::Functions;
-use crate::security::{Encrypted, Tls, close_reason};
+use crate::security::{Encrypted, Greeting, Tls, close_reason};
 use crate::telemetry::Traffic;
 
 /// What the tasks of all connections of a node share.
@@ -108,7 +110,8 @@ pub(crate) async fn serve(connection: Arc<Connection>, stream: Stream, around: A
         Stream::Tcp(mut stream) => {
             match run(connection, stream.split(), (&mut reader, &mut writer), &around).await {
                 Ended::Greeted => {
-                    let secured = secure(connection, stream, &mut reader, &around).await;
+                    let secured =
+                        secure(connection, stream, (&mut reader, &mut writer), &around).await;
                     secured.map(|stream| Box::new(stream) as Box<dyn Duplex>)
                 }
                 ended => Err(ended),
@@ -127,11 +130,16 @@ pub(crate) async fn serve(connection: Arc<Connection>, stream: Stream, around: A
         Err(ended) => ended,
     };
     if let Ended::For(reason) = ended {
-        connection.end(false);
-        let closed = LoopEvent::Closed { connection: connection.id, reason };
-        // This fails when the event loop has ended; then no task needs the result.
-        let _ = around.events.send(closed).await;
+        fail(connection, reason, &around).await;
     }
+}
+
+/// Ends a connection, and tells the event loop why.
+pub(super) async fn fail(connection: &Connection, reason: CloseReason, around: &Surroundings) {
+    connection.end(false);
+    let closed = LoopEvent::Closed { connection: connection.id, reason };
+    // This fails when the event loop has ended; then no task needs the result.
+    let _ = around.events.send(closed).await;
 }
 
 /// What became of a connection.
@@ -175,7 +183,12 @@ async fn run(
                     let _ = to.shutdown().await;
                 }
             };
-            let both = async { tokio::join!(flush, reader.discard(&mut from)) };
+            let linger = async {
+                if connection.can_linger(around.config.accept_backlog) {
+                    reader.discard(&mut from).await;
+                }
+            };
+            let both = async { tokio::join!(flush, linger) };
             let _ = timeout(around.config.flush_deadline, both).await;
             Ended::AsAsked
         }
@@ -204,32 +217,35 @@ async fn run(
 async fn secure(
     connection: &Arc<Connection>,
     stream: TcpStream,
-    reader: &mut Reader,
+    (reader, writer): (&mut Reader, &mut Writer),
     around: &Arc<Surroundings>,
 ) -> Result<Encrypted, Ended> {
-    let greeting = reader.take_greeting().map_err(Ended::For)?;
+    let theirs = reader.take_greeting().map_err(Ended::For)?;
     // Only a node with this part offers TLS.
-    let Some(tls) = &around.tls else {
+    let (Some(tls), Some(ours)) = (&around.tls, writer.hello.take()) else {
         return Err(Ended::For(CloseReason::Tls(TlsError::Corrupt)));
     };
-    let peer = Some(greeting.name.clone());
     let dialled = connection.id.is_dialled();
+    let (first, second) = if dialled { (&ours, &theirs) } else { (&theirs, &ours) };
+    let greeting = Greeting { peer: theirs.name.clone(), protocol: tls_protocol(first, second) };
     let secured = async {
         match dialled {
-            true => tls.connect(stream, peer).await,
-            false => tls.accept(stream, peer).await,
+            true => tls.connect(stream, Some(&greeting)).await,
+            false => tls.accept(stream, Some(&greeting)).await,
         }
     };
-    let (stream, binding) = tokio::select! {
+    let (stream, session) = tokio::select! {
         biased;
         _ = closing(connection) => return Err(Ended::AsAsked),
         secured = secured => secured.map_err(|error| Ended::For(close_reason(&error)))?,
     };
-    let secured = LoopEvent::Secured { connection: connection.id, binding };
+    connection.encrypted.store(true, Ordering::Relaxed);
+    let secured = LoopEvent::Secured { connection: connection.id, binding: session.binding };
+    reader.renewals = certified::watch(connection, session, around);
     let told = around.events.send(secured).await;
     told.map_err(|_| Ended::AsAsked)?;
     if dialled {
-        reader.resume(connection, greeting, around).await.map_err(Ended::For)?;
+        reader.resume(connection, theirs, around).await.map_err(Ended::For)?;
     }
     Ok(stream)
 }

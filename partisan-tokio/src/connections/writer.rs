@@ -5,6 +5,7 @@ use std::io::{self, IoSlice};
 use std::mem;
 use std::pin::Pin;
 
+use partisan_proto::wire::Hello;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::batch::{Batch, MAX_SLICES};
@@ -26,6 +27,8 @@ pub(crate) struct Writer {
     alone: u8,
     /// A hello is written after which the connection turns to TLS.
     greeted: bool,
+    /// The hello of this node, if it offers TLS.
+    pub(super) hello: Option<Box<Hello>>,
 }
 
 impl Writer {
@@ -74,7 +77,10 @@ impl Writer {
             let bytes = self.control.bytes() + self.app.bytes();
             self.last_frames = self.control.frames() + self.app.frames();
             connection.sent.add(bytes, self.last_frames);
-            self.greeted = self.control.begins_tls;
+            if let Some(hello) = self.control.hello.take() {
+                self.greeted = hello.begins_tls();
+                self.hello = Some(hello);
+            }
             if self.app.is_empty() {
                 // Only control frames were sent. Clearing frees a large buffer that an earlier
                 // burst left.

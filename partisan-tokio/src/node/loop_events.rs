@@ -20,9 +20,16 @@ impl EventLoop {
             LoopEvent::Accepted { stream, place } => {
                 let connection = ConnectionId::accepted(self.accepted);
                 self.accepted += 1;
+                let source = match &stream {
+                    Stream::Tcp(stream) => stream.peer_addr().ok().map(|address| address.ip()),
+                    Stream::Simulated(_) => None,
+                };
                 self.open(connection, stream, Some(place));
                 self.reseed();
-                self.feed(Event::Accepted { connection });
+                self.feed(match source {
+                    Some(source) => Event::AcceptedFrom { connection, source },
+                    None => Event::Accepted { connection },
+                });
             }
             LoopEvent::Dialled { connection, result } => {
                 // The core has closed this connection in the meantime.

@@ -245,7 +245,7 @@ fn run(
     let mut helpers = listen(listeners, &around, &shared);
     helpers.spawn(warning.in_current_span());
     if let Some(tls) = &around.tls {
-        helpers.spawn(security::renew(Arc::clone(tls)).in_current_span());
+        helpers.spawn(security::renew_for(Arc::clone(tls), Arc::clone(&shared)).in_current_span());
     }
     let weak = requests.downgrade();
     let (id, order) = (core.instance().node, Order::default());

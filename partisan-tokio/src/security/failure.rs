@@ -1,10 +1,11 @@
-//! Says in the words of the protocol why TLS failed.
+//! Translates between the errors of TLS and those of the protocol.
 
 use std::io;
+use std::sync::Arc;
 
 use partisan_proto::CloseReason;
 use partisan_proto::types::TlsError;
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
 
 /// Why a connection ended with this error.
 pub(crate) fn close_reason(error: &io::Error) -> CloseReason {
@@ -15,17 +16,33 @@ pub(crate) fn close_reason(error: &io::Error) -> CloseReason {
     }
 }
 
+/// The error with which a certificate is refused. It chooses the alert that the peer gets.
+pub(super) fn refusal(error: TlsError) -> Error {
+    Error::InvalidCertificate(match error {
+        TlsError::Expired => CertificateError::Expired,
+        TlsError::NotYetValid => CertificateError::NotValidYet,
+        TlsError::Revoked => CertificateError::Revoked,
+        TlsError::UnknownAuthority => CertificateError::UnknownIssuer,
+        TlsError::WrongName => CertificateError::NotValidForName,
+        other => CertificateError::Other(OtherError(Arc::new(other))),
+    })
+}
+
 /// What is wrong in a TLS session.
-pub(super) fn cause(error: &Error) -> TlsError {
+fn cause(error: &Error) -> TlsError {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::NoCertificatesPresented => TlsError::NoCertificate,
+        Error::NoApplicationProtocol => TlsError::HelloChanged,
+        Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
+            TlsError::UnsupportedAlgorithm
+        }
         Error::AlertReceived(alert) => of_alert(*alert),
         _ => TlsError::Corrupt,
     }
 }
 
-const fn of_certificate(error: &CertificateError) -> TlsError {
+fn of_certificate(error: &CertificateError) -> TlsError {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => TlsError::Expired,
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
@@ -36,6 +53,10 @@ const fn of_certificate(error: &CertificateError) -> TlsError {
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             TlsError::WrongName
+        }
+        CertificateError::Revoked => TlsError::Revoked,
+        CertificateError::Other(OtherError(other)) => {
+            other.downcast_ref().copied().unwrap_or(TlsError::BadCertificate)
         }
         _ => TlsError::BadCertificate,
     }
@@ -53,6 +74,7 @@ const fn of_alert(alert: AlertDescription) -> TlsError {
         AlertDescription::BadRecordMac
         | AlertDescription::DecryptError
         | AlertDescription::DecodeError => TlsError::Corrupt,
+        AlertDescription::NoApplicationProtocol => TlsError::HelloChanged,
         _ => TlsError::RefusedByPeer,
     }
 }

@@ -1,47 +1,35 @@
 //! The certificate and key with which a node identifies itself, and the authorities that it trusts.
 
-use std::io;
-use std::path::Path;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use partisan_proto::NodeName;
+use partisan_proto::types::TlsError;
 use rustls::Error;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::sign::CertifiedKey;
 use webpki::{KeyUsage, anchor_from_trusted_cert};
 
-use super::failure::cause;
-use super::verifier::{Authorities, Verifier};
-use crate::config::tls::TlsConfig;
+use super::files::{File, Files};
+use super::trust::Trust;
+use super::x509::Certificate;
 use crate::types::error::StartError;
 
+/// What to use in place of an algorithm that is not supported.
+const SUPPORTED: &str =
+    "use P-256, P-384, Ed25519 or RSA of 2048 to 4096 bits, with SHA-256 or SHA-384";
+
 /// The certificate and key of a node, and the authorities that it trusts.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Identity {
-    pub(super) own: Arc<SingleCertAndKey>,
-    pub(super) authorities: Option<Authorities>,
-}
-
-/// The content of the files of an identity.
-#[derive(PartialEq, Eq)]
-pub(super) struct Files {
-    certificate: Vec<u8>,
-    key: Vec<u8>,
-    authority: Option<Vec<u8>>,
-}
-
-impl Files {
-    /// Reads the configured files. `None` if none are configured.
-    pub(super) fn read(config: &TlsConfig) -> Result<Option<Self>, StartError> {
-        let Some((certificate, key, authority)) = config.files() else {
-            return Ok(None);
-        };
-        let read = |path: &Path| std::fs::read(path).map_err(|error| unusable(path, error));
-        let authority = authority.map(read).transpose()?;
-        Ok(Some(Self { certificate: read(certificate)?, key: read(key)?, authority }))
-    }
+    pub(super) own: Arc<CertifiedKey>,
+    /// When the certificate is valid, in seconds since 1970. `None` for an anonymous identity.
+    pub(super) validity: Option<RangeInclusive<u64>>,
+    /// Whether the node's own revocation lists have the certificate.
+    pub(super) is_revoked: bool,
+    /// `None` if the node checks no certificates.
+    pub(super) trust: Option<Arc<Trust>>,
 }
 
 impl Identity {
@@ -54,65 +42,119 @@ impl Identity {
         let chain = vec![made.cert.der().clone()];
         let own = CertifiedKey::from_der(chain, key.into(), provider)
             .map_err(|error| failed(error.to_string()))?;
-        Ok(Self { own: Arc::new(own.into()), authorities: None })
+        Ok(Self { own: Arc::new(own), validity: None, is_revoked: false, trust: None })
     }
 
     /// The identity in these files. Fails if they do not fit together, or if peers with the same
-    /// authority would refuse it.
+    /// authority would refuse it. A list that revokes the node itself is no reason to fail: it may
+    /// revoke others, too.
     pub(super) fn new(
         files: &Files,
-        config: &TlsConfig,
         name: Option<&NodeName>,
         provider: &CryptoProvider,
     ) -> Result<Self, StartError> {
-        let Some((certificate, key, authority)) = config.files() else {
-            return Self::anonymous(provider);
+        let own = Arc::new(certified_key(files, provider)?);
+        let read = own.cert.iter().filter_map(|der| Certificate::read(der));
+        let mut periods = read.map(|certificate| certificate.validity);
+        let Some(authority) = &files.authority else {
+            let validity = periods.next();
+            return Ok(Self { own: Arc::clone(&own), validity, is_revoked: false, trust: None });
         };
-        let chain = certificates(&files.certificate, certificate)?;
-        let private = PrivateKeyDer::from_pem_slice(&files.key)
-            .map_err(|error| unusable(key, format!("no private key in PEM: {error}")))?;
-        let authorities = match (&files.authority, authority) {
-            (Some(pem), Some(path)) => Some(authorities(pem, path)?),
-            _ => None,
+        let (certificate, intermediates) = (&own.cert[0], &own.cert[1..]);
+        let check = |trust: &Trust, usage| {
+            trust.check(certificate, intermediates, name, usage, UnixTime::now())
         };
-        let algorithms = provider.signature_verification_algorithms;
-        let verifier =
-            Verifier { algorithms, authorities: authorities.clone(), peer: name.cloned() };
-        for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
-            let checked = verifier.check(&chain[0], &chain[1..], UnixTime::now(), usage);
-            checked.map_err(|error| {
-                let reason = cause(&error);
-                unusable(certificate, format!("other nodes would refuse it: {reason}"))
+        let signers = authority.certificates()?;
+        let mut trust = trust(&signers, authority, provider)?;
+        let end = check(&trust, KeyUsage::server_auth())
+            .and_then(|_| check(&trust, KeyUsage::client_auth()))
+            .map_err(|error| {
+                files.certificate.unusable(refusal(error, &own.cert, &signers, name))
             })?;
+        if let Some(file) = &files.revocation_list {
+            trust.lists = file.revocation_lists()?;
+            if !trust.lists.iter().any(|list| trust.knows_signer(list, intermediates)) {
+                return Err(
+                    file.unusable("no authority of `tls.authority` has signed a list in it")
+                );
+            }
         }
-        let own =
-            CertifiedKey::from_der(chain, private, provider).map_err(|error| match error {
-                Error::InvalidCertificate(_) => {
-                    unusable(certificate, "issue one of version 3, for TLS servers and clients")
-                }
-                _ => unusable(key, format!("it does not fit the certificate: {error}")),
-            })?;
-        Ok(Self { own: Arc::new(own.into()), authorities })
+        let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
+        let validity = periods.find(|period| *period.end() == end);
+        Ok(Self { own: Arc::clone(&own), validity, is_revoked, trust: Some(Arc::new(trust)) })
     }
 }
 
-/// The certificates in a file, at least one.
-fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, StartError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|error| unusable(path, error.to_string()))?;
-    if all.is_empty() {
-        return Err(unusable(path, "it contains no certificate in PEM"));
-    }
-    Ok(all)
+fn certified_key(files: &Files, provider: &CryptoProvider) -> Result<CertifiedKey, StartError> {
+    let (chain, key) = (files.certificate.certificates()?, files.key.private_key()?);
+    let unsupported = Certificate::read(&chain[0]).and_then(|read| read.unsupported_key());
+    CertifiedKey::from_der(chain, key, provider).map_err(|error| match (error, unsupported) {
+        (_, Some(kind)) => files
+            .certificate
+            .unusable(format!("its key is {kind}, which is not supported; {SUPPORTED}")),
+        (Error::InvalidCertificate(_), _) => {
+            files.certificate.unusable("issue one of version 3, for TLS servers and clients")
+        }
+        (Error::InconsistentKeys(_), _) => {
+            files.key.unusable("it does not fit the certificate; the two must be a pair")
+        }
+        _ => files.key.unusable(format!("the key is damaged or not supported; {SUPPORTED}")),
+    })
 }
 
-fn authorities(pem: &[u8], path: &Path) -> Result<Authorities, StartError> {
-    let all = certificates(pem, path)?;
+/// Trusts these authorities, without revocation lists.
+fn trust(
+    signers: &[CertificateDer<'_>],
+    file: &File,
+    provider: &CryptoProvider,
+) -> Result<Trust, StartError> {
     let anchor = |certificate| Ok(anchor_from_trusted_cert(certificate)?.to_owned());
-    let anchors: Result<Vec<_>, webpki::Error> = all.iter().map(anchor).collect();
-    Ok(anchors.map_err(|error| unusable(path, error.to_string()))?.into())
+    let anchors: Result<Vec<_>, webpki::Error> = signers.iter().map(anchor).collect();
+    let authorities = anchors.map_err(|error| file.unusable(error.to_string()))?;
+    let algorithms = provider.signature_verification_algorithms;
+    Ok(Trust { algorithms, authorities, lists: Vec::new() })
 }
 
-fn unusable(path: &Path, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StartError {
-    StartError::TlsFile { path: path.to_owned(), error: io::Error::other(error) }
+/// Says why other nodes would refuse this node's own certificate.
+fn refusal(
+    error: TlsError,
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+    name: Option<&NodeName>,
+) -> String {
+    let why = match (error, unsupported(chain, authorities), name) {
+        (TlsError::Expired, ..) => "has expired; renew it".into(),
+        (TlsError::NotYetValid, ..) => "is not valid yet; check the clock of this machine".into(),
+        (TlsError::WrongName, _, Some(name)) => format!(
+            "is for another node; issue one whose subject alternative name is the host of this node, \
+             or the URI partisan:{name}"
+        ),
+        (TlsError::UnsupportedAlgorithm | TlsError::UnknownAuthority, Some(algorithm), _) => {
+            format!("is signed with {algorithm}, which is not supported; {SUPPORTED}")
+        }
+        (TlsError::UnsupportedAlgorithm, ..) => {
+            format!("is signed with an algorithm that is not supported; {SUPPORTED}")
+        }
+        (TlsError::UnknownAuthority, ..) => {
+            "is not from an authority in `tls.authority`; are its intermediates in its file?".into()
+        }
+        _ => {
+            "cannot be used; issue one for TLS servers and clients that is not an authority itself \
+              (CA:FALSE)"
+                .into()
+        }
+    };
+    format!("other nodes would refuse it: this node's certificate {why}")
+}
+
+/// The name of an unsupported key of an issuer in the chain, or of an unsupported signature.
+fn unsupported(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+) -> Option<&'static str> {
+    chain.iter().filter_map(|der| Certificate::read(der)).find_map(|certificate| {
+        let mut all = chain.iter().chain(authorities).filter_map(|der| Certificate::read(der));
+        let issuer = all.find(|other| other.subject == certificate.issuer)?;
+        issuer.unsupported_key().or_else(|| certificate.unsupported_signature())
+    })
 }

@@ -5,15 +5,23 @@
 //! certificate of its own when it starts. Certificates count only where an authority is configured.
 
 mod failure;
+mod files;
 mod identity;
 mod renewal;
 pub(crate) mod secret;
 mod session;
+mod status;
+mod trust;
+mod validity;
 mod verifier;
+mod warnings;
+mod x509;
 
 pub(crate) use failure::close_reason;
-pub(crate) use renewal::renew;
-pub(crate) use session::{Encrypted, Tls};
+pub(crate) use renewal::{renew, renew_for};
+pub(crate) use session::{Encrypted, Greeting, Tls};
+pub use status::CertificateStatus;
+pub(crate) use validity::{Renewal, Session};
 
 use std::sync::Arc;
 
@@ -31,6 +39,7 @@ pub(crate) fn of_erlang(files: &crate::erlang::TlsFiles) -> Result<Arc<Tls>, Sta
         certificate: Some(files.certificate.clone()),
         key: Some(files.key.clone()),
         authority: files.authority.clone(),
+        ..TlsConfig::default()
     };
     Tls::new(None, &config).map(Arc::new)
 }
@@ -47,12 +56,13 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<Option<Security>, Sta
         // No byte leaves the process.
         return Ok(None);
     }
-    if tls.encryption == EncryptionMode::Off || (!has_secret && tls.authority.is_none()) {
+    if !settings.encrypts() {
         return Ok(None);
     }
     let required = tls.encryption == EncryptionMode::Required || !has_secret;
     let secrets = config.secret.iter().chain(&config.previous_secret).cloned().collect();
     let keys = secret::stretch_all(secrets, config.cluster.clone()).await;
+    let keys = keys.ok_or(StartError::NoSecretKeys)?;
     let tls = Tls::new(Some(settings.name.clone()), tls)?;
     Ok(Some((Encryption::new(required, keys), Arc::new(tls))))
 }

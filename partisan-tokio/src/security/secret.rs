@@ -1,26 +1,26 @@
 //! Shared secrets: making one, and stretching it into a key.
 
 use std::num::NonZeroU32;
-use std::path::Path;
 
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
 use partisan_proto::{ClusterName, ConfigError};
 use ring::pbkdf2;
 use tokio::sync::oneshot;
 
-use crate::config::file::SettingsFile;
-use crate::config::settings::Settings;
 use crate::config::tls::EncryptionMode;
 use crate::connections::Surroundings;
 use crate::node::Node;
 use crate::node::event_loop::Request;
 use crate::types::error::NodeError;
 
-/// Derives the key of each secret. This takes a part of a second, on a thread of its own.
-pub(crate) async fn stretch_all(secrets: Vec<Secret>, cluster: ClusterName) -> Vec<StretchedKey> {
+/// Derives the key of each secret. This takes a part of a second, on a thread of its own. `None` if the
+/// runtime is shutting down.
+pub(crate) async fn stretch_all(
+    secrets: Vec<Secret>,
+    cluster: ClusterName,
+) -> Option<Vec<StretchedKey>> {
     let all = move || secrets.iter().map(|secret| stretch(secret, &cluster)).collect();
-    // This fails only when the runtime stops.
-    tokio::task::spawn_blocking(all).await.unwrap_or_default()
+    tokio::task::spawn_blocking(all).await.ok()
 }
 
 fn stretch(secret: &Secret, cluster: &ClusterName) -> StretchedKey {
@@ -75,53 +75,11 @@ impl Node {
         }
         let secrets = [&secret].into_iter().chain(&previous).cloned().collect();
         let keys = stretch_all(secrets, self.config().cluster.clone()).await;
+        let keys = keys.ok_or(NodeError::Stopped)?;
         let (reply, answer) = oneshot::channel();
         self.ask(Request::Secrets(NewSecrets { secret, previous, keys }, reply)).await?;
         Ok(answer.await.map_err(|_| NodeError::Stopped)??)
     }
-}
-
-impl Settings {
-    /// What an operator should know about these settings before the node serves others. The node
-    /// logs it when it starts.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
-        let is_proven = self.config.secret.is_some() || self.driver.tls.authority.is_some();
-        let reached = self.listen.iter().find(|address| !address.is_loopback());
-        let open = reached.filter(|_| !is_proven).map(|address| {
-            format!(
-                "anybody who reaches {address} can join this cluster and control its nodes, and \
-                 nothing is encrypted; run `partisan secret` and give all nodes that secret"
-            )
-        });
-        open.into_iter().collect()
-    }
-}
-
-impl SettingsFile {
-    /// What to do if other users of this machine may use the secret in this file. `None` if they may
-    /// not, and on systems other than Unix.
-    #[must_use]
-    pub fn secret_warning(path: &Path) -> Option<String> {
-        let is_open = may_be_read(path);
-        let path = path.display();
-        is_open.then(|| {
-            format!(
-                "other users of this machine may use the secret in {path}; run: chmod 600 {path}"
-            )
-        })
-    }
-}
-
-#[cfg(unix)]
-fn may_be_read(path: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt;
-    std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0)
-}
-
-#[cfg(not(unix))]
-fn may_be_read(_path: &Path) -> bool {
-    false
 }
 
 #[cfg(test)]
@@ -141,25 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_others_reach_needs_a_secret_or_an_authority() {
-        let open = Settings::new("a".parse().unwrap());
-        assert!(open.warnings().is_empty());
-        let reached = open.listen(["0.0.0.0:9000".parse().unwrap()]);
-        assert!(reached.warnings()[0].contains("partisan secret"));
-        let mut proven = reached;
-        proven.config.secret = Some(Secret("a shared secret!".into()));
-        assert!(proven.warnings().is_empty());
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn a_secret_that_others_may_read_is_a_warning() {
-        use std::os::unix::fs::PermissionsExt;
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let set = |mode| std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-        set(0o600);
-        assert_eq!(SettingsFile::secret_warning(file.path()), None);
-        set(0o640);
-        assert!(SettingsFile::secret_warning(file.path()).unwrap().contains("chmod 600"));
+    fn a_runtime_that_has_stopped_gives_no_keys_instead_of_an_empty_list() {
+        let stopped =
+            tokio::runtime::Builder::new_current_thread().build().unwrap().handle().clone();
+        let keys = stretch_all(vec![Secret("a shared secret!".into())], "c".parse().unwrap());
+        assert_eq!(stopped.block_on(keys), None);
     }
 }

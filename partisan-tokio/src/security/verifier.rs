@@ -1,73 +1,42 @@
-//! Checks the certificate of one peer.
+//! Checks the certificate of one peer in a TLS handshake.
 
 use std::sync::Arc;
 
 use partisan_proto::NodeName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use webpki::KeyUsage;
 
-/// How a certificate names a node by its whole name, in a URI.
-const SCHEME: &str = "partisan:";
-
-/// The certificates of the authorities that a node trusts.
-pub(super) type Authorities = Arc<[TrustAnchor<'static>]>;
+use super::failure::refusal;
+use super::trust::Trust;
 
 /// Checks the certificate of one peer. Without an authority every certificate will do, since the
 /// core then asks for the proof of a secret that covers the TLS session.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    pub(super) authorities: Option<Authorities>,
+    pub(super) trust: Option<Arc<Trust>>,
     /// The name that the peer gives itself in its hello. `None` if certificates may have any name.
     pub(super) peer: Option<NodeName>,
 }
 
 impl Verifier {
-    pub(super) fn check(
+    fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         usage: KeyUsage,
     ) -> Result<(), Error> {
-        let Some(authorities) = &self.authorities else {
+        let Some(trust) = &self.trust else {
             return Ok(());
         };
-        let certificate = EndEntityCert::try_from(certificate).map_err(wrong)?;
-        let algorithms = self.algorithms.all;
-        certificate
-            .verify_for_usage(algorithms, authorities, intermediates, now, usage, None, None)
-            .map_err(wrong)?;
-        match self.peer.as_ref().is_none_or(|peer| names(&certificate, peer)) {
-            true => Ok(()),
-            false => Err(CertificateError::NotValidForName.into()),
-        }
+        let end = trust.check(certificate, intermediates, self.peer.as_ref(), usage, now);
+        end.map(drop).map_err(refusal)
     }
-}
-
-/// Whether a certificate names a node: by its whole name, or by its host.
-fn names(certificate: &EndEntityCert<'_>, node: &NodeName) -> bool {
-    let is_name = |uri: &str| uri.strip_prefix(SCHEME) == Some(node.as_str());
-    let host = ServerName::try_from(node.host().unwrap_or(node.as_str()));
-    let has_host = |host| certificate.verify_is_valid_for_subject_name(&host).is_ok();
-    certificate.valid_uri_names().any(is_name) || host.is_ok_and(has_host)
-}
-
-fn wrong(error: webpki::Error) -> Error {
-    let error = match error {
-        webpki::Error::CertExpired { .. } => CertificateError::Expired,
-        webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
-        webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
-            CertificateError::UnknownIssuer
-        }
-        webpki::Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
-        _ => CertificateError::BadEncoding,
-    };
-    error.into()
 }
 
 impl ServerCertVerifier for Verifier {
@@ -108,7 +77,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn offer_client_auth(&self) -> bool {
-        self.authorities.is_some()
+        self.trust.is_some()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::slice;
+use std::time::UNIX_EPOCH;
 
 use super::counters;
 use super::sample::{Peer, Sample};
@@ -52,6 +53,7 @@ impl Metric {
 /// All metrics of a sample. At most `named` peers get values of their own.
 pub(crate) fn metrics(sample: &Sample, named: usize) -> Vec<Metric> {
     let mut all = node(sample);
+    all.extend(security(sample));
     all.extend(channels(sample));
     all.extend(peers(sample, named));
     all.extend(mailboxes(sample));
@@ -121,6 +123,25 @@ fn node(sample: &Sample) -> Vec<Metric> {
             "requests_waiting",
             "Requests that this node has not answered yet.",
             served as f64,
+        ));
+    }
+    all
+}
+
+fn security(sample: &Sample) -> Vec<Metric> {
+    let open = sample.peers.iter().filter(|peer| peer.connected && !peer.encrypted).count();
+    let help = "Connected nodes whose connections are not encrypted.";
+    let mut all = vec![Metric::gauge("unencrypted_peers", help, open as f64)];
+    if let Some(certificate) = &sample.certificate {
+        all.push(Metric::gauge(
+            "certificate_expiry_timestamp_seconds",
+            "When the certificate of this node expires, in seconds since 1970.",
+            certificate.expires.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
+        ));
+        all.push(Metric::gauge(
+            "certificate_renewal_failed",
+            "1 while changed files of `[tls]` cannot be used, else 0.",
+            certificate.renewal_failed.into(),
         ));
     }
     all

@@ -14,6 +14,7 @@ use crate::messaging::mailboxes::Waiting;
 use crate::node::Node;
 use crate::node::event_loop::Request;
 use crate::node::shared::{NodeCounters, View};
+use crate::security::CertificateStatus;
 use crate::types::error::NodeError;
 
 /// How long the event loop may take to answer.
@@ -40,6 +41,7 @@ pub(crate) struct Sample {
     pub(crate) not_stored: Option<String>,
     /// Whether a [`ReadyGuard`](crate::ReadyGuard) exists.
     pub(crate) is_starting: bool,
+    pub(crate) certificate: Option<CertificateStatus>,
 }
 
 /// Another node, as this one sees it.
@@ -52,6 +54,8 @@ pub(crate) struct Peer {
     pub(crate) name: String,
     pub(crate) addresses: Vec<String>,
     pub(crate) connected: bool,
+    /// Whether it is connected, and all its connections are encrypted.
+    pub(crate) encrypted: bool,
     /// Whether broadcasts and relayed messages travel through it.
     pub(crate) neighbor: bool,
     /// Bytes that wait for it.
@@ -121,7 +125,7 @@ impl Sample {
         };
         Self {
             channels: config.channels.iter().map(|(id, name, _)| (id, name)).map(channel).collect(),
-            peers: peers(&view, others, status.as_ref(), &queued),
+            peers: peers(node, &view, others, status.as_ref(), &queued),
             counters: shared.counters(),
             uptime: shared.started.elapsed(),
             mailboxes: shared.mailboxes.waiting(),
@@ -130,6 +134,7 @@ impl Sample {
             is_stopping: shared.is_stopping(),
             not_stored: shared.counters.persist_failures.last.lock().clone(),
             is_starting,
+            certificate: node.certificate(),
             view,
             config,
         }
@@ -151,6 +156,7 @@ impl Node {
 }
 
 fn peers(
+    node: &Node,
     view: &View,
     others: Vec<NodeId>,
     status: Option<&Status>,
@@ -162,10 +168,13 @@ fn peers(
         let info = status.and_then(|status| status.peers.get(&id));
         let spec = specs.get(&id).copied().or_else(|| Some(&info?.spec));
         let addresses = spec.map_or(&[][..], |spec| spec.addresses());
+        let encrypted = node.is_encrypted(id);
         Peer {
             name: spec.map_or_else(|| format!("node {id}"), |spec| spec.name().to_string()),
             addresses: addresses.iter().map(ToString::to_string).collect(),
-            connected: view.is_connected(id),
+            // A peer that is gone since the view must not look like one without encryption.
+            connected: view.is_connected(id) && (encrypted || node.is_connected(id)),
+            encrypted: view.is_connected(id) && encrypted,
             neighbor: view.neighbors.binary_search_by_key(&id, |neighbor| neighbor.node).is_ok(),
             queued: queued.get(&id).copied().unwrap_or_default(),
             round_trip: info.and_then(|info| info.round_trip),

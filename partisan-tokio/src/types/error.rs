@@ -119,6 +119,9 @@ pub enum StartError {
         /// The error of the library.
         error: String,
     },
+    /// The keys of the secret could not be derived, because the runtime is shutting down.
+    #[error("the keys of the secret could not be derived; start the node in a running runtime")]
+    NoSecretKeys,
     /// A name in the settings of discovery is wrong.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),

@@ -7,6 +7,7 @@ mod health;
 mod log;
 mod members;
 mod reload;
+mod security;
 #[cfg(target_os = "linux")]
 mod service;
 

@@ -14,6 +14,7 @@ mod flow;
 mod groups;
 mod guests;
 mod hostile;
+mod idle;
 mod leases;
 mod life;
 mod managers;

@@ -202,7 +202,7 @@ impl Connections {
 
     /// The paused handshakes that claim this name, each with its deadline.
     fn claimants(&self, node: NodeId) -> Vec<(ConnectionId, Instant)> {
-        let accepted = self.pending.keys().copied();
+        let accepted = self.pending.keys();
         let of_contacts = self.contacts.values().filter_map(|dial| dial.dialling);
         let of_peer = self.peers.get(node).and_then(|peer| peer.dialling);
         let all = accepted.chain(of_contacts).chain(of_peer);

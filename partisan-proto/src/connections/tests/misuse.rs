@@ -256,6 +256,41 @@ fn connections_beyond_the_limit_of_handshakes_are_closed_at_once() {
 }
 
 #[test]
+fn idle_connections_keep_no_peer_out_and_are_told_of_once() {
+    let mut raw = Raw::new();
+    raw.event(Event::Closed { connection: CONNECTION, reason: CloseReason::ClosedByPeer });
+    let (limit, source) = (Config::default().connections.max_pending as u64, [10, 0, 0, 7].into());
+    let idle = |raw: &mut Raw, numbers: core::ops::Range<u64>| {
+        for connection in numbers.map(ConnectionId::accepted) {
+            raw.event(Event::AcceptedFrom { connection, source });
+        }
+    };
+    idle(&mut raw, 1_000..1_000 + limit);
+    raw.event(Event::AcceptedFrom { connection: CONNECTION, source: [10, 0, 0, 1].into() });
+    idle(&mut raw, 2_000..3_000);
+    raw.say(Raw::hello_with(|_| {})).say(Raw::confirm("raw@h"));
+    assert_eq!((raw.net.node(0).counters().sessions, raw.closed.len()), (1, 1_001));
+    let mut notes = raw.net.take_notes(0);
+    notes.retain(|note| matches!(note, Notification::TooManyPending { .. }));
+    assert_eq!(notes, [Notification::TooManyPending { source: Some(source) }]);
+}
+
+#[test]
+fn a_node_with_certificates_does_not_believe_a_bare_hello_with_its_own_name() {
+    for is_certified in [false, true] {
+        let mut raw = Raw::new();
+        let node = raw.net.nodes[0].as_mut().unwrap();
+        if is_certified {
+            node.encrypt(crate::config::Encryption::new(true, vec![]));
+        }
+        let (name, later) = (node.spec().name().clone(), node.instance().incarnation.next());
+        raw.say(Raw::hello_with(|hello| (hello.name, hello.incarnation) = (name, later)));
+        let is_told = raw.net.take_notes(0).contains(&Notification::DuplicateName { at: None });
+        assert_eq!(is_told, !is_certified);
+    }
+}
+
+#[test]
 fn a_dial_that_reaches_another_node_fails_without_a_session() {
     let config = Config::default();
     let mut net = Net::new();

@@ -43,8 +43,20 @@ pub enum TlsError {
     BadCertificate,
     /// The peer refuses this node's certificate.
     #[error(
-        "the peer refuses this node's certificate: it has expired, names another node, or is from \
-         another authority; the peer's log says which"
+        "the peer refuses this node's certificate: it has expired, is revoked, names another node, \
+         or is from another authority; the peer's log says which"
     )]
     OwnCertificate,
+    /// The peer's certificate, or that of an intermediate authority, is in a revocation list.
+    #[error("the peer's certificate is revoked; issue a new one for it")]
+    Revoked,
+    /// The peer's certificate needs an algorithm that the driver does not have.
+    #[error(
+        "the peer's certificate is signed with an algorithm that is not supported, such as P-521, \
+         ECDSA with SHA-512, or SHA-1; sign it with P-256 and SHA-256"
+    )]
+    UnsupportedAlgorithm,
+    /// The two nodes saw different hellos.
+    #[error("a hello was changed on its way; something between the two nodes rewrites traffic")]
+    HelloChanged,
 }

@@ -172,6 +172,9 @@ pub(crate) struct ConnectionRow {
     pub(crate) lane: u8,
     /// Whether the asked node opened the connection.
     pub(crate) dialled: bool,
+    /// `None` from a node that does not tell.
+    #[serde(default)]
+    pub(crate) encrypted: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +186,9 @@ pub(crate) struct PeerRow {
     /// Dials that have failed since the last session.
     pub(crate) failures: u32,
     pub(crate) last_failure: Option<String>,
+    /// `None` if the peer is not connected.
+    #[serde(default)]
+    pub(crate) encrypted: Option<bool>,
 }
 
 /// A join in progress.
@@ -264,6 +270,11 @@ pub(crate) struct HealthRow {
     /// Why the node is not healthy or not ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<String>,
+    /// When the node's certificate expires: the time in UTC, as in RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) certificate_expires: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) certificate_warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

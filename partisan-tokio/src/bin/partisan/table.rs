@@ -87,10 +87,17 @@ fn call_rows(calls: &CallRow) -> [[String; 2]; 8] {
     ]
 }
 
-fn health_rows(health: &HealthRow) -> [[String; 2]; 3] {
-    let row = |name: &str, is: bool| [name.to_owned(), if is { "yes" } else { "no" }.into()];
+fn health_rows(health: &HealthRow) -> impl Iterator<Item = [String; 2]> {
+    let row = |name: &str, is: bool| [name.to_owned(), yes_or_no(Some(is))];
     let problem = ["problem".into(), or_dash(health.problem.clone())];
-    [row("healthy", health.healthy), row("ready", health.ready), problem]
+    let expires = health.certificate_expires.iter().map(|time| format!("expires {time}"));
+    let certificate = expires.chain(health.certificate_warnings.iter().cloned());
+    let rows = [row("healthy", health.healthy), row("ready", health.ready), problem];
+    rows.into_iter().chain(certificate.map(|text| ["certificate".into(), text]))
+}
+
+fn yes_or_no(is: Option<bool>) -> String {
+    is.map_or("-", |is| if is { "yes" } else { "no" }).into()
 }
 
 /// Formats an event. Texts of other nodes cannot control the terminal.
@@ -104,25 +111,25 @@ pub(crate) fn render(reply: &Reply) -> String {
         Reply::Members(rows) => members(rows),
         Reply::Connections(connections) if connections.is_empty() => "no connections\n".into(),
         Reply::Connections(connections) => table(
-            ["PEER", "CHANNEL", "LANE", "OPENED BY"],
+            ["PEER", "CHANNEL", "LANE", "OPENED BY", "ENCRYPTED"],
             connections.iter().map(|row| {
                 let by = if row.dialled { "this node" } else { "the peer" };
                 let lane = row.lane.to_string();
-                [row.peer.clone(), row.channel.clone(), lane, by.into()]
+                [row.peer.clone(), row.channel.clone(), lane, by.into(), yes_or_no(row.encrypted)]
             }),
         ),
         Reply::Peers(peers) if peers.is_empty() => "no peers\n".into(),
         Reply::Peers(peers) => table(
-            ["NAME", "CONNECTED", "ROUND TRIP", "FAILED DIALS", "LAST FAILURE"],
+            ["NAME", "CONNECTED", "ROUND TRIP", "FAILED DIALS", "LAST FAILURE", "ENCRYPTED"],
             peers.iter().map(|peer| {
-                let connected = if peer.connected { "yes" } else { "no" };
                 let millis = |micros: u64| format!("{:.3} ms", micros as f64 / 1e3);
                 [
                     peer.name.clone(),
-                    connected.into(),
+                    yes_or_no(Some(peer.connected)),
                     or_dash(peer.round_trip_us.map(millis)),
                     peer.failures.to_string(),
                     or_dash(peer.last_failure.clone()),
+                    yes_or_no(peer.encrypted),
                 ]
             }),
         ),

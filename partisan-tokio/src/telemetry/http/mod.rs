@@ -7,14 +7,16 @@ mod overlay;
 mod page;
 mod state;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use partisan_proto::connections::Pending;
 use partisan_proto::{Address, Host};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -22,12 +24,19 @@ use tokio::time::timeout;
 
 use crate::connections::network::listener::bind;
 use crate::node::Node;
+use crate::node::events::NodeEvent;
 use crate::types::error::StartError;
+use crate::types::sync::Mutex;
 use events::Recent;
 use overlay::Overlay;
 
-/// How many connections are served at a time by each listener. Further ones wait to be accepted.
-const MAX_CONNECTIONS: usize = 32;
+/// How many connections are served at a time by each listener. [`Pending`] says which one is closed
+/// to make room for another.
+const MAX_CONNECTIONS: usize = 128;
+/// How many connections the operating system keeps until they are accepted.
+const BACKLOG: usize = 1024;
+/// After this time a connection that has sent its request may be closed to make room.
+const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a connection may last. It serves one request.
 const MAX_TIME: Duration = Duration::from_secs(10);
 /// How long the headers of a request may be, in bytes.
@@ -118,7 +127,7 @@ impl Node {
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
         let HttpOptions { listen, mut hosts } = options;
-        let listeners = bind(std::slice::from_ref(&listen), MAX_CONNECTIONS).await?;
+        let listeners = bind(std::slice::from_ref(&listen), BACKLOG).await?;
         if let Host::Name(name) = listen.host {
             hosts.push(name.to_string());
         }
@@ -144,27 +153,57 @@ impl Node {
 
 /// Accepts connections until the node has stopped.
 async fn accept(listener: TcpListener, site: Arc<Site>) {
-    let mut connections = JoinSet::new();
+    let pending = Arc::new(Mutex::new(Pending::default()));
+    let (mut tasks, mut open, mut number) = (JoinSet::new(), BTreeMap::new(), 0_u64);
     loop {
-        let is_full = connections.len() >= MAX_CONNECTIONS;
-        tokio::select! {
+        let accepted = tokio::select! {
             biased;
             () = site.node.stopped() => return,
-            Some(_) = connections.join_next(), if !connections.is_empty() => {}
-            accepted = listener.accept(), if !is_full => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(serve(stream, Arc::clone(&site)))),
-                Err(error) => {
-                    tracing::debug!(%error, "an HTTP connection was not accepted");
-                    tokio::time::sleep(PAUSE).await;
+            Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
+                if let Ok(number) = ended {
+                    open.remove(&number);
+                    pending.lock().remove(number);
                 }
-            },
+                continue;
+            }
+            accepted = listener.accept() => accepted,
+        };
+        let Ok((stream, from)) = accepted.inspect_err(|error| {
+            tracing::debug!(%error, "an HTTP connection was not accepted");
+        }) else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        number += 1;
+        let (now, source) = (site.node.shared.clock(), from.ip());
+        let overflow = pending.lock().admit(now, number, Some(source), MAX_CONNECTIONS, PATIENCE);
+        let (here, heard) = (Arc::clone(&site), Arc::clone(&pending));
+        let task = tasks.spawn(async move {
+            serve(stream, here, || heard.lock().on_heard(number)).await;
+            number
+        });
+        open.insert(number, task);
+        if let Some(overflow) = overflow {
+            open.remove(&overflow.close).inspect(|task| task.abort());
+            if overflow.is_news {
+                warn_of_overflow(&site.node, overflow.source.unwrap_or(source));
+            }
         }
+        // A request that is here already must be read before more connections can displace it.
+        tokio::task::yield_now().await;
     }
 }
 
-/// Answers one request.
-async fn serve(stream: TcpStream, site: Arc<Site>) {
+fn warn_of_overflow(node: &Node, source: IpAddr) {
+    let text = "the HTTP port has too many connections; idle ones are closed";
+    tracing::warn!(target: "partisan::cluster", %source, "{text}");
+    node.shared.tell(NodeEvent::TooManyHttpConnections { source });
+}
+
+/// Answers one request. Calls `on_request` when it has arrived.
+async fn serve(stream: TcpStream, site: Arc<Site>, on_request: impl Fn()) {
     let service = service_fn(|request| {
+        on_request();
         let site = Arc::clone(&site);
         async move { Ok::<_, Infallible>(answer::answer(&site, &request).await) }
     });

@@ -1,6 +1,7 @@
 //! Shared by the tests of the driver.
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
+pub mod authority;
 pub mod dns;
 pub mod program;
 pub mod proxy;

@@ -10,7 +10,8 @@ const RETURNS_WATCH: &str = "partisan-tokio/src/processes/groups.rs";
 /// The test that calls the whole API, and compares two runs of each seed.
 const SWEEP: &str = "partisan-sim/tests/services/whole_api.rs";
 /// The methods of `Node` that need real sockets, encryption or a global recorder.
-const NOT_SIMULATED: [&str; 3] = ["serve_http", "change_secret", "record_metrics"];
+const NOT_SIMULATED: [&str; 5] =
+    ["serve_http", "change_secret", "is_encrypted", "certificate", "record_metrics"];
 
 fn random_orders(source: &Source) -> Complaints {
     if !SIMULATED.iter().any(|folder| source.path.starts_with(folder)) {

@@ -42,7 +42,7 @@ kinds! {
     Frame { Hello App Control Refuse Broadcast Relayed Signal Reliable Newest Request Reply }
     ControlMessage {
         Confirm Accept Ping Pong Goodbye Gossip HyParView Scamp Star Plumtree Relay Partition
-        Process Acknowledge Flow Silent ConfirmEither Lease
+        Process Acknowledge Flow Silent ConfirmEither Lease Certificate
     }
     Role { Connector Acceptor }
     GoodbyeReason { Left Removed Stopping Requested NotWanted OtherManager }
@@ -130,6 +130,7 @@ fn kinds_in_control(message: &ControlMessage) -> Vec<Kind> {
         | ControlMessage::Pong { .. }
         | ControlMessage::Acknowledge(_)
         | ControlMessage::Lease(_)
+        | ControlMessage::Certificate(_)
         | ControlMessage::Silent { .. }
         | ControlMessage::ConfirmEither { .. } => {}
     }

@@ -4,7 +4,7 @@
 
 use partisan_proto::wire::{
     Bounded, Confirm, ControlMessage, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
-    ReceiverId, Role,
+    ReceiverId, RenewedCertificate, Role,
 };
 use partisan_proto::{NodeId, Refusal};
 
@@ -53,6 +53,15 @@ pub(super) fn vectors() -> Vec<Vector> {
             "confirm_either",
             "a confirm with proofs of two secrets",
             control(ControlMessage::ConfirmEither { confirm, previous }),
+        ),
+        (
+            "renewed_certificate",
+            "a renewed certificate and its intermediate, signed with Ed25519",
+            control(ControlMessage::Certificate(Box::new(RenewedCertificate {
+                chain: Bounded::from_first([[0x30, 0x81], [0x30, 0x82]].map(Bounded::from_first)),
+                scheme: 0x0807,
+                signature: Bounded::from_first([0x5a; 4]),
+            }))),
         ),
         (
             "refuse_unencrypted",

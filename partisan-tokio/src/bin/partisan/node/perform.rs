@@ -7,7 +7,7 @@ use partisan_tokio::{
     Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
 };
 
-use super::{Host, overlay, partitions, processes};
+use super::{Host, overlay, partitions, processes, wall_clock};
 use crate::requests::{
     ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, State,
     TreeRow,
@@ -65,7 +65,14 @@ pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
 async fn health(node: &Node) -> HealthRow {
     let (health, ready) = tokio::join!(node.health(), node.ready());
     let problem = health.as_ref().err().or_else(|| ready.as_ref().err()).map(ToString::to_string);
-    HealthRow { healthy: health.is_ok(), ready: ready.is_ok(), problem }
+    let certificate = node.certificate();
+    HealthRow {
+        healthy: health.is_ok(),
+        ready: ready.is_ok(),
+        problem,
+        certificate_expires: certificate.as_ref().map(|status| wall_clock::text(status.expires)),
+        certificate_warnings: certificate.map(|status| status.warnings).unwrap_or_default(),
+    }
 }
 
 async fn members(node: &Node) -> Vec<MemberRow> {
@@ -135,6 +142,7 @@ fn connections(node: &Node) -> Vec<ConnectionRow> {
             channel: channel.unwrap_or_default(),
             lane: info.lane,
             dialled: info.connection.is_dialled(),
+            encrypted: Some(node.is_encrypted(info.peer)),
         }
     });
     rows.collect()
@@ -156,6 +164,7 @@ async fn peers(node: &Node) -> Vec<PeerRow> {
             round_trip_us: round_trip.map(|span| span.as_micros() as u64),
             failures: known.as_ref().map_or(0, |info| info.failures),
             last_failure: failure.map(|error| error.to_string()),
+            encrypted: node.is_connected(id).then(|| node.is_encrypted(id)),
         });
     }
     rows

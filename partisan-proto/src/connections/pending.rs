@@ -1,0 +1,232 @@
+//! Bounds the connections that strangers hold open, so that idle ones keep nobody out.
+
+use core::net::{IpAddr, Ipv6Addr};
+
+use crate::types::compact::Sorted;
+use crate::types::{Duration, Instant};
+
+/// An overflow is news again after this long without one.
+const QUIET: Duration = Duration::from_secs(60);
+
+/// The accepted connections of a port whose peers have not shown yet who they are.
+///
+/// One source may use all the room while no other needs it: many nodes can share one address. When
+/// a connection is one too many, the source with the most connections loses one. That is the first
+/// of these that it has:
+///
+/// 1. its oldest connection on which no request has arrived;
+/// 2. its oldest connection, if that is overdue or the new one comes from a smaller source;
+/// 3. the new connection. So the handshakes under way finish during a mass join.
+///
+/// A source is an IPv4 address or an IPv6 network of 64 bits. A connection without a known source
+/// is a source of its own, and the first rule does not apply to it.
+#[derive(Debug)]
+pub struct Pending<K> {
+    connections: Sorted<K, Entry>,
+    /// How many connections each source has.
+    sources: Sorted<IpAddr, usize>,
+    last_overflow: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    source: Option<IpAddr>,
+    overdue_at: Instant,
+    is_silent: bool,
+}
+
+/// A connection was one too many.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Overflow<K> {
+    /// The connection to close, which may be the new one. It is not pending any more.
+    pub close: K,
+    /// The source of that connection. No source has more connections.
+    pub source: Option<IpAddr>,
+    /// Whether to tell the operator: there was no overflow in the last minute.
+    pub is_news: bool,
+}
+
+impl<K> Default for Pending<K> {
+    fn default() -> Self {
+        Self { connections: Sorted::new(), sources: Sorted::new(), last_overflow: None }
+    }
+}
+
+impl<K: Copy + Ord> Pending<K> {
+    /// Adds a connection, which is overdue after `patience`. If there are more than `max` then,
+    /// removes one and returns it.
+    pub fn admit(
+        &mut self,
+        now: Instant,
+        key: K,
+        from: Option<IpAddr>,
+        max: usize,
+        patience: Duration,
+    ) -> Option<Overflow<K>> {
+        self.remove(key);
+        let source = from.map(source_of);
+        let new = Entry { source, overdue_at: now + patience, is_silent: source.is_some() };
+        self.connections.insert(key, new);
+        if let Some(source) = source {
+            *self.sources.get_or_insert_with(source, || 0) += 1;
+        }
+        if self.connections.len() <= max {
+            return None;
+        }
+        let (close, Entry { source, .. }) = self.loser(now, key, &new).unwrap_or((key, new));
+        self.remove(close);
+        let last = self.last_overflow.replace(now);
+        Some(Overflow { close, source, is_news: last.is_none_or(|last| now.since(last) >= QUIET) })
+    }
+
+    /// The first request of a connection has arrived.
+    pub fn on_heard(&mut self, key: K) {
+        if let Some(entry) = self.connections.get_mut(key) {
+            entry.is_silent = false;
+        }
+    }
+
+    /// A connection has ended, or its peer has shown who it is.
+    pub fn remove(&mut self, key: K) {
+        if let Some(Entry { source: Some(source), .. }) = self.connections.remove(key)
+            && let Some(count) = self.sources.get_mut(source)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.sources.remove(source);
+            }
+        }
+    }
+
+    pub(super) fn first(&self) -> Option<K> {
+        self.connections.first()
+    }
+
+    /// The connections, ascending.
+    pub(super) fn keys(&self) -> impl Iterator<Item = K> {
+        self.connections.keys().copied()
+    }
+
+    /// The connection that makes room for the new one, if any does.
+    fn loser(&self, now: Instant, key: K, new: &Entry) -> Option<(K, Entry)> {
+        let count = |entry: &Entry| {
+            entry.source.and_then(|source| self.sources.get(source)).copied().unwrap_or(1)
+        };
+        let max = self.sources.values().copied().max().unwrap_or(1);
+        let others = self.connections.iter().filter(|(other, _)| **other != key);
+        let of_busiest = others.filter(|(_, entry)| count(entry) == max);
+        let (key, old) = of_busiest.min_by_key(|(_, it)| (!it.is_silent, it.overdue_at))?;
+        (old.is_silent || old.overdue_at <= now || count(new) < max).then_some((*key, *old))
+    }
+}
+
+/// One machine often has a whole IPv6 network of 64 bits.
+fn source_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) if !address.is_loopback() => {
+            Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into()
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const MAX: usize = 4;
+    const PATIENCE: Duration = Duration::from_secs(2);
+
+    /// A port, its clock, and the number of its next connection.
+    #[derive(Default)]
+    struct Port(Pending<u32>, Duration, u32);
+
+    impl Port {
+        fn overflow(&mut self, from: &str) -> Option<Overflow<u32>> {
+            self.1 += Duration::from_millis(1);
+            self.2 += 1;
+            self.0.admit(Instant::ZERO + self.1, self.2, from.parse().ok(), MAX, PATIENCE)
+        }
+
+        /// Returns the connection to close. The first one has the number 1.
+        fn accept(&mut self, from: &str) -> Option<u32> {
+            self.overflow(from).map(|overflow| overflow.close)
+        }
+
+        /// A full port on which every connection has sent a request.
+        fn busy(sources: [&str; MAX]) -> Self {
+            let mut port = Self::default();
+            for source in sources {
+                assert_eq!(port.accept(source), None);
+                port.0.on_heard(port.2);
+            }
+            port
+        }
+    }
+
+    #[test]
+    fn the_busiest_source_loses_its_oldest_connection_and_cannot_take_the_room_back() {
+        let mut port = Port::busy(["10.0.0.2", "10.0.0.1", "10.0.0.1", "10.0.0.1"]);
+        assert_eq!(port.accept("10.0.0.3"), Some(2));
+        assert_eq!(port.accept("10.0.0.1"), Some(6));
+    }
+
+    #[test]
+    fn silent_connections_make_room_for_one_from_the_same_address() {
+        let mut port = Port::default();
+        (0..MAX).for_each(|_| assert_eq!(port.accept("10.0.0.1"), None));
+        assert_eq!(port.accept("10.0.0.1"), Some(1));
+        port.0.on_heard(5);
+        assert!((0..100).all(|_| port.accept("10.0.0.1") != Some(5)));
+    }
+
+    #[test]
+    fn handshakes_under_way_give_way_only_when_they_are_overdue() {
+        for sources in [["10.0.0.1"; MAX], ["unknown"; MAX]] {
+            let mut port = Port::busy(sources);
+            assert_eq!(port.accept(sources[0]), Some(5));
+            port.1 += PATIENCE;
+            assert_eq!(port.accept(sources[0]), Some(1));
+        }
+    }
+
+    #[test]
+    fn an_ipv6_network_is_one_source_and_mapped_addresses_are_not() {
+        let mut port = Port::busy(["::ffff:10.0.0.1", "fd00::1", "fd00::2", "::ffff:10.0.0.2"]);
+        let overflow = port.overflow("10.0.0.3").unwrap();
+        assert_eq!((overflow.close, overflow.source), (2, "fd00::".parse().ok()));
+    }
+
+    #[test]
+    fn an_overflow_is_news_once_and_again_after_a_quiet_minute() {
+        let mut port = Port::busy(["10.0.0.1"; MAX]);
+        let mut after = |seconds| {
+            port.1 += Duration::from_secs(seconds);
+            port.overflow("10.0.0.1").unwrap().is_news
+        };
+        assert_eq!([after(0), after(59), after(59), after(60)], [true, false, false, true]);
+    }
+
+    proptest! {
+        #[test]
+        fn the_bound_holds_and_no_smaller_source_loses(
+            steps in proptest::collection::vec((0..4u8, 0..4u8, 0..8u32), 0..100),
+        ) {
+            let mut port = Port::default();
+            for (action, source, back) in steps {
+                match action {
+                    0 => port.0.remove(port.2.saturating_sub(back)),
+                    1 => port.0.on_heard(port.2.saturating_sub(back)),
+                    _ => if let Some(overflow) = port.overflow(&alloc::format!("10.0.0.{source}")) {
+                        let left = port.0.sources.get(overflow.source.unwrap()).unwrap_or(&0);
+                        prop_assert!(port.0.sources.values().all(|count| *count <= left + 1));
+                    },
+                }
+                prop_assert!(port.0.connections.len() <= MAX);
+                prop_assert_eq!(port.0.sources.values().sum::<usize>(), port.0.connections.len());
+            }
+        }
+    }
+}

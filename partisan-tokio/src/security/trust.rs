@@ -1,0 +1,104 @@
+//! The authorities that a node trusts, and the certificates that they have revoked.
+
+use partisan_proto::NodeName;
+use partisan_proto::types::TlsError;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{
+    CertificateDer, ServerName, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
+};
+use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, VerifiedPath, spki_for_anchor};
+
+use super::x509::{Certificate, RevocationList};
+
+/// How a certificate names a node by its whole name, in a URI.
+const SCHEME: &str = "partisan:";
+
+/// Decides whether a certificate is valid.
+#[derive(Debug)]
+pub(super) struct Trust {
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    pub(super) authorities: Vec<TrustAnchor<'static>>,
+    pub(super) lists: Vec<RevocationList>,
+}
+
+impl Trust {
+    /// Checks a certificate, which must name `node` if that is given. Returns the last second in which
+    /// it and its intermediates are valid.
+    pub(super) fn check(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        node: Option<&NodeName>,
+        usage: KeyUsage,
+        now: UnixTime,
+    ) -> Result<u64, TlsError> {
+        let certificate = EndEntityCert::try_from(certificate).map_err(cause)?;
+        let (algorithms, authorities) = (self.algorithms.all, &self.authorities);
+        let not_revoked = |path: &VerifiedPath<'_>| match self.revokes(path) {
+            true => Err(Error::CertRevoked),
+            false => Ok(()),
+        };
+        let more: Option<&dyn Fn(&VerifiedPath<'_>) -> _> = Some(&not_revoked);
+        let path = certificate
+            .verify_for_usage(algorithms, authorities, intermediates, now, usage, None, more)
+            .map_err(cause)?;
+        if node.is_some_and(|node| !names(&certificate, node)) {
+            return Err(TlsError::WrongName);
+        }
+        let used = path.intermediate_certificates().chain([&*certificate]);
+        let ends = used.map(|used| Some(*Certificate::read(&used.der())?.validity.end()));
+        ends.min().flatten().ok_or(TlsError::BadCertificate)
+    }
+
+    /// Whether an authority, or one of these intermediates, has signed a list.
+    pub(super) fn knows_signer(
+        &self,
+        list: &RevocationList,
+        intermediates: &[CertificateDer<'_>],
+    ) -> bool {
+        let intermediates = intermediates.iter().map(webpki::anchor_from_trusted_cert);
+        let mut signers = intermediates.flatten().chain(self.authorities.iter().cloned());
+        signers.any(|it| *it.subject == list.issuer && self.is_signed(list, &spki_for_anchor(&it)))
+    }
+
+    /// Whether the issuer of a certificate on the path lists it. The signature tells apart an old and a
+    /// new authority of the same name.
+    fn revokes(&self, path: &VerifiedPath<'_>) -> bool {
+        let certificates = [&**path.end_entity()].into_iter();
+        let keys = path.intermediate_certificates().map(|it| it.subject_public_key_info());
+        let keys = keys.chain([spki_for_anchor(path.anchor())]);
+        certificates.chain(path.intermediate_certificates()).zip(keys).any(|(certificate, key)| {
+            let mut of_issuer = self.lists.iter().filter(|it| it.issuer == certificate.issuer());
+            of_issuer.any(|list| list.contains(certificate.serial()) && self.is_signed(list, &key))
+        })
+    }
+
+    fn is_signed(&self, list: &RevocationList, key: &SubjectPublicKeyInfoDer<'_>) -> bool {
+        RawPublicKeyEntity::try_from(key).is_ok_and(|key| {
+            let mut all = self.algorithms.all.iter();
+            all.any(|with| key.verify_signature(*with, &list.signed, &list.signature).is_ok())
+        })
+    }
+}
+
+/// Whether a certificate names a node: by its whole name, or by its host.
+fn names(certificate: &EndEntityCert<'_>, node: &NodeName) -> bool {
+    let is_name = |uri: &str| uri.strip_prefix(SCHEME) == Some(node.as_str());
+    let host = ServerName::try_from(node.host().unwrap_or(node.as_str()));
+    let has_host = |host| certificate.verify_is_valid_for_subject_name(&host).is_ok();
+    certificate.valid_uri_names().any(is_name) || host.is_ok_and(has_host)
+}
+
+fn cause(error: Error) -> TlsError {
+    match error {
+        Error::CertExpired { .. } => TlsError::Expired,
+        Error::CertNotValidYet { .. } => TlsError::NotYetValid,
+        Error::CertRevoked => TlsError::Revoked,
+        Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => TlsError::UnknownAuthority,
+        Error::UnsupportedSignatureAlgorithmContext(_)
+        | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            TlsError::UnsupportedAlgorithm
+        }
+        _ => TlsError::BadCertificate,
+    }
+}

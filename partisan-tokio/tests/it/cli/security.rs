@@ -1,0 +1,104 @@
+//! What the program tells of encryption and certificates, and that it never tells the secret.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::{Duration, SystemTime};
+
+use crate::support::authority::{Authority, host};
+use crate::support::program::{Process, errors, partisan};
+
+const SECRET: &str = "hush hush, not a word";
+
+fn get(port: &str, path: &str) -> String {
+    let (mut stream, mut answer) = (TcpStream::connect(port).unwrap(), String::new());
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+fn free_port() -> String {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+}
+
+#[test]
+fn no_output_of_a_running_node_has_the_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, port) = (directory.path().join("a.toml"), free_port());
+    fs::write(&file, format!("[config]\nsecret = '{SECRET}'\n")).unwrap();
+    let flags = ["--log-format", "json", "--log-level", "trace", "--http", &port, "--config"];
+    let mut a =
+        Process::start(directory.path(), "a", &[&flags[..], &[file.to_str().unwrap()]].concat());
+    for (slip, told) in [
+        ("[config]\nsecret = S", "`config.secret`"),
+        ("[config]\nprevious-secret = 'S'", "there is no key `previous-secret`"),
+        ("secret_file = 'S'", "cannot be read"),
+        ("[config]\nsecret = 'S again'", "use the new secret"),
+    ] {
+        fs::write(&file, slip.replace('S', SECRET)).unwrap();
+        a.signal("HUP");
+        a.await_line(told);
+    }
+    let mut all = a.seen.concat();
+    for request in ["members", "peers", "connections", "counters", "health", "joins", "tags"] {
+        all += &format!("{:?}", a.ctl(&[request, "--json"]));
+    }
+    all.extend(["/", "/metrics", "/health", "/state"].map(|path| get(&port, path)));
+    assert!(!all.contains("hush"), "{all}");
+}
+
+#[test]
+fn a_secret_in_the_wrong_place_is_not_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let (secret, file) = ("c0ffee".repeat(10), directory.path().join("secret"));
+    fs::write(&file, &secret).unwrap();
+    let cases: [(&[&str], &str); 8] = [
+        (&["--secret-file", &secret], "UNUSED"),
+        (&["--secret", &secret], "UNUSED"),
+        (&["--config", file.to_str().unwrap()], "UNUSED"),
+        (&[], "PARTISAN_SECRET_FILE"),
+        (&[], "PARTISAN_PREVIOUS_SECRET"),
+        (&[], "PARTISAN_LISTEN"),
+        (&[], "PARTISAN_TLS_ENCRYPTION"),
+        (&[], "PARTISAN_MANAGER"),
+    ];
+    for (flags, variable) in cases {
+        let mut command = partisan(&["node", "--name", "a"]);
+        let output = command.args(flags).env(variable, &secret).output().unwrap();
+        let told = errors(&output);
+        assert!(!output.status.success() && !told.contains("c0ffee"), "{variable}: {told}");
+    }
+}
+
+#[test]
+fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
+    let (authority, port) = (Authority::new(), free_port());
+    authority.issue_until("a", host(), SystemTime::now() + Duration::from_secs(3 * 3600 + 1800));
+    let at = |file: &str| authority.path(file).to_str().unwrap().to_owned();
+    let settings = |more: &str| {
+        let (certificate, key, by) = (at("a.pem"), at("a.key"), at("authority"));
+        format!(
+            "config.secret = '{SECRET}'\n[tls]\ncertificate = '{certificate}'\nkey = '{key}'\n\
+             authority = '{by}'\nreload_interval = '20ms'\n{more}"
+        )
+    };
+    authority.write("a.toml", settings(""));
+    authority.write("b.toml", settings("encryption = 'off'"));
+    let directory = authority.path("");
+    let mut a = Process::start(&directory, "a", &["--config", &at("a.toml"), "--http", &port]);
+    let mut b =
+        Process::start(&directory, "b", &["--config", &at("b.toml"), "--join", &a.address()]);
+    b.await_line("! `tls.authority` is not used");
+    a.await_line("! this node's certificate expires in 3 hours");
+    a.await_answer(&["peers", "--json"], "\"encrypted\":false");
+    a.await_answer(&["health"], "certificate  expires 2");
+    authority.write("a.pem", "broken");
+    a.await_line("! the old certificates stay in use");
+    let metrics = get(&port, "/metrics");
+    let value = |name| metrics.lines().find(|line| line.starts_with(name))?.rsplit(' ').next();
+    assert_eq!(value("partisan_unencrypted_peers"), Some("1"));
+    assert_eq!(value("partisan_certificate_renewal_failed"), Some("1"));
+    let end: f64 = value("partisan_certificate_expiry_timestamp_seconds").unwrap().parse().unwrap();
+    let left = end - SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    assert_eq!((left / 3600.0).floor(), 3.0);
+}

@@ -1,0 +1,273 @@
+//! Certificates: which are accepted, how they are renewed, and how they end.
+
+use std::time::{Duration, SystemTime};
+
+use partisan_proto::types::TlsError;
+use partisan_proto::wire::{self, Decoded, Frame};
+use partisan_proto::{CloseReason, DialError, Incarnation, Refusal};
+use partisan_tokio::{
+    Address, Contact, EventStream, Node, NodeEvent, Notification, SendOptions, Settings, TlsConfig,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{encrypted, failed_dial, secret};
+use crate::support::authority::{Authority, DAY, host, whole};
+use crate::support::{
+    DEADLINE, contact, eventually, fully_connected, notified, pair_of, settings, soon,
+};
+
+fn certified(name: &str, tls: TlsConfig) -> Settings {
+    settings(&format!("{name}@127.0.0.1")).tls(tls)
+}
+
+fn failed(wanted: TlsError) -> impl Fn(&Notification) -> bool {
+    move |event| matches!(event, Notification::EncryptionFailed { error, .. } if *error == wanted)
+}
+
+async fn warned(events: &mut EventStream, wanted: &str) {
+    let is_it =
+        |event| matches!(event, NodeEvent::CertificateWarning { text } if text.contains(wanted));
+    soon(async { while !is_it(events.next().await.unwrap()) {} }).await;
+}
+
+/// Waits until a node refuses the dial of another one for this cause.
+async fn is_shut_out(node: &Node, other: &Node, cause: TlsError) {
+    node.wait_until(DEADLINE, |view| !view.is_connected(other.id())).await.unwrap();
+    let mut events = node.events();
+    let is_dial =
+        |event: &Notification| matches!(event, Notification::EncryptionFailed { node: None, .. });
+    notified(&mut events, |event| is_dial(event) && failed(cause)(event)).await;
+    assert!(!node.is_connected(other.id()));
+}
+
+#[tokio::test]
+async fn certificates_of_one_authority_are_enough_without_a_secret() {
+    let authority = Authority::new();
+    let a = certified("a", authority.issue("a", host()));
+    let b = settings("b@nowhere").tls(authority.issue("b", whole("b@nowhere")));
+    let (a, b) = pair_of(a, b).await;
+    assert!(encrypted(&a) >= 2 && a.is_encrypted(b.id()) && b.is_encrypted(a.id()));
+    assert!(a.certificate().unwrap().warnings.is_empty());
+    let stranger = Node::start(settings("c@127.0.0.1")).await.unwrap();
+    let mut events = stranger.events();
+    stranger.join(contact(&a)).await.unwrap();
+    let refused = DialError::Closed(CloseReason::Refused(Refusal::Unencrypted));
+    notified(&mut events, failed_dial(refused)).await;
+    assert_eq!((a.members().len(), stranger.certificate()), (2, None));
+}
+
+/// Passes a hello on, with a greater incarnation if `changes`.
+async fn pass_hello(from: &mut TcpStream, to: &mut TcpStream, changes: bool) {
+    let mut bytes = bytes::BytesMut::new();
+    let mut hello = loop {
+        assert!(from.read_buf(&mut bytes).await.unwrap() > 0);
+        if let Ok(Decoded::Frame(Frame::Hello(hello))) = wire::decode(&mut bytes, 1 << 10) {
+            break hello;
+        }
+    };
+    hello.incarnation = if changes { Incarnation(1 << 62) } else { hello.incarnation };
+    let mut changed = Vec::new();
+    wire::encode(&Frame::Hello(hello), &mut changed);
+    to.write_all(&changed).await.unwrap();
+}
+
+#[tokio::test]
+async fn certificates_cover_both_hellos() {
+    let authority = Authority::new();
+    for changes_first in [true, false] {
+        let a = Node::start(certified("a", authority.issue("a", host()))).await.unwrap();
+        let b = Node::start(certified("b", authority.issue("b", host()))).await.unwrap();
+        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (mut on_a, mut on_b) = (a.events(), b.events());
+        b.join(Contact::at(Address::from(relay.local_addr().unwrap()))).await.unwrap();
+        let mut near = soon(relay.accept()).await.unwrap().0;
+        let mut far = TcpStream::connect(a.spec().addresses()[0].to_string()).await.unwrap();
+        soon(pass_hello(&mut near, &mut far, changes_first)).await;
+        soon(pass_hello(&mut far, &mut near, !changes_first)).await;
+        _ = soon(tokio::io::copy_bidirectional(&mut near, &mut far)).await;
+        notified(&mut on_a, failed(TlsError::HelloChanged)).await;
+        notified(&mut on_b, failed(TlsError::HelloChanged)).await;
+        assert_eq!((a.members().len(), b.members().len()), (1, 1));
+    }
+}
+
+/// Changes each occurrence of some bytes in the certificate `FILE.pem`.
+fn patch(authority: &Authority, file: &str, old: &[u8], new: &[u8]) {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let file = format!("{file}.pem");
+    let mut der = CertificateDer::from_pem_file(authority.path(&file)).unwrap().to_vec();
+    while let Some(at) = der.windows(old.len()).position(|part| part == old) {
+        der[at..at + new.len()].copy_from_slice(new);
+    }
+    let bit = |at: usize| der.get(at / 8).map_or(0, |byte| usize::from(byte >> (7 - at % 8)) & 1);
+    let digit = |at: usize| DIGITS[(at..at + 6).fold(0, |sum, at| 2 * sum + bit(at))] as char;
+    let text: String = (0..8 * der.len()).step_by(6).map(digit).collect();
+    let end = "=".repeat((3 - der.len() % 3) % 3) + "\n-----END CERTIFICATE-----\n";
+    authority.write(&file, format!("-----BEGIN CERTIFICATE-----\n{text}{end}"));
+}
+
+/// A certificate for one node that says it is signed with ECDSA and SHA-512.
+fn with_sha_512(authority: &Authority, name: &str) -> TlsConfig {
+    let tls = authority.issue("sha", whole(name));
+    patch(authority, "sha", b"\xce\x3d\x04\x03\x03", b"\xce\x3d\x04\x03\x04");
+    tls
+}
+
+#[tokio::test]
+async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
+    let (ours, foreign, now) = (Authority::new(), Authority::new(), SystemTime::now());
+    let strict = ours.issue("a", host()).with_revocation_list(ours.revoke(&["gone"], 4000));
+    let a = Node::start(certified("a", strict).config(secret())).await.unwrap();
+    for (text, mut tls, expected) in [
+        ("b@b", ours.issue_until("old", whole("b@b"), now - DAY), TlsError::Expired),
+        ("c@b", foreign.issue("foreign", whole("c@b")), TlsError::UnknownAuthority),
+        ("d@b", ours.issue("other", whole("b@b")), TlsError::WrongName),
+        ("e@b", ours.issue("gone", whole("e@b")), TlsError::Revoked),
+        ("f@b", with_sha_512(&ours, "f@b"), TlsError::UnsupportedAlgorithm),
+    ] {
+        // This node does not check certificates, not even its own.
+        tls.authority = None;
+        let b = Node::start(settings(text).config(secret()).tls(tls)).await.unwrap();
+        let (mut on_a, mut on_b) = (a.events(), b.events());
+        b.join(contact(&a)).await.unwrap();
+        notified(&mut on_a, failed(expected)).await;
+        notified(&mut on_b, failed(TlsError::OwnCertificate)).await;
+        a.join(contact(&b)).await.unwrap();
+        notified(&mut on_a, failed_dial(DialError::Closed(CloseReason::Tls(expected)))).await;
+        assert_eq!((a.members().len(), b.members().len()), (1, 1));
+        b.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_does_not_start_with_unusable_files_and_says_why() {
+    let (ours, foreign, now) = (Authority::new(), Authority::new(), SystemTime::now());
+    let with_key = |file: &str, key: &str| {
+        let tls = ours.issue(file, host());
+        ours.write(&format!("{file}.key"), key);
+        tls
+    };
+    let (curve, mut inline) = (ours.issue("curve", host()), ours.issue("inline", host()));
+    // P-384 becomes P-521.
+    patch(&ours, "curve", b"\x2b\x81\x04\x00\x22", b"\x2b\x81\x04\x00\x23");
+    let key = ours.read("inline.key");
+    inline.key = Some(key.clone().into());
+    let mut of_other = foreign.issue("a", host());
+    of_other.authority = Some(ours.path("authority"));
+    let cases = [
+        (ours.issue_until("old", host(), now - DAY), "this node's certificate has expired"),
+        (
+            ours.issue_until("new", host(), now + 3 * DAY),
+            "this node's certificate is not valid yet",
+        ),
+        (ours.issue("other", whole("b@b")), "this node's certificate is for another node"),
+        (of_other, "this node's certificate is not from an authority"),
+        (ours.issue("gone", host()).with_revocation_list(ours.revoke(&["gone"], 4000)), "revoked"),
+        (
+            ours.issue("a", host()).with_revocation_list(foreign.revoke(&[], 4000)),
+            "has signed a list",
+        ),
+        (ours.issue("b", host()).with_revocation_list(ours.path("b.pem")), "no revocation list"),
+        (with_sha_512(&ours, "a@127.0.0.1"), "signed with ECDSA with SHA-512"),
+        (curve, "its key is P-521"),
+        (with_key("locked", &key.replace("PRIVATE", "ENCRYPTED PRIVATE")), "has a password"),
+        (with_key("pair", &key), "does not fit the certificate"),
+        (with_key("flat", &key.replace('\n', " ")), "no private key in PEM"),
+        (inline, "not shown"),
+    ];
+    for (tls, expected) in cases {
+        let error = Node::start(certified("a", tls)).await.unwrap_err();
+        let told = format!("{error} {error:?}");
+        assert!(told.contains(expected) && !told.contains("peer"), "{told}");
+        assert!(!told.contains(key.lines().nth(2).unwrap()) && told.len() < 1000, "{told}");
+    }
+}
+
+#[tokio::test]
+async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_them() {
+    let authority = Authority::new();
+    let end = SystemTime::now() + Duration::from_secs(3);
+    let short = |name| certified(name, authority.issue_until(name, host(), end));
+    let (a, b) = pair_of(short("a"), short("b")).await;
+    let c = Node::start(short("c")).await.unwrap();
+    let (mut on_a, mut on_c) = (a.events(), c.events());
+    c.sync_join(contact(&a), DEADLINE).await.unwrap();
+    let lanes = || {
+        let all = a.view().connections.to_vec();
+        Vec::from_iter(all.into_iter().filter(|it| it.peer == b.id()).map(|it| it.connection))
+    };
+    let (before, mut inbox) = (lanes(), b.inbox().unwrap());
+    assert!(c.certificate().unwrap().warnings[0].contains("expires in"));
+    _ = ["a", "b"].map(|name| authority.issue(name, host()));
+    notified(&mut on_a, failed(TlsError::Expired)).await;
+    assert!(SystemTime::now() > end);
+    warned(&mut on_c, "has expired").await;
+    is_shut_out(&a, &c, TlsError::Expired).await;
+    is_shut_out(&b, &c, TlsError::Expired).await;
+    a.send(b.id(), "still here", &SendOptions::default()).await.unwrap();
+    assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "still here");
+    assert_eq!(lanes(), before);
+    assert!(a.certificate().unwrap().expires > end + DAY / 2);
+    authority.issue("c", host());
+    fully_connected(&a, &c).await;
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails() {
+    let (root, earlier) = (Authority::new(), Authority::new());
+    let below = root.intermediate();
+    // An authority of the same name lists the same serial number.
+    earlier.revoke(&["b"], 4000);
+    let revoke = |files: &[&str], next| {
+        root.revoke(files, next);
+        root.write("lists", earlier.read("revoked") + &root.read("revoked"));
+    };
+    revoke(&[], 4000);
+    let with = |name, by: &Authority| {
+        certified(name, by.issue(name, host()).with_revocation_list(root.path("lists")))
+    };
+    let (a, b) = pair_of(with("a", &root), with("b", &root)).await;
+    let c = Node::start(with("c", &below)).await.unwrap();
+    c.sync_join(contact(&a), DEADLINE).await.unwrap();
+    let (mut on_a, mut on_b) = (a.events(), b.events());
+    root.write("a.pem", "broken");
+    warned(&mut on_a, "the old certificates stay in use").await;
+    assert!(a.certificate().unwrap().renewal_failed);
+    revoke(&["intermediate"], 2021);
+    warned(&mut on_a, "past its next update").await;
+    is_shut_out(&a, &c, TlsError::Revoked).await;
+    assert!(a.is_connected(b.id()));
+    revoke(&["b"], 4000);
+    warned(&mut on_b, "is revoked").await;
+    is_shut_out(&a, &b, TlsError::Revoked).await;
+    root.issue("a", host());
+    eventually(|| a.certificate().unwrap().warnings.is_empty()).await;
+}
+
+#[tokio::test]
+async fn the_authority_changes_without_a_break_and_a_node_of_the_old_one_is_shut_out() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let start = |name| certified(name, old.issue(name, host()));
+    let (a, b) = pair_of(start("a"), start("b")).await;
+    let c = Node::start(start("c")).await.unwrap();
+    c.sync_join(contact(&a), DEADLINE).await.unwrap();
+    let session = || a.view().routes().peer(b.id()).map(|peer| peer.epoch);
+    let before = session();
+    old.write("authority", old.read("authority") + &new.read("authority"));
+    let end = SystemTime::now() + DAY * 3 / 2;
+    for name in ["a", "b"] {
+        new.issue_until(name, host(), end);
+        for file in [format!("{name}.pem"), format!("{name}.key")] {
+            old.write(&file, new.read(&file));
+        }
+    }
+    let is_renewed = |node: &Node| node.certificate().unwrap().expires > end - DAY / 4;
+    eventually(|| is_renewed(&a) && is_renewed(&b)).await;
+    old.write("authority", new.read("authority"));
+    is_shut_out(&a, &c, TlsError::UnknownAuthority).await;
+    is_shut_out(&b, &c, TlsError::UnknownAuthority).await;
+    assert_eq!(session(), before);
+}
