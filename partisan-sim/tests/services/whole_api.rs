@@ -179,6 +179,10 @@ async fn membership(task: &Task) -> Outcome {
         (node.set_tags([]), node.tags());
         node.member_tags(SECOND).await;
         node.health().await;
+        node.live().await;
+        let starting = node.delay_ready();
+        assert!(node.ready().await.is_err());
+        drop(starting);
         node.ready().await;
         node.metrics_text().await.is_empty();
     }
@@ -418,7 +422,7 @@ async fn program(
     let place =
         MACHINES.iter().position(|name| *name == settings.name.as_str()).ok_or("unknown")?;
     let peer = NodeName::new(MACHINES[(place + 1) % MACHINES.len()])?.id();
-    let node = Node::start(settings).await?;
+    let (node, _) = Node::start_with_events(settings).await?;
     node.discover(["one", "two", "three"].map(contact).to_vec()).detach();
     node.register_function("echo", |number: u8| async move { Ok::<_, ()>(number) })?;
     let store = ServerProcess::new(Kv::new(Limits::default()));

@@ -30,7 +30,7 @@ pub enum DiscoveryError {
         path: PathBuf,
         /// The number of the line. The first one is 1.
         line: usize,
-        /// The beginning of the line.
+        /// The line, shortened if it is long.
         text: String,
         /// What is wrong with it.
         error: AddressError,

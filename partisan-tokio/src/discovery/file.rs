@@ -1,7 +1,5 @@
 //! A file that lists the addresses of nodes.
 
-use std::fs::File;
-use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,11 +7,11 @@ use partisan_proto::{Address, Contact};
 
 use super::{Discover, Discovering, DiscoveryError, Found};
 use crate::config::complaint::decode;
+use crate::config::excerpt::excerpt;
+use crate::config::file::read_bounded;
 
-/// The greatest length of the file in bytes. It has room for many more addresses than are used.
-const MAX_BYTES: u64 = 1 << 20;
-/// How much of a wrong line an error shows.
-const SHOWN: usize = 60;
+/// The greatest length of the file in MiB. It has room for many more addresses than are used.
+const MAX_MIB: u64 = 1;
 
 /// A file with one address on each line, which is read again and again. Text behind a `#` is a
 /// comment.
@@ -53,29 +51,23 @@ impl Discover for ContactFile {
 }
 
 fn contacts(path: &Path) -> Result<Vec<Contact>, DiscoveryError> {
-    let text = read(path).map_err(|error| DiscoveryError::File { path: path.into(), error })?;
+    let text = read_bounded(path, MAX_MIB).and_then(|bytes| decode(&bytes));
+    let text = text.map_err(|error| DiscoveryError::File { path: path.into(), error })?;
     let mut contacts = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
         let text = text.split('#').next().unwrap_or_default().trim();
         if text.is_empty() {
             continue;
         }
-        let address: Address = text.parse().map_err(|error| {
-            let text = text.chars().take(SHOWN).collect();
-            DiscoveryError::Line { path: path.into(), line, text, error }
+        let address: Address = text.parse().map_err(|error| DiscoveryError::Line {
+            path: path.into(),
+            line,
+            text: excerpt(text),
+            error,
         })?;
         contacts.push(Contact::at(address));
     }
     Ok(contacts)
-}
-
-fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_BYTES {
-        return Err(io::Error::new(ErrorKind::InvalidData, "it is longer than 1 MiB"));
-    }
-    decode(&bytes)
 }
 
 #[cfg(test)]
@@ -104,8 +96,8 @@ mod tests {
     fn an_error_names_the_file_and_the_line() {
         let error = read(b"10.0.0.1:9000\n10.0.0.2\n").unwrap_err();
         assert!(error.contains("nodes, line 2: \"10.0.0.2\" is no address"), "{error}");
-        let error = read(&vec![b'#'; (MAX_BYTES + 1) as usize]).unwrap_err();
-        assert!(error.contains("longer than 1 MiB"), "{error}");
+        let error = read(&vec![b'#'; (1 << 20) + 1]).unwrap_err();
+        assert!(error.contains("more than 1 MiB"), "{error}");
         let error = contacts(Path::new("/nowhere/nodes")).unwrap_err().to_string();
         assert!(error.contains("/nowhere/nodes cannot be read"), "{error}");
     }

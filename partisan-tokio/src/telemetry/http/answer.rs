@@ -42,7 +42,7 @@ async fn serve(site: &Site, path: &str) -> Response<String> {
         "/health" => verdict(sample.await.health(), "healthy"),
         "/live" => verdict(site.node.live().await, "live"),
         "/ready" => verdict(sample.await.ready(), "ready"),
-        "/state.json" => match state::state(&sample.await, &site.recent) {
+        "/state.json" => match state::state(&site.node, &sample.await, &site.recent).await {
             Ok(state) => content("application/json", state),
             Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },

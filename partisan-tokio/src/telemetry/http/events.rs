@@ -1,9 +1,9 @@
 //! The recent events of a node, in words.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use partisan_proto::Notification;
+use partisan_proto::{CloseReason, NodeId, Notification};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -12,10 +12,20 @@ use crate::types::sync::Mutex;
 
 /// How many events are kept.
 const MAX_EVENTS: usize = 100;
+/// How long a peer counts as lost lately.
+const LATELY: Duration = Duration::from_secs(300);
 
 /// The recent events.
 #[derive(Debug, Default)]
-pub(super) struct Recent(Mutex<VecDeque<(Instant, String)>>);
+pub(super) struct Recent(Mutex<VecDeque<Entry>>);
+
+#[derive(Debug)]
+struct Entry {
+    at: Instant,
+    text: String,
+    /// The peer whose session broke, or that stopped.
+    lost: Option<NodeId>,
+}
 
 impl Recent {
     /// Records events until the node has stopped.
@@ -24,15 +34,30 @@ impl Recent {
             if let Some(text) = describe(node, &event) {
                 let mut recent = self.0.lock();
                 recent.truncate(MAX_EVENTS - 1);
-                recent.push_front((Instant::now(), text));
+                recent.push_front(Entry { at: Instant::now(), text, lost: lost_peer(&event) });
             }
         }
     }
 
     /// Every event and how long ago it was, the newest first.
     pub(super) fn list(&self) -> Vec<(Duration, String)> {
-        self.0.lock().iter().map(|(at, text)| (at.elapsed(), text.clone())).collect()
+        self.0.lock().iter().map(|entry| (entry.at.elapsed(), entry.text.clone())).collect()
     }
+
+    /// The names of the peers that were lost lately, sorted.
+    pub(super) fn lost(&self, node: &Node) -> Vec<String> {
+        let recent = self.0.lock();
+        let lately = recent.iter().filter(|entry| entry.at.elapsed() < LATELY);
+        let names: BTreeSet<_> = lately.filter_map(|entry| node.name_of(entry.lost?)).collect();
+        names.iter().map(ToString::to_string).collect()
+    }
+}
+
+fn lost_peer(event: &NodeEvent) -> Option<NodeId> {
+    let NodeEvent::Notification(Notification::NodeDown { instance, reason, .. }) = event else {
+        return None;
+    };
+    (*reason == CloseReason::Stopped || !reason.is_on_purpose()).then_some(instance.node)
 }
 
 /// Describes an event. Channels, lanes and neighbors have tables of their own on the page.
@@ -46,6 +71,11 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
             | Notification::NeighborDown { .. }
             | Notification::ExchangeEnded { .. },
         ) => return None,
+        // A partial view has short sessions all the time, which would crowd out all other events.
+        NodeEvent::Notification(
+            Notification::NodeUp { .. }
+            | Notification::NodeDown { reason: CloseReason::NotWanted, .. },
+        ) if node.config().manager.has_partial_view() => return None,
         NodeEvent::Notification(notification) if notification.is_repetition() => return None,
         NodeEvent::Notification(notification) => node.shared.describe(notification).to_string(),
         NodeEvent::Recovered(recovered) => format!(

@@ -28,6 +28,8 @@ struct Row {
     eager: Vec<NodeName>,
     /// The neighbors to which it only announces them.
     lazy: Vec<NodeName>,
+    /// How many neighbors it has, with those whose names this node does not know.
+    neighbors: usize,
 }
 
 impl Overlay {
@@ -54,7 +56,8 @@ async fn ask(node: &Node) -> Vec<Row> {
     let names = |ids: Vec<NodeId>| ids.into_iter().filter_map(|id| node.name_of(id)).collect();
     let row = |(peer, answer): (NodeId, Result<TreePart, _>)| {
         let TreePart { eager, lazy } = answer.ok()?;
-        Some(Row { name: node.name_of(peer)?, eager: names(eager), lazy: names(lazy) })
+        let neighbors = eager.len() + lazy.len();
+        Some(Row { name: node.name_of(peer)?, eager: names(eager), lazy: names(lazy), neighbors })
     };
     answers.into_iter().filter_map(row).collect()
 }

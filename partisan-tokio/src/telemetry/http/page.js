@@ -4,6 +4,7 @@
 
 const EVERY = 1000;
 const OVERLAY_EVERY = 5000;
+const MANY = 60;  // with more peers the overlay has thin lines and few names
 const byId = (id) => document.getElementById(id);
 const svg = (tag) => document.createElementNS("http://www.w3.org/2000/svg", tag);
 
@@ -60,8 +61,14 @@ function fillTable(id, rows) {
 }
 
 function showNumbers(state) {
+  const view = state.partial_view, isShort = state.peers.some((peer) => peer.missing);
+  const known = view
+    ? [["nodes in its view", count(view.active), isShort], ["other nodes that it knows", count(view.passive)]]
+    : [["members, with this node", count(state.members)],
+       ["others connected", `${count(state.connected)} of ${count(state.peers.length + state.more_peers)}`, isShort]];
+  byId("partial").hidden = !view;
   const numbers = [
-    ["members", count(state.members)], ["connected", count(state.connected)],
+    ...known,
     ["joins under way", count(state.joins)], ["up for", span(state.uptime_ms)],
     ["messages in mailboxes", count(state.mailboxes.reduce((sum, kind) => sum + kind.messages, 0))],
   ];
@@ -70,7 +77,8 @@ function showNumbers(state) {
     box.append(document.createElement("dt"), document.createElement("dd"));
     return box;
   };
-  each(byId("numbers"), numbers, create, (box, [name, value]) => {
+  each(byId("numbers"), numbers, create, (box, [name, value, needsAttention]) => {
+    box.className = needsAttention ? "warn" : "";
     setText(box.firstElementChild, name);
     setText(box.lastElementChild, value);
   });
@@ -91,8 +99,9 @@ function showChannels(state) {
   ]));
 }
 
-const condition = (peer) => !peer.connected ? "down" : peer.neighbor ? "neighbor" : "connected";
-const conditionText = (peer) => peer.connected ? (peer.neighbor ? "neighbor" : "connected") : "not connected";
+const condition = (peer) => peer.missing ? "down" : !peer.connected ? "apart" : peer.neighbor ? "neighbor" : "connected";
+const conditionText = (peer) => ({ down: "not connected", apart: "no direct connection" })[condition(peer)] ?? condition(peer);
+const encryption = (peer) => !peer.connected ? "" : peer.encrypted ? "yes" : "no";
 const byName = new Intl.Collator("en", { numeric: true }).compare;  // store-2 before store-10
 const roundTrip = (peer) => peer.round_trip_us === null ? "" : span(peer.round_trip_us / 1000);
 
@@ -100,7 +109,7 @@ function showPeers(state) {
   const wanted = byId("find").value.trim().toLowerCase();
   const found = state.sorted.filter((peer) => peer.name.toLowerCase().includes(wanted));
   fillTable("peers", found.map((peer) => [
-    peer.name, conditionText(peer), roundTrip(peer), size(peer.queued), count(peer.failures),
+    peer.name, conditionText(peer), encryption(peer), roundTrip(peer), size(peer.queued), count(peer.failures),
     peer.addresses.join(", "), peer.last_failure ?? "",
   ]));
   setText(byId("more"), state.more_peers ? `${count(state.more_peers)} more are not shown.` : "");
@@ -160,7 +169,7 @@ function levelsOf(state, routes) {
     level.step = 1 / leaves;
   }
   for (const nodes of [[...others], down].filter((nodes) => nodes.length)) {
-    nodes.forEach((node, at) => node.turn = (at + 0.5) / nodes.length);
+    nodes.forEach((node, at) => node.turn = (at + (nodes === down ? 0 : 0.5)) / nodes.length);
     levels.push({ nodes, step: 1 / nodes.length });
   }
   return levels;
@@ -168,7 +177,9 @@ function levelsOf(state, routes) {
 
 // Gives each peer its spot. A level takes as many rings as it needs to keep its nodes apart.
 function arrange(state, routes) {
-  const levels = levelsOf(state, routes), [inner, outer] = [150, 430];
+  const levels = levelsOf(state, routes), inner = 150;
+  // A partial view leaves room for the nodes beyond it.
+  const outer = state.partial_view ? 330 : 430;
   let gap = 100, end;
   do {
     gap *= 0.9;
@@ -180,24 +191,90 @@ function arrange(state, routes) {
     }
   } while (end - gap > outer);
   const stretch = end - gap > inner ? (outer - inner) / (end - gap - inner) : 1;
-  const shift = end - gap > inner ? 0 : 180;  // a single ring lies further outside
-  let room = Infinity;
+  const shift = end - gap > inner ? 0 : outer - inner - 60;  // a single ring lies further outside
   for (const { nodes, start, rings, step } of levels) {
     nodes.forEach((node, at) => {
       const radius = inner + shift + (start + at % rings * gap - inner) * stretch;
       const angle = 2 * Math.PI * node.turn - Math.PI / 2;
       node.spot = { x: 500 + radius * Math.cos(angle), y: 500 + radius * Math.sin(angle) };
     });
-    room = Math.min(room, 2 * Math.PI * (start + shift) * step * rings);
   }
-  return { nodes: levels.flatMap((level) => level.nodes), dot: Math.max(5, Math.min(18, gap * 0.36)), room };
+  return { nodes: levels.flatMap((level) => level.nodes), dot: Math.max(5, Math.min(18, gap * 0.36)) };
 }
 
-// The parts before the `@`, if that tells the nodes apart. Long ones are cut.
-function shortNames(peers, limit) {
-  const short = peers.map((peer) => peer.name.split("@")[0]);
-  const names = new Set(short).size === short.length ? short : peers.map((peer) => peer.name);
-  return names.map((name) => name.length > limit ? `${name.slice(0, limit - 1)}…` : name);
+// The parts before the `@`, if that tells the nodes apart. Long ones lose their middle, since the names of a
+// cluster often differ only at the end.
+function shortNames(names) {
+  const short = names.map((name) => name.split("@")[0]);
+  return (new Set(short).size === short.length ? short : names)
+    .map((name) => name.length > 18 ? `${name.slice(0, 8)}…${name.slice(-9)}` : name);
+}
+
+const ruler = document.createElement("canvas").getContext("2d");
+const overlaps = (a, b) => Math.abs(a.x - b.x) * 2 < a.width + b.width && Math.abs(a.y - b.y) * 2 < a.height + b.height;
+
+// Puts the label of each mark beside its dot, where it covers no dot and no other label. The first marks
+// choose first. A label without such a place is left out, unless its mark is `urgent`.
+function placeLabels(marks) {
+  const style = getComputedStyle(byId("overlay")), height = parseFloat(style.fontSize) * 1.1;
+  const taken = marks.map(({ spot, dot }) => ({ ...spot, width: 2 * dot, height: 2 * dot }));
+  const labels = [];
+  for (const { spot, dot, text, kind, urgent, wanted } of marks) {
+    if (!wanted) continue;
+    ruler.font = `${kind === "me" ? 700 : 400} ${style.fontSize} ${style.fontFamily}`;
+    const width = ruler.measureText(text).width + 8;
+    // Above or below, then beside, then at a corner; each first on the side away from the middle.
+    const [h, v] = [spot.x < 500 ? -1 : 1, spot.y < 500 ? -1 : 1];
+    const sides = [[0, v], [h, 0], [0, -v], [-h, 0], [h, v], [h, -v], [-h, v], [-h, -v]];
+    const places = sides.map(([dx, dy]) => ({
+      x: Math.max(width / 2, Math.min(1000 - width / 2, spot.x + dx * (width / 2 + (dy ? 0 : dot + 1)))),
+      y: spot.y + dy * (height / 2 + dot + 1), width, height,
+    }));
+    const place = places.find((box) => !taken.some((other) => overlaps(box, other))) ?? (urgent && places[0]);
+    if (!place) continue;
+    taken.push(place);
+    labels.push({ ...place, text, kind });
+  }
+  return labels;
+}
+
+// Names this node, the chosen one and those that are down, and the others unless there are very many.
+function showLabels(nodes, dot, me) {
+  const texts = shortNames([me, ...nodes.map(({ peer }) => peer.name)]);
+  const others = nodes.map(({ peer, spot }, at) => ({
+    spot, dot, text: texts[at + 1], kind: condition(peer), urgent: peer.name === chosen,
+    wanted: peer.name === chosen || peer.missing || nodes.length <= MANY,
+  }));
+  others.sort((a, b) => b.urgent - a.urgent || (b.kind === "down") - (a.kind === "down"));
+  const own = { spot: { x: 500, y: 500 }, dot: 22, text: texts[0], kind: "me", urgent: true, wanted: true };
+  each(byId("labels"), placeLabels([own, ...others]), () => svg("text"), (label, { x, y, text, kind }) => {
+    setAll(label, { x, y, class: kind });
+    setText(label, text);
+  });
+}
+
+// Under a partial view, the neighbors of peers that are no peers of this node: the overlay goes on there.
+function showBeyond(nodes, state) {
+  const drawn = new Set([state.name, ...order]), ends = [];
+  for (const { peer, spot } of state.partial_view ? nodes : []) {
+    const { eager = [], lazy = [], neighbors = 0 } = seen.get(peer.name) ?? {};
+    const more = Math.min(12, neighbors - [...eager, ...lazy].filter((name) => drawn.has(name)).length);
+    const outward = Math.atan2(spot.y - 500, spot.x - 500), step = Math.min(0.1, 4 / nodes.length / more);
+    for (let at = 0; at < more; at++) {
+      const angle = outward + (at - (more - 1) / 2) * step;
+      ends.push([spot, { x: 500 + 470 * Math.cos(angle), y: 500 + 470 * Math.sin(angle) }]);
+    }
+  }
+  const create = () => {
+    const end = svg("g");
+    end.append(svg("line"), svg("circle"));
+    return end;
+  };
+  each(byId("beyond"), ends, create, ({ children: [line, circle] }, [from, to]) => {
+    setAll(line, { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
+    setAll(circle, { cx: to.x, cy: to.y, r: 8 });
+  });
+  byId("beyond-key").hidden = !ends.length;
 }
 
 // Lines along which broadcasts of this node travel, and from the chosen node to its neighbors.
@@ -215,26 +292,23 @@ function showLinks(nodes, me) {
 
 function showOverlay(state) {
   const routes = findRoutes(state.name);
-  const { nodes, dot, room } = arrange(state, routes);
+  const { nodes, dot } = arrange(state, routes);
   const peers = nodes.map(({ peer }) => peer);
   order = peers.map((peer) => peer.name);
   if (!order.includes(chosen)) chosen = null;
+  setAll(byId("overlay"), { class: peers.length > MANY ? "crowded many" : peers.length > 12 ? "crowded" : "" });
   showLinks(nodes, state.name);
+  showBeyond(nodes, state);
+  showLabels(nodes, dot, state.name);
 
   const create = () => {
     const node = svg("g");
     node.setAttribute("role", "option");
-    node.append(svg("circle"), svg("text"));
+    node.append(svg("circle"), svg("title"));
     return node;
   };
-  // Names are shown where they fit; on a phone they need more room.
-  const letters = Math.floor(room / 13);
-  const labels = shortNames(peers, Math.max(10, Math.min(18, letters)));
-  const longest = Math.max(0, ...labels.map((label) => label.length));
-  const names = longest > letters ? "unnamed" : longest * 1.6 > letters ? "unnamed-if-small" : "";
-  setAll(byId("overlay"), { class: `${names} ${peers.length > 60 ? "many" : ""}` });
   each(byId("nodes"), peers, create, (node, peer, at) => {
-    const [circle, text] = node.children;
+    const [circle, title] = node.children;
     const { x, y } = nodes[at].spot;
     const isChosen = peer.name === chosen;
     setAll(node, {
@@ -243,8 +317,7 @@ function showOverlay(state) {
       tabindex: isChosen || (chosen === null && at === 0) ? 0 : -1,
     });
     setAll(circle, { cx: x, cy: y, r: dot });
-    setAll(text, { x, y: y + (y < 500 ? -dot - 10 : dot + 28) });
-    setText(text, labels[at]);
+    setText(title, peer.name);
   });
   showChosen(state, routes);
 }
@@ -254,7 +327,7 @@ function showChosen(state, routes) {
   const hops = routes.get(chosen)?.hops;
   const facts = peer && [
     conditionText(peer), hops > 0 && `broadcasts arrive after ${hops} ${hops === 1 ? "hop" : "hops"}`,
-    peer.round_trip_us !== null && `round trip ${roundTrip(peer)}`,
+    peer.connected && !peer.encrypted && "not encrypted", peer.round_trip_us !== null && `round trip ${roundTrip(peer)}`,
     `${size(peer.queued)} waiting`, ...peer.addresses, peer.last_failure,
   ];
   setText(byId("chosen"), peer ? `${peer.name}: ${facts.filter(Boolean).join(", ")}` : "");
@@ -287,18 +360,33 @@ byId("nodes").addEventListener("keydown", (event) => {
 });
 byId("find").addEventListener("input", () => last && showPeers(last));
 
-function showHealth(text, isGood) {
+// `level` is "good", "warn" or "bad".
+function showVerdict(level, text, concerns) {
+  byId("verdict").className = `verdict ${level}`;
   setText(byId("health"), text);
-  byId("health").className = `health ${isGood ? "good" : "bad"}`;
+  each(byId("concerns"), concerns, () => document.createElement("li"), setText);
+}
+
+function showHealth({ problem, concerns }) {
+  if (problem) showVerdict("bad", `Not healthy: ${problem}`, concerns);
+  else if (concerns.length) showVerdict("warn", "Needs attention", concerns);
+  else showVerdict("good", "Healthy", []);
+}
+
+function protection(state) {
+  if (!state.has_keys) return ", no secret and no encryption";
+  const expires = state.certificate_expires;
+  return expires === null ? "" : `, certificate valid until ${new Date(expires * 1000).toLocaleString()}`;
 }
 
 function show(state) {
-  state.sorted = [...state.peers].sort((a, b) => b.connected - a.connected || byName(a.name, b.name));
+  state.sorted = [...state.peers].sort((a, b) =>
+    b.missing - a.missing || b.connected - a.connected || byName(a.name, b.name));
   document.title = state.name;
   setText(byId("name"), state.name);
   const at = state.addresses.length ? ` at ${state.addresses.join(", ")}` : "";
-  setText(byId("about"), `cluster ${state.cluster}${at}, incarnation ${state.incarnation}`);
-  showHealth(state.problem ?? "healthy", !state.problem);
+  setText(byId("about"), `cluster ${state.cluster}${at}, incarnation ${state.incarnation}${protection(state)}`);
+  showHealth(state);
   showNumbers(state);
   showChannels(state);
   showPeers(state);
@@ -329,7 +417,7 @@ async function poll() {
       if (!answer.ok) throw new Error(`status ${answer.status}`);
       show(await answer.json());
     } catch (error) {
-      showHealth(`The node does not answer (${error.message}). Below is its last known state.`, false);
+      showVerdict("bad", `The node does not answer (${error.message}). Below is its last known state.`, []);
     }
   }
   setTimeout(poll, EVERY);

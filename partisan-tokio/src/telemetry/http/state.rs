@@ -1,15 +1,24 @@
 //! The state of a node in JSON, for the live page.
 
-use serde::Serialize;
+mod concerns;
 
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::Serialize;
+use tokio::time::timeout;
+
+use self::concerns::{concerns, has_keys, is_missing};
 use super::events::Recent;
 use crate::messaging::mailboxes::Waiting;
+use crate::node::Node;
 use crate::telemetry::counters;
 use crate::telemetry::sample::{Peer, Sample};
 use crate::telemetry::traffic::ChannelTraffic;
 
 /// How many peers the page shows.
 pub(super) const MAX_PEERS: usize = 500;
+/// How long the event loop may take to tell its views.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct State<'a> {
@@ -20,6 +29,13 @@ struct State<'a> {
     uptime_ms: u64,
     /// Why the node is not healthy.
     problem: Option<String>,
+    concerns: Vec<String>,
+    /// Whether the node has a secret or a certificate.
+    has_keys: bool,
+    /// When its certificate expires, in seconds since 1970.
+    certificate_expires: Option<u64>,
+    /// Set if the members are only a part of the cluster.
+    partial_view: Option<PartialView>,
     members: usize,
     connected: usize,
     joins: usize,
@@ -33,11 +49,21 @@ struct State<'a> {
     events: Vec<EventRow>,
 }
 
+/// How many nodes are in each view of the manager.
+#[derive(Serialize)]
+struct PartialView {
+    active: usize,
+    passive: usize,
+}
+
 #[derive(Serialize)]
 struct PeerRow<'a> {
     name: &'a str,
     addresses: &'a [String],
     connected: bool,
+    /// Whether it is not connected and should be.
+    missing: bool,
+    encrypted: bool,
     neighbor: bool,
     queued: usize,
     round_trip_us: Option<u64>,
@@ -70,16 +96,23 @@ struct EventRow {
     text: String,
 }
 
-pub(super) fn state(sample: &Sample, recent: &Recent) -> serde_json::Result<String> {
+pub(super) async fn state(
+    node: &Node,
+    sample: &Sample,
+    recent: &Recent,
+) -> serde_json::Result<String> {
     let spec = &sample.view.spec;
     let mut peers: Vec<&Peer> = sample.peers.iter().collect();
     // Stable, so that each part stays sorted by name.
-    peers.sort_by_key(|peer| !peer.connected);
+    peers.sort_by_key(|peer| (!is_missing(sample, peer), !peer.connected));
     let more_peers = peers.len().saturating_sub(MAX_PEERS);
     peers.truncate(MAX_PEERS);
     let failures = counters::failures(&sample.counters).into_iter();
     let failures =
         failures.map(|(reason, _, count)| (reason, count)).filter(|(_, count)| *count > 0);
+    let expires =
+        sample.certificate.as_ref().map(|status| status.expires.duration_since(UNIX_EPOCH));
+    let partial_view = partial_view(node).await;
     let events = recent.list().into_iter();
     serde_json::to_string(&State {
         name: spec.name().as_str(),
@@ -88,10 +121,14 @@ pub(super) fn state(sample: &Sample, recent: &Recent) -> serde_json::Result<Stri
         addresses: spec.addresses().iter().map(ToString::to_string).collect(),
         uptime_ms: sample.uptime.as_millis() as u64,
         problem: sample.health().err().map(|error| error.to_string()),
+        concerns: concerns(sample, &recent.lost(node)),
+        has_keys: has_keys(sample),
+        certificate_expires: expires.map(|since| since.unwrap_or_default().as_secs()),
+        partial_view,
         members: sample.view.members.len(),
         connected: sample.connected(),
         joins: sample.status.as_ref().map_or(0, |status| status.joins),
-        peers: peers.into_iter().map(peer).collect(),
+        peers: peers.into_iter().map(|row| peer(sample, row)).collect(),
         more_peers,
         channels: sample.channels.iter().map(|(name, traffic)| channel(name, traffic)).collect(),
         mailboxes: sample.mailboxes.iter().map(|(kind, waiting)| mailbox(kind, waiting)).collect(),
@@ -102,11 +139,22 @@ pub(super) fn state(sample: &Sample, recent: &Recent) -> serde_json::Result<Stri
     })
 }
 
-fn peer(peer: &Peer) -> PeerRow<'_> {
+async fn partial_view(node: &Node) -> Option<PartialView> {
+    if !node.config().manager.has_partial_view() {
+        return None;
+    }
+    // The page says so if the node does not answer.
+    let views = timeout(PATIENCE, node.views()).await.ok().and_then(Result::ok).unwrap_or_default();
+    Some(PartialView { active: views.active.len(), passive: views.passive.len() })
+}
+
+fn peer<'a>(sample: &Sample, peer: &'a Peer) -> PeerRow<'a> {
     PeerRow {
         name: &peer.name,
         addresses: &peer.addresses,
         connected: peer.connected,
+        missing: is_missing(sample, peer),
+        encrypted: peer.encrypted,
         neighbor: peer.neighbor,
         queued: peer.queued,
         round_trip_us: peer.round_trip.map(|span| span.as_micros() as u64),

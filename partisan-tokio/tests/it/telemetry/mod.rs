@@ -2,6 +2,7 @@
 #![cfg(feature = "http")]
 
 mod exposition;
+mod page;
 #[cfg(feature = "metrics")]
 mod recorder;
 
