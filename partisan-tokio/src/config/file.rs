@@ -22,6 +22,8 @@ use crate::types::error::StartError;
 
 /// The longest file with settings or a secret, in MiB.
 const TEXT_MIB_MAX: u64 = 1;
+/// The longest path, in bytes: `PATH_MAX` of Linux. Errors repeat paths.
+const PATH_MAX: usize = 4096;
 
 /// A settings file of the program `partisan`: [`Settings`], and the additional keys of the program.
 ///
@@ -169,8 +171,12 @@ impl SettingsFile {
     ///
     /// # Errors
     /// [`StartError::NoHome`] when the home directory is unknown. This includes `~user`, the home
-    /// directory of another user.
+    /// directory of another user. [`StartError::Settings`] for a path of more than 4,096 bytes.
     pub fn full_path(path: &Path) -> Result<PathBuf, StartError> {
+        let length = path.as_os_str().len();
+        if length > PATH_MAX {
+            return Err(mistake(format!("a path has {length} bytes; the limit is {PATH_MAX}")));
+        }
         let Some(first) = path.iter().next().filter(|first| first.as_encoded_bytes()[0] == b'~')
         else {
             return Ok(path.to_owned());
@@ -217,7 +223,10 @@ fn read_secret(path: &Path) -> Result<Secret, StartError> {
 
 /// As [`SettingsFile::full_path`], for a text that may be the secret itself.
 fn full_path_of_secret(path: &Path) -> Result<PathBuf, StartError> {
-    SettingsFile::full_path(path).map_err(|_| StartError::NoHome { path: path_of_secret(path) })
+    SettingsFile::full_path(path).map_err(|error| match error {
+        StartError::NoHome { path } => StartError::NoHome { path: path_of_secret(&path) },
+        other => other,
+    })
 }
 
 /// Reads a text file in any of the supported encodings.
@@ -336,6 +345,10 @@ mod tests {
         {
             let error = read(line.replace('L', &long)).unwrap_err().to_string();
             assert!(error.len() < 1_500, "{line}: {}", error.len());
+        }
+        for key in ["state_dir", "secret_file", "tls.certificate", "discovery.file"] {
+            let error = read(format!("name = 'a'\n{key} = '{long}'")).unwrap_err().to_string();
+            assert!(error.contains("a path has 40000 bytes"), "{key}: {error}");
         }
     }
 

@@ -54,7 +54,8 @@ pub(crate) struct Session {
 impl Session {
     /// Whether this node has a certificate from files. Otherwise there is nothing to watch.
     pub(crate) fn is_certified(&self) -> bool {
-        self.identities.borrow().validity.is_some()
+        let identity = self.identities.borrow();
+        identity.trust.is_some() || identity.validity.is_some()
     }
 
     /// Waits until the peer's certificate has expired, is revoked, or its authority is dropped. The

@@ -57,7 +57,7 @@ pub(super) async fn sort(
     erlang: mpsc::Sender<TcpStream>,
 ) {
     // An error means that the node has stopped. Then the connection is closed.
-    if speaks_erlang(&stream).await {
+    if speaks_erlang(&stream, &place).await {
         let _ = erlang.send(stream).await;
     } else {
         let _ = native.send(LoopEvent::Accepted { stream: Stream::Tcp(stream), place }).await;
@@ -65,17 +65,39 @@ pub(super) async fn sort(
 }
 
 /// Looks at the first bytes without taking them.
-async fn speaks_erlang(stream: &TcpStream) -> bool {
+async fn speaks_erlang(stream: &TcpStream, place: &OwnedSemaphorePermit) -> bool {
     let deadline = Instant::now() + FIRST_BYTES;
+    // When the listener has no room left, the native node takes the connection and bounds the idle ones.
+    let can_wait = || Instant::now() < deadline && place.semaphore().available_permits() > 0;
     let mut first = [0; 5];
     loop {
         match timeout(SILENCE, stream.peek(&mut first)).await {
             Err(_) => return true,
             Ok(Ok(5)) => return first[4] == ERLANG_TERM || first[0] == TLS_HANDSHAKE,
             // Looking again returns the same bytes at once until more arrive.
-            Ok(Ok(1..)) if Instant::now() < deadline => sleep(NEXT_LOOK).await,
+            Ok(Ok(1..)) if can_wait() => sleep(NEXT_LOOK).await,
             // The native node finds out that the connection is broken.
             Ok(_) => return false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpListener;
+    use tokio::sync::Semaphore;
+
+    #[tokio::test]
+    async fn an_incomplete_start_does_not_keep_the_last_place_of_the_listener() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut idle = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        idle.write_all(&[0]).await.unwrap();
+        let stream = listener.accept().await.unwrap().0;
+        stream.readable().await.unwrap();
+        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        assert_eq!(timeout(FIRST_BYTES / 2, speaks_erlang(&stream, &place)).await, Ok(false));
     }
 }

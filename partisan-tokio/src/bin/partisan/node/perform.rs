@@ -66,12 +66,15 @@ async fn health(node: &Node) -> HealthRow {
     let (health, ready) = tokio::join!(node.health(), node.ready());
     let problem = health.as_ref().err().or_else(|| ready.as_ref().err()).map(ToString::to_string);
     let certificate = node.certificate();
+    let warnings = certificate.as_ref().map(|status| status.warnings.clone()).unwrap_or_default();
+    // An expired certificate may be why the node is alone.
+    let problem = problem.map(|problem| [&[problem], &warnings[..]].concat().join("; "));
     HealthRow {
         healthy: health.is_ok(),
         ready: ready.is_ok(),
         problem,
-        certificate_expires: certificate.as_ref().map(|status| wall_clock::text(status.expires)),
-        certificate_warnings: certificate.map(|status| status.warnings).unwrap_or_default(),
+        certificate_expires: certificate.map(|status| wall_clock::text(status.expires)),
+        certificate_warnings: warnings,
     }
 }
 
