@@ -244,14 +244,15 @@ fn run(
     });
     let mut helpers = listen(listeners, &around, &shared);
     helpers.spawn(warning.in_current_span());
-    if let Some(tls) = &around.tls {
-        helpers.spawn(security::renew_for(Arc::clone(tls), Arc::clone(&shared)).in_current_span());
-    }
     let weak = requests.downgrade();
     let (id, order) = (core.instance().node, Order::default());
     let (shared_here, around_here) = (Arc::clone(&shared), Arc::clone(&around));
     let node = Node { id, shared: shared_here, requests, around: around_here, order };
     let first_events = node.events();
+    // After the subscription, since this task may warn at once.
+    if let Some(tls) = &around.tls {
+        helpers.spawn(security::renew_for(Arc::clone(tls), Arc::clone(&shared)).in_current_span());
+    }
     let event_loop = EventLoop::new(core, out, shared, around, helpers, store, weak);
     let running = event_loop.run(events_received, requests_received, told_by_processes);
     let network = node.around.config.network.as_ref();
