@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use partisan_proto::erlang::term::Term;
 use partisan_proto::erlang::{
-    Action, Answer, Command, Config, Event, Manager, Message, Node, NodeSpec, Notification, Outbox,
-    RemoteRef, ReplyTo,
+    Action, Answer, Authentication, Command, Config, Event, Manager, Message, Node, NodeSpec,
+    Notification, Outbox, RemoteRef, ReplyTo,
 };
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, NodeName, OpenError, Ticket};
 
@@ -59,7 +59,10 @@ fn run(mut data: &[u8]) -> String {
         Some(128..) => Manager::HyParView,
         _ => Manager::Pluggable,
     };
-    let config = Config { manager, ..Config::default() };
+    // The second one gives the node a key, which its peers may use.
+    let key = Authentication::secret([7; 16]).ok().map(Authentication::or_anonymous);
+    let authentication = key.filter(|_| data.first().is_some_and(|first| first & 64 != 0));
+    let config = Config { manager, authentication, ..Config::default() };
     let node = Node::start(Instant::ZERO, spec, &[7; 32], config, &mut outbox);
     let mut driver = Driver {
         node,
@@ -99,7 +102,11 @@ impl Driver {
                 };
                 let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
                 let (frame, rest) = rest.split_at(length);
-                self.handle(Event::Received { connection, frame: frame.to_vec().into() });
+                let frame = frame.to_vec().into();
+                self.handle(match step {
+                    ..240 => Event::Received { connection, frame },
+                    _ => Event::Skipped { connection, length: u32::MAX, front: frame },
+                });
                 return rest;
             }
             (3, Some((connection, Known::Opening))) if argument < 192 => {
@@ -152,7 +159,7 @@ impl Driver {
             Action::Send { connection, frame } => {
                 assert_eq!(self.connections.get(&connection), Some(&Known::Open));
                 let term = Term::decode(&frame[4..], usize::MAX);
-                assert!(term.is_ok(), "{term:?}");
+                assert!(term.is_ok() || frame[4..].starts_with(b"PAUTH1"), "{term:?}");
             }
             Action::Close { connection, .. } => {
                 assert!(self.connections.remove(&connection).is_some());

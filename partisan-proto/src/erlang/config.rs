@@ -1,5 +1,10 @@
 //! The settings of a node in an Erlang cluster.
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::authentication::Authentication;
+use super::term::MAX_ATOM;
 use crate::types::Duration;
 
 /// Which members a node is connected to. All nodes of a cluster need the same manager.
@@ -41,7 +46,8 @@ pub struct Config {
     pub monitor_calls: bool,
     /// How often an acknowledged message is sent again.
     pub retransmit_interval: Duration,
-    /// The greatest size of a frame, in bytes, in both directions.
+    /// The greatest size of a frame, in bytes, in both directions. The node skips a longer one that
+    /// arrives. Partisan 6 closes the connection instead (`max_message_size`); Partisan 5 has no limit.
     pub max_frame: usize,
     /// How many connections others may have open to this node.
     pub max_connections: usize,
@@ -49,8 +55,34 @@ pub struct Config {
     pub max_waiting: usize,
     /// How many requests may wait for their answers.
     pub max_requests: usize,
-    /// How many monitors all other nodes together may have on processes of this node.
+    /// How many monitors all other nodes together may have on processes of this node. Beyond that,
+    /// the node that has the most loses an old one, with the reason `system_limit`.
     pub max_monitors: usize,
+    /// The names that answer every call with `{error, declined}` while nothing is registered under
+    /// them. `*` stands for any text.
+    ///
+    /// Some Erlang programs call the same server on every member and do not survive `noproc`. The
+    /// default holds the names of plum_db, whose anti-entropy would stop for ever.
+    pub declined: Vec<String>,
+    /// The keys of a cluster that authenticates its nodes. Without them, the node refuses to join one
+    /// that demands it.
+    pub authentication: Option<Authentication>,
+}
+
+impl Config {
+    /// Whether the name fits one of [`Config::declined`].
+    pub(super) fn is_declined(&self, name: &str) -> bool {
+        let fits = |pattern: &String| {
+            let Some((first, others)) = pattern.split_once('*') else {
+                return name == pattern;
+            };
+            let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
+            let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+            let behind = |rest, part| str::split_once(rest, part).map(|(_, rest)| rest);
+            rest.and_then(|rest| middle.split('*').try_fold(rest, behind)).is_some()
+        };
+        name.chars().nth(MAX_ATOM).is_none() && self.declined.iter().any(fits)
+    }
 }
 
 impl Default for Config {
@@ -66,11 +98,32 @@ impl Default for Config {
             max_silence: Duration::from_secs(70),
             monitor_calls: true,
             retransmit_interval: Duration::from_secs(1),
-            max_frame: 16 << 20,
+            max_frame: 64 << 20,
             max_connections: 4096,
             max_waiting: 1 << 20,
             max_requests: 65_536,
             max_monitors: 65_536,
+            declined: alloc::vec!["plum_db_partition_*_hashtree".into()],
+            authentication: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_stands_for_any_text() {
+        let fits = |pattern: &str, name| {
+            Config { declined: alloc::vec![pattern.into()], ..Config::default() }.is_declined(name)
+        };
+        for (pattern, name) in [("a", "a"), ("*", "a"), ("a*", "a"), ("a*b*c", "aXbbYc")] {
+            assert!(fits(pattern, name), "{pattern} {name}");
+        }
+        for (pattern, name) in [("a", "ab"), ("a*a", "a"), ("*a", "ab"), ("a*b*c*d", "acbd")] {
+            assert!(!fits(pattern, name), "{pattern} {name}");
+        }
+        assert!(!fits("*", &"a".repeat(256)), "it is no atom");
     }
 }

@@ -6,8 +6,10 @@ use core::net::SocketAddr;
 
 use bytes::Bytes;
 
+use super::authentication::AuthenticationError;
 use super::notification::Notification;
 use super::reference::RemoteRef;
+use super::rpc::Form;
 use super::term::{Term, TermError};
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeName, OpenError, Ticket};
 
@@ -35,7 +37,7 @@ pub enum Event {
     Received {
         /// The connection.
         connection: ConnectionId,
-        /// The frame without its length. [`take_frame`](super::take_frame) cuts frames off.
+        /// The frame without its length. A [`FrameReader`](super::FrameReader) cuts frames off.
         frame: Bytes,
     },
     /// A connection ended for another reason than an [`Action::Close`].
@@ -65,6 +67,24 @@ pub enum Event {
     },
     /// The clock reached [`Outbox::wake_at`]. An early event does no harm.
     Wake,
+    /// A frame is longer than [`Node::max_frame`](super::Node::max_frame), and the driver's
+    /// [`FrameReader`](super::FrameReader) skips it.
+    Skipped {
+        /// The connection.
+        connection: ConnectionId,
+        /// The length of the frame, in bytes.
+        length: u32,
+        /// Its first bytes.
+        front: Bytes,
+    },
+    /// TLS protects a connection. The driver says so before the first frame that arrives on it.
+    Encrypted {
+        /// The connection.
+        connection: ConnectionId,
+        /// The channel binding of the session (`tls-exporter` of RFC 9266), which the proofs of the
+        /// [`Authentication`](super::Authentication) cover.
+        binding: [u8; 32],
+    },
 }
 
 /// A command of the application. The node answers it exactly once, with [`Action::Reply`].
@@ -163,7 +183,8 @@ pub enum Command {
     },
     /// Refuse a request that was delivered. A caller that monitors the server, as Erlang's callers
     /// do, fails at once with this reason, as if the server had ended. Others wait in vain. The
-    /// result of a function call is `{badrpc, Reason}`.
+    /// result of a function call is `{badrpc, Reason}`; for a caller with Partisan 6, the function
+    /// fails with this error.
     Reject {
         /// The caller, as in the request.
         to: ReplyTo,
@@ -191,8 +212,7 @@ pub struct MonitorId(pub(super) u64);
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplyTo {
     pub(super) caller: RemoteRef,
-    /// What the answer must contain. `None` for a function call.
-    pub(super) tag: Option<Term>,
+    pub(super) form: Form,
 }
 
 impl ReplyTo {
@@ -274,6 +294,13 @@ pub enum CommandError {
     /// The node left its cluster, was removed, or is stopping.
     #[error("the node left its cluster or is stopping")]
     Left,
+    /// The answer arrived, and is too long or does not decode.
+    #[error("the request was carried out, and its answer cannot be read: {0}")]
+    Unreadable(TermError),
+    /// The contact of a join and this node do not authenticate each other. The join continues in the
+    /// background.
+    #[error("the authentication failed: {0}")]
+    Authentication(#[from] AuthenticationError),
 }
 
 /// A task for the driver. The driver must perform the actions in this order.
@@ -379,7 +406,7 @@ pub enum Message {
 pub const BROADCAST_NAME: &str = "partisan_plumtree_broadcast";
 
 /// The name that receives function calls. As long as nothing is registered under it, the node
-/// answers them with `{badrpc, undef}`.
+/// refuses them with the reason `undef`.
 pub const RPC_NAME: &str = "partisan_rpc_backend";
 
 /// Collects the actions of a node. The driver owns it and uses it again for each event.

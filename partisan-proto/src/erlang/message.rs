@@ -1,11 +1,12 @@
 //! Frames: how they are cut, read and written.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::interface::RPC_NAME;
+use super::channel::DEFAULT_CHANNEL;
 use super::reference::{RefKind, RemoteRef, checked, encoded, name_term, node_name};
 use super::term::{Atom, Term, TermError};
 use crate::types::NodeName;
@@ -20,7 +21,8 @@ pub(super) const RESERVED: [&str; 2] = [MANAGER, MONITOR];
 /// Cuts the first frame off the received bytes. Returns `None` until it is complete.
 ///
 /// # Errors
-/// [`TermError::TooLong`] if the frame claims more than `limit` bytes. Close the connection then.
+/// [`TermError::TooLong`] if the frame claims more than `limit` bytes. A
+/// [`FrameReader`](super::FrameReader) skips such a frame.
 pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>, TermError> {
     let Some(length) = received.first_chunk() else {
         return Ok(None);
@@ -51,8 +53,8 @@ pub(super) fn frame(term: &Term, limit: usize) -> Result<Bytes, TermError> {
 pub(super) enum Incoming {
     /// The acceptor says its name.
     Greeting(NodeName),
-    /// The connector says its name.
-    Hello(NodeName),
+    /// The connector says its name, and that of the channel.
+    Hello(NodeName, String),
     /// The membership of the acceptor.
     State(Term),
     /// A keep-alive, and its answer.
@@ -78,14 +80,6 @@ pub(super) struct Relayed {
 }
 
 impl Relayed {
-    fn from_term(term: Term) -> Option<Self> {
-        let [_, node, frame, hops] = elements(term)?;
-        let Term::Integer(hops) = hops else {
-            return None;
-        };
-        Some(Self { node: node_name(&node)?, frame, hops })
-    }
-
     pub(super) fn to_term(&self) -> Term {
         let (kind, node) = (Term::atom("relay_message"), name_term(&self.node));
         Term::tuple([kind, node, self.frame.clone(), self.hops.into()])
@@ -101,39 +95,46 @@ pub(super) fn elements<const N: usize>(term: Term) -> Option<[Term; N]> {
 }
 
 impl Incoming {
-    pub(super) fn from_term(term: Term) -> Option<Self> {
-        let tuple = term.as_tuple()?;
-        let length = tuple.len();
-        match (tuple.first()?.as_atom()?, length) {
-            ("hello", 2) => node_name(&tuple[1]).map(Self::Greeting),
-            ("hello", 3) => node_name(&tuple[1]).map(Self::Hello),
-            ("state", 3) => elements(term).map(|[_, _, state]| Self::State(state)),
-            ("ping", 3) => {
-                elements(term).map(|[_, sender, id]| Self::Ping { sender, id, time: None })
+    /// Reads a frame. The error is the term, unchanged.
+    pub(super) fn from_term(term: Term) -> Result<Self, Term> {
+        let Some((kind, rest)) = term.as_tuple().and_then(<[Term]>::split_first) else {
+            return Err(term);
+        };
+        let known = match (kind.as_atom().unwrap_or_default(), rest) {
+            ("hello", [name]) => node_name(name).map(Self::Greeting),
+            ("hello", [name, channel]) => {
+                let channel = channel.as_atom().unwrap_or(DEFAULT_CHANNEL);
+                node_name(name).map(|name| Self::Hello(name, channel.into()))
             }
-            ("ping", 4) => elements(term).map(|[_, sender, id, time]| Self::Ping {
-                sender,
-                id,
-                time: Some(time),
-            }),
-            ("pong", 3 | 4) => Some(Self::Pong),
-            ("forward_message", 3) => {
-                let [_, to, message] = elements(term)?;
-                Some(Self::Forward { to: destination(&to)?, acknowledge: None, message })
+            ("state", [_, _]) => return Ok(Self::State(last(term))),
+            ("ping", [sender, id, time @ ..]) if time.len() <= 1 => {
+                let (sender, id, time) = (sender.clone(), id.clone(), time.first().cloned());
+                Some(Self::Ping { sender, id, time })
             }
-            ("forward_message", 5) => {
-                let [_, sender, clock, to, message] = elements(term)?;
-                let acknowledge = Some((node_name(&sender)?, clock));
-                Some(Self::Forward { to: destination(&to)?, acknowledge, message })
+            ("pong", [_, _] | [_, _, _]) => Some(Self::Pong),
+            ("forward_message", [to, _]) => match destination(to) {
+                Some(to) => {
+                    return Ok(Self::Forward { to, acknowledge: None, message: last(term) });
+                }
+                None => None,
+            },
+            ("forward_message", [sender, clock, to, _]) => {
+                let Some((sender, to)) = node_name(sender).zip(destination(to)) else {
+                    return Err(term);
+                };
+                let acknowledge = Some((sender, clock.clone()));
+                return Ok(Self::Forward { to, acknowledge, message: last(term) });
             }
-            ("relay_message", 4) => Relayed::from_term(term).map(Self::Relay),
+            ("relay_message", [node, frame, Term::Integer(hops)]) => node_name(node)
+                .map(|node| Self::Relay(Relayed { node, frame: frame.clone(), hops: *hops })),
             (
                 "join" | "neighbor" | "forward_join" | "disconnect" | "neighbor_request"
                 | "neighbor_accepted" | "neighbor_rejected" | "shuffle" | "shuffle_reply",
                 _,
-            ) => Some(Self::Membership(term)),
+            ) => return Ok(Self::Membership(term)),
             _ => None,
-        }
+        };
+        known.ok_or(term)
     }
 }
 
@@ -187,7 +188,9 @@ fn address(to: &RefKind) -> Result<Term, TermError> {
     Ok(match to {
         RefKind::Name(name) => Term::Atom(Atom::new(name)?),
         RefKind::Pid(text) => Term::tuple([Term::atom("encoded_pid"), Term::charlist(text)]),
-        RefKind::Reference(text) => Term::tuple([Term::atom("encoded_ref"), Term::charlist(text)]),
+        RefKind::Reference(text) => {
+            Term::tuple([Term::atom("encoded_ref"), Term::charlist(&format!("#Ref{text}"))])
+        }
     })
 }
 
@@ -229,11 +232,15 @@ pub(super) enum Generic {
 }
 
 impl Generic {
-    pub(super) fn from_term(message: Term) -> Self {
+    pub(super) fn from_term(message: Term, sender: Option<&NodeName>) -> Self {
+        let read = |caller| match sender {
+            Some(sender) => RemoteRef::from_term_of(caller, sender),
+            None => RemoteRef::from_term(caller),
+        };
         match message.as_tuple() {
             Some([kind, from, _]) if kind.as_atom() == Some("$gen_call") => {
                 if let Some([caller, tag]) = from.as_tuple()
-                    && let Some(caller) = RemoteRef::from_term(caller)
+                    && let Some(caller) = read(caller)
                 {
                     return Self::Call { caller, tag: tag.clone(), request: last(message) };
                 }
@@ -242,46 +249,6 @@ impl Generic {
             Some([kind, _]) if kind.as_atom() == Some("$gen_cast") => Self::Cast(last(message)),
             _ => Self::Info(message),
         }
-    }
-}
-
-/// A function call of another node.
-#[derive(Debug)]
-pub(super) struct FunctionCall {
-    pub(super) module: String,
-    pub(super) function: String,
-    pub(super) arguments: Vec<Term>,
-    pub(super) caller: RemoteRef,
-}
-
-impl FunctionCall {
-    pub(super) fn from_term(message: Term) -> Option<Self> {
-        let [tag, module, function, arguments, _, origin] = elements(message)?;
-        let (Some("call"), Term::List(arguments)) = (tag.as_atom(), arguments) else {
-            return None;
-        };
-        let [_, caller] = origin.as_tuple()? else {
-            return None;
-        };
-        Some(Self {
-            module: module.as_atom()?.into(),
-            function: function.as_atom()?.into(),
-            arguments: arguments.into_iter().collect(),
-            caller: RemoteRef::from_term(caller)?,
-        })
-    }
-
-    /// The message for the process [`RPC_NAME`].
-    pub(super) fn into_message(self, timeout: i64) -> Result<(RefKind, Term), TermError> {
-        let message = Term::tuple([
-            Term::atom("call"),
-            Term::Atom(Atom::new(&self.module)?),
-            Term::Atom(Atom::new(&self.function)?),
-            Term::list(self.arguments),
-            Term::Integer(timeout),
-            Term::tuple([Term::atom("origin"), self.caller.to_term()]),
-        ]);
-        Ok((name(RPC_NAME), message))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A member of an Erlang cluster: the protocol of Partisan 5.0 for Erlang.
+//! A member of an Erlang cluster: the protocol of Partisan 5.0 and 6 for Erlang.
 //!
 //! A [`Node`] of this module joins a cluster of Erlang nodes as one of them. It is a state machine
 //! beside the native [`crate::Node`] and works in the same way: a driver passes [`Event`]s to
@@ -7,7 +7,7 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | drive a node | [`Node`], [`Event`], [`Action`], [`Outbox`], [`take_frame`] |
+//! | drive a node | [`Node`], [`Event`], [`Action`], [`Outbox`], [`FrameReader`] |
 //! | ask something of it, and learn what happens | [`Command`], [`Answer`], [`Notification`] |
 //! | read and write terms | [`term`] |
 //!
@@ -17,19 +17,26 @@
 //! makes and answers calls and function calls, and monitors in both directions. It receives
 //! broadcasts and sends its own ones, and passes on those of others in a HyParView cluster only.
 
+mod authentication;
+mod channel;
 mod config;
+mod frames;
 mod interface;
 mod members;
 mod message;
 mod node;
 mod notification;
 mod reference;
+mod rpc;
 mod spec;
 pub mod term;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub use authentication::{Authentication, AuthenticationError};
+pub use channel::{Channel, Compression};
 pub use config::{Config, Manager};
+pub use frames::FrameReader;
 pub use interface::{
     Action, Answer, BROADCAST_NAME, Command, CommandError, Delivery, Event, Message, MonitorId,
     Outbox, RPC_NAME, ReplyTo,

@@ -62,6 +62,23 @@ impl RemoteRef {
         }
     }
 
+    /// Reads a reference or a plain pid in a message from the node `sender`.
+    ///
+    /// Erlang nodes with `pid_encoding` off send plain pids. Those of a node without Erlang's own
+    /// distribution do not name their node, and are taken for processes of the sender.
+    #[must_use]
+    pub fn from_term_of(term: &Term, sender: &NodeName) -> Option<Self> {
+        let Term::Opaque(opaque) = term else {
+            return Self::from_term(term);
+        };
+        let (node, text) = opaque.as_pid()?;
+        let node = match node.as_str() {
+            "nonode@nohost" => sender.clone(),
+            node => checked(node)?,
+        };
+        Some(Self { node, kind: RefKind::Pid(text) })
+    }
+
     /// Reads `partisan:pid:NODE:0.169.0`. Further parts and the padding at the end mean nothing.
     fn from_uri(text: &str) -> Option<Self> {
         let text = text.trim_end_matches('\u{19}').strip_prefix("partisan:")?;

@@ -6,6 +6,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use thiserror::Error;
 
+use super::channel::{Channel, DEFAULT_CHANNEL};
 use super::reference::{checked, name_term, node_name};
 use super::term::{Map, Term};
 use crate::types::NodeName;
@@ -28,6 +29,12 @@ pub enum SpecError {
     /// A term is not a description that all Erlang nodes understand.
     #[error("the description of a node lacks its {0}, or has a wrong one")]
     Field(&'static str),
+    /// A channel has a wrong name or option, or there are too many.
+    #[error(
+        "name at most {MAX_CHANNELS} channels, each once, as NAME[:PARALLELISM][:monotonic]\
+         [:compressed[=LEVEL]] with a parallelism from 1 to 1024 and a level from 0 to 9"
+    )]
+    Channel,
 }
 
 /// The description of a node: its name, addresses and channels.
@@ -56,21 +63,31 @@ impl NodeSpec {
         addresses.dedup();
         let mut listed: Vec<Term> = addresses.iter().map(address_term).collect();
         listed.sort_unstable();
-        let map = |entries: Vec<(&'static str, Term)>| {
-            let entries = entries.into_iter().map(|(key, value)| (Term::atom(key), value));
-            Term::Map(entries.collect::<Map>())
-        };
-        let options = map(alloc::vec![
-            ("parallelism", Term::Integer(1)),
-            ("monotonic", false.into()),
-            ("compression", false.into()),
+        let term = Map::from_iter([
+            (Term::atom("name"), name_term(&name)),
+            (Term::atom("listen_addrs"), Term::list(listed)),
         ]);
-        let term = map(alloc::vec![
-            ("name", name_term(&name)),
-            ("listen_addrs", Term::list(listed)),
-            ("channels", map(alloc::vec![("undefined", options)])),
-        ]);
-        Ok(Self { term, name, addresses })
+        Self { term: term.into(), name, addresses }.with_channels(&[])
+    }
+
+    /// The same description with these channels, and the default channel if it is not among them.
+    /// Each Erlang node opens connections for all of them.
+    ///
+    /// # Errors
+    /// [`SpecError::Channel`].
+    pub fn with_channels(mut self, channels: &[Channel]) -> Result<Self, SpecError> {
+        let has_default = channels.iter().any(|channel| channel.name == DEFAULT_CHANNEL);
+        let default = (!has_default).then(|| Channel::new(DEFAULT_CHANNEL));
+        let count = channels.len() + usize::from(!has_default);
+        let entries = channels.iter().chain(&default).map(Channel::to_entry);
+        let entries = entries.collect::<Result<Map, _>>()?;
+        if entries.len() != count || count > MAX_CHANNELS {
+            return Err(SpecError::Channel);
+        }
+        if let Term::Map(map) = &mut self.term {
+            map.insert(Term::atom("channels"), entries.into());
+        }
+        Ok(self)
     }
 
     /// Reads a description that another node sent.
@@ -86,7 +103,7 @@ impl NodeSpec {
         let listed = listed.filter(|listed| (1..=MAX_ADDRESSES).contains(&listed.len()));
         let addresses = listed.and_then(|listed| listed.iter().map(address).collect());
         let addresses = addresses.ok_or(SpecError::Field("listen_addrs"))?;
-        if !map.get_atom("channels").is_some_and(are_channels) {
+        if channels_of(&term).is_none() {
             return Err(SpecError::Field("channels"));
         }
         Ok(Self { name, addresses, term })
@@ -102,6 +119,12 @@ impl NodeSpec {
     #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// The channels of the node, in the order of their names.
+    #[must_use]
+    pub fn channels(&self) -> Vec<Channel> {
+        channels_of(&self.term).unwrap_or_default()
     }
 
     /// The description as a term.
@@ -165,25 +188,17 @@ fn address(term: &Term) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, port))
 }
 
-/// Whether all options of all channels are there. A missing default channel crashes Erlang nodes.
-fn are_channels(term: &Term) -> bool {
-    let Term::Map(channels) = term else {
-        return false;
+/// The channels in a description. A missing default channel or option crashes Erlang nodes.
+fn channels_of(spec: &Term) -> Option<Vec<Channel>> {
+    let Term::Map(spec) = spec else {
+        return None;
     };
-    let fine = |options: &Term| {
-        let Term::Map(options) = options else {
-            return false;
-        };
-        let flag = |term: &Term| matches!(term.as_atom(), Some("true" | "false"));
-        let level = |term: &Term| flag(term) || matches!(term, Term::Integer(0..=9));
-        let lanes = |term: &Term| matches!(term, Term::Integer(1..=1024));
-        options.get_atom("parallelism").is_some_and(lanes)
-            && options.get_atom("monotonic").is_some_and(flag)
-            && options.get_atom("compression").is_some_and(level)
-    };
-    channels.len() <= MAX_CHANNELS
-        && channels.get_atom("undefined").is_some()
-        && channels.iter().all(|(name, options)| name.as_atom().is_some() && fine(options))
+    match spec.get_atom("channels")? {
+        Term::Map(all) if all.len() <= MAX_CHANNELS && all.get_atom(DEFAULT_CHANNEL).is_some() => {
+            all.iter().map(|(name, options)| Channel::from_entry(name, options)).collect()
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

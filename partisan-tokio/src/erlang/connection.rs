@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use partisan_proto::erlang::take_frame;
-use partisan_proto::types::{CloseReason, ConnectionId, DecodeError};
+use partisan_proto::erlang::{Event, FrameReader};
+use partisan_proto::types::{CloseReason, ConnectionId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -33,7 +33,6 @@ pub(super) struct Surroundings {
     pub(super) inputs: mpsc::Sender<Input>,
     /// `None` if connections are not encrypted.
     pub(super) tls: Option<Arc<Tls>>,
-    pub(super) max_frame: usize,
     pub(super) mailbox_patience: Duration,
 }
 
@@ -51,6 +50,8 @@ struct Queue {
 pub(super) struct Link {
     frames: mpsc::UnboundedSender<Bytes>,
     queue: Arc<Queue>,
+    /// The length of the longest frame since the queue was empty.
+    longest: usize,
     task: JoinHandle<()>,
 }
 
@@ -66,23 +67,31 @@ pub(super) enum Sent {
 }
 
 impl Link {
-    pub(super) fn start(id: ConnectionId, stream: TcpStream, around: &Surroundings) -> Self {
+    /// `max_frame` is the limit for the first frame that arrives.
+    pub(super) fn start(
+        id: ConnectionId,
+        stream: TcpStream,
+        max_frame: usize,
+        around: &Surroundings,
+    ) -> Self {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "TCP_NODELAY refused");
         }
         let (frames, receiver) = mpsc::unbounded_channel();
         let queue = Arc::new(Queue::default());
-        let task = tokio::spawn(run(id, stream, receiver, Arc::clone(&queue), around.clone()));
-        Self { frames, queue, task }
+        let task =
+            tokio::spawn(run(id, stream, max_frame, receiver, Arc::clone(&queue), around.clone()));
+        Self { frames, queue, longest: 0, task }
     }
 
-    /// Queues a frame. `limit` is the size of the queue.
-    pub(super) fn send(&self, frame: Bytes, limit: usize) -> Sent {
+    /// Queues a frame. `limit` is the size of the queue, apart from its longest frame.
+    pub(super) fn send(&mut self, frame: Bytes, limit: usize) -> Sent {
         let length = frame.len();
         let waiting = self.queue.waiting.fetch_add(length, SeqCst) + length;
         // An error means that the writer has reported the end of the connection.
         let _ = self.frames.send(frame);
-        if waiting > limit && waiting > length {
+        self.longest = if waiting == length { length } else { self.longest.max(length) };
+        if waiting.saturating_sub(self.longest) > limit {
             return Sent::Stalled;
         }
         if waiting <= limit / 2 || self.queue.congested.swap(true, SeqCst) {
@@ -119,13 +128,14 @@ impl Link {
 async fn run(
     id: ConnectionId,
     stream: TcpStream,
+    max_frame: usize,
     frames: mpsc::UnboundedReceiver<Bytes>,
     queue: Arc<Queue>,
     around: Surroundings,
 ) {
     let Some(tls) = &around.tls else {
         let (from, to) = stream.into_split();
-        tokio::join!(read(id, from, &around), write(id, to, frames, &queue, &around));
+        tokio::join!(read(id, from, max_frame, &around), write(id, to, frames, &queue, &around));
         return;
     };
     let secured = async {
@@ -140,9 +150,13 @@ async fn run(
         return;
     };
     match secured {
-        Ok((stream, _)) => {
+        Ok((stream, binding)) => {
+            let _ = around.inputs.send(Input::Encrypted(id, binding.0)).await;
             let (from, to) = tokio::io::split(stream);
-            tokio::join!(read(id, from, &around), write(id, to, frames, &queue, &around));
+            tokio::join!(
+                read(id, from, max_frame, &around),
+                write(id, to, frames, &queue, &around)
+            );
         }
         Err(error) => {
             tracing::warn!(%error, "a connection of the Erlang cluster could not be encrypted");
@@ -151,46 +165,38 @@ async fn run(
     }
 }
 
-async fn read(id: ConnectionId, mut from: impl AsyncRead + Unpin, around: &Surroundings) {
-    let mut buffer = BytesMut::new();
+async fn read(
+    id: ConnectionId,
+    mut from: impl AsyncRead + Unpin,
+    mut max_frame: usize,
+    around: &Surroundings,
+) {
+    let (mut buffer, mut reader) = (BytesMut::new(), FrameReader::new(id));
     let reason = loop {
-        match take_frame(&mut buffer, around.max_frame) {
-            Ok(Some(frame)) => {
-                let (done, deliveries) = oneshot::channel();
-                // An error means that the event loop has closed the connection, or has ended.
-                let sent = around.inputs.send(Input::Received(id, frame, done)).await;
-                match deliveries.await {
-                    Ok(deliveries) if sent.is_ok() => {
-                        deliver(deliveries, around.mailbox_patience).await;
-                    }
-                    _ => return discard(from).await,
-                }
+        let Some(event) = reader.take(&mut buffer, max_frame) else {
+            // Memory grows with what arrives, whatever length the frame claims.
+            buffer.reserve(CHUNK);
+            match from.read_buf(&mut buffer).await {
+                Ok(0) => break CloseReason::ClosedByPeer,
+                Ok(_) => continue,
+                Err(error) => break close_reason(&error),
             }
-            Ok(None) => {
-                // Memory grows with what arrives, whatever length the frame claims.
-                buffer.reserve(CHUNK);
-                match from.read_buf(&mut buffer).await {
-                    Ok(0) => break CloseReason::ClosedByPeer,
-                    Ok(_) => {}
-                    Err(error) => break close_reason(&error),
-                }
-            }
-            Err(_) => {
-                let length = u32::from_be_bytes(buffer.first_chunk().copied().unwrap_or_default());
-                match buffer.starts_with(&TLS_HANDSHAKE) {
-                    true => tracing::warn!(
-                        "a peer begins TLS, and this node does not encrypt; set `Settings::tls`, or \
-                         `tls` to `false` on the Erlang nodes"
-                    ),
-                    false => tracing::warn!(
-                        length,
-                        "a frame is too long, and its connection is closed; raise `Config::max_frame`"
-                    ),
-                }
-                let limit = u32::try_from(around.max_frame).unwrap_or(u32::MAX);
-                break DecodeError::Oversize { length, limit }.into();
-            }
+        };
+        if matches!(event, Event::Skipped { length, .. } if length.to_be_bytes().starts_with(&TLS_HANDSHAKE))
+        {
+            tracing::warn!(
+                "a peer begins TLS, and this node does not encrypt; set `Settings::tls`, or `tls` to \
+                 `false` on the Erlang nodes"
+            );
         }
+        let (done, handled) = oneshot::channel();
+        // An error means that the event loop has closed the connection, or has ended.
+        let _ = around.inputs.send(Input::Received(id, event, done)).await;
+        let Ok((deliveries, next)) = handled.await else {
+            return discard(from).await;
+        };
+        max_frame = next;
+        deliver(deliveries, around.mailbox_patience).await;
     };
     let _ = around.inputs.send(Input::Closed(id, reason)).await;
 }

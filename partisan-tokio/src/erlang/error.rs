@@ -11,7 +11,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The name or the addresses are not fit for an Erlang cluster.
+    /// The name, the addresses or the channels are not fit for an Erlang cluster.
     #[error("{0}")]
     Spec(#[from] SpecError),
     /// The operating system refuses to listen at this address.

@@ -43,7 +43,10 @@ pub(super) enum Input {
     Register(String, mpsc::Sender<Received>, oneshot::Sender<Done>),
     Accepted(TcpStream),
     Opened(ConnectionId, Result<TcpStream, OpenError>),
-    Received(ConnectionId, Bytes, oneshot::Sender<Deliveries>),
+    /// The channel binding of a connection with TLS.
+    Encrypted(ConnectionId, [u8; 32]),
+    /// A frame, and where its messages and the limit for the next frame go.
+    Received(ConnectionId, Event, oneshot::Sender<(Deliveries, usize)>),
     Drained(ConnectionId),
     Closed(ConnectionId, CloseReason),
 }
@@ -191,8 +194,7 @@ impl EventLoop {
             Input::Accepted(stream) => {
                 self.state.accepted += 1;
                 let connection = ConnectionId::accepted(self.state.accepted);
-                let link = Link::start(connection, stream, &self.around);
-                self.state.links.insert(connection, link);
+                self.link(connection, stream);
                 self.handle(Event::Accepted { connection });
             }
             Input::Opened(connection, result) => {
@@ -201,19 +203,21 @@ impl EventLoop {
                 }
                 match result {
                     Ok(stream) => {
-                        let link = Link::start(connection, stream, &self.around);
-                        self.state.links.insert(connection, link);
+                        self.link(connection, stream);
                         self.handle(Event::Opened { connection });
                     }
                     Err(error) => self.handle(Event::OpenFailed { connection, error }),
                 }
             }
-            Input::Received(connection, frame, done) if self.has(connection) => {
-                self.handle(Event::Received { connection, frame });
+            Input::Encrypted(connection, binding) => {
+                self.handle(Event::Encrypted { connection, binding })
+            }
+            Input::Received(connection, event, done) if self.has(connection) => {
+                self.handle(event);
                 let deliveries = std::mem::take(&mut self.state.deliveries);
                 // If the frame closed the connection, its reader needs no answer to its own end.
                 if self.has(connection) || !deliveries.is_empty() {
-                    let _ = done.send(deliveries);
+                    let _ = done.send((deliveries, self.node.max_frame(connection)));
                 }
             }
             Input::Drained(connection) if self.has(connection) => {
@@ -236,6 +240,11 @@ impl EventLoop {
                 tracing::warn!("a mailbox is full; a message of this node to itself is dropped");
             }
         }
+    }
+
+    fn link(&mut self, connection: ConnectionId, stream: TcpStream) {
+        let link = Link::start(connection, stream, self.node.max_frame(connection), &self.around);
+        self.state.links.insert(connection, link);
     }
 
     fn has(&self, connection: ConnectionId) -> bool {
@@ -314,13 +323,16 @@ impl EventLoop {
     }
 
     fn notify(&self, notification: Notification) {
-        tracing::info!(?notification, "Erlang cluster");
+        match notification.is_problem() {
+            true => tracing::warn!(problem = ?notification.to_string(), "Erlang cluster"),
+            false => tracing::info!(?notification, "Erlang cluster"),
+        }
         // An error means that nobody listens.
         let _ = self.events.send(NodeEvent::Notification(notification));
     }
 
     fn send(&mut self, connection: ConnectionId, frame: Bytes) {
-        let Some(link) = self.state.links.get(&connection) else {
+        let Some(link) = self.state.links.get_mut(&connection) else {
             return;
         };
         let event = match link.send(frame, self.settings.send_queue) {

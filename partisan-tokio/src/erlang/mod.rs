@@ -1,4 +1,4 @@
-//! A member of an Erlang cluster with Partisan 5.0, on TCP.
+//! A member of an Erlang cluster with Partisan 5.0 or 6, on TCP.
 //!
 //! [`Node`] joins a cluster of Erlang nodes as one of them: their processes can call it, and it can
 //! call theirs. It is another kind of node than [`crate::Node`] and speaks another protocol; one
@@ -55,6 +55,6 @@ pub use settings::{Settings, TlsFiles};
 
 pub use partisan_proto::erlang::term::{Atom, Map, Term, from_term, to_term};
 pub use partisan_proto::erlang::{
-    BROADCAST_NAME, CommandError, Config, Counters, Manager, NodeSpec, Notification, RPC_NAME,
-    RefKind, RemoteRef,
+    Authentication, AuthenticationError, BROADCAST_NAME, Channel, CommandError, Compression,
+    Config, Counters, Manager, NodeSpec, Notification, RPC_NAME, RefKind, RemoteRef,
 };

@@ -134,8 +134,8 @@ impl Node {
     /// travel. Returns the name of that node.
     ///
     /// # Errors
-    /// [`NodeError`]; [`CommandError::Timeout`] when the deadline has passed. The join then goes on
-    /// in the background.
+    /// [`NodeError`]; [`CommandError::Timeout`] when the deadline has passed;
+    /// [`CommandError::Authentication`]. The join then goes on in the background.
     pub async fn sync_join(
         &self,
         address: SocketAddr,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use partisan_proto::erlang::{Config, Manager};
+use partisan_proto::erlang::{Channel, Config, Manager};
 
 /// What a [`Node`](super::Node) needs to start.
 #[derive(Clone, Debug)]
@@ -18,6 +18,10 @@ pub struct Settings {
     /// The addresses to tell other nodes, in place of `listen`. Needed behind network address
     /// translation, and when listening at `0.0.0.0`.
     pub advertise: Vec<SocketAddr>,
+    /// The channels in the description of the node, beside the default one. Peer discovery of
+    /// Partisan before 6.3 removes a node unless they are exactly those of the Erlang nodes, with
+    /// `partisan_membership`.
+    pub channels: Vec<Channel>,
     /// The files for TLS, which all nodes of a cluster use, or none. Erlang nodes do with `tls` set to
     /// `true`.
     pub tls: Option<TlsFiles>,
@@ -29,7 +33,7 @@ pub struct Settings {
     /// counted. Everything else on that connection waits meanwhile.
     pub mailbox_patience: Duration,
     /// How many bytes may wait to be sent to a node. When half of it waits, sending fails. When all
-    /// of it is taken, the connection is closed.
+    /// of it is taken, not counting the longest frame, the connection is closed.
     pub send_queue: usize,
     /// How long the last frames of a connection may take that the node closes.
     pub flush_timeout: Duration,
@@ -42,6 +46,7 @@ impl Settings {
             name: name.into(),
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             advertise: Vec::new(),
+            channels: Vec::new(),
             tls: None,
             config: Config::default(),
             mailbox: 1024,

@@ -82,7 +82,7 @@ impl Node {
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
         let told =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
-        let spec = NodeSpec::new(&settings.name, told)?;
+        let spec = NodeSpec::new(&settings.name, told)?.with_channels(&settings.channels)?;
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(StartError::Random)?;
         let mut outbox = Outbox::default();
@@ -107,12 +107,7 @@ impl Node {
                 }
             });
         });
-        let around = Surroundings {
-            inputs,
-            tls,
-            max_frame: settings.config.max_frame,
-            mailbox_patience: settings.mailbox_patience,
-        };
+        let around = Surroundings { inputs, tls, mailbox_patience: settings.mailbox_patience };
         let started = tokio::time::Instant::now();
         let (local, waiting) = mpsc::channel(INPUTS);
         tokio::spawn(deliver_all(waiting, settings.mailbox_patience));

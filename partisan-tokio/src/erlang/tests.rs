@@ -178,3 +178,30 @@ async fn wrong_settings_are_explained() {
         Err(NodeError::Command(CommandError::NotConnected(_)))
     ));
 }
+
+#[tokio::test]
+async fn a_frame_that_is_too_long_is_skipped_and_told() {
+    let mut settings = Settings::new("a@127.0.0.1");
+    settings.config.max_frame = 100_000;
+    settings.channels = vec!["data:2".parse().unwrap()];
+    let a = Node::start(settings).await.unwrap();
+    // The longest frame does not count against the queue.
+    let mut settings = Settings::new("b@127.0.0.1");
+    settings.send_queue = 1 << 20;
+    let b = Node::start(settings).await.unwrap();
+    b.sync_join(a.address(), DEADLINE).await.unwrap();
+    form(&[&a, &b]).await;
+    assert!(b.members().iter().any(|member| member.channels().len() == 2));
+    tokio::spawn(serve(a.register("calc").await.unwrap()));
+    let (calc, mut events) = (RemoteRef::name(a.name().clone(), "calc"), a.events());
+
+    let long = b.call::<String>(&calc, &Request::Text("x".repeat(3 << 20)), DEADLINE).await;
+    let error = long.unwrap_err().to_string();
+    assert!(error.contains("badarg") && error.contains("more than 100000 bytes"), "{error}");
+    let event = events.next().await.unwrap();
+    assert!(matches!(event, NodeEvent::Notification(Notification::FrameRefused { .. })));
+    // A cast waits until the long frame has left the queue.
+    b.cast(&calc, &()).await.unwrap();
+    let sum = b.call::<i64>(&calc, &Request::Add(2, 3), DEADLINE).await;
+    assert_eq!((sum, a.view().counters.refused), (Ok(5), 1));
+}

@@ -3,15 +3,19 @@
 //! Messages travel from the side that dialed to the side that accepted. The other direction carries
 //! only the greeting, the membership and keep-alives, or Erlang nodes close the connection.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::erlang::authentication::AuthenticationError;
+use crate::erlang::channel::DEFAULT_CHANNEL;
 use crate::erlang::interface::Action;
 use crate::erlang::message::{self, Incoming};
 use crate::erlang::notification::Notification;
 use crate::erlang::reference::{name_term, node_name};
-use crate::erlang::term::Term;
+use crate::erlang::term::{FORMAT, Term, TermError};
 use crate::types::{CloseReason, ConnectionId, DecodeError, Instant, NodeName, OpenError, Refusal};
 
+use super::authenticating::Phase;
 use super::dialing::Target;
 use super::peers::PingForm;
 use super::{Node, Timer};
@@ -36,6 +40,9 @@ pub(super) struct Connection {
     pub(super) peer: Option<NodeName>,
     /// What the node dialed. `None` for a connection that the peer dialed.
     pub(super) target: Option<Target>,
+    pub(super) phase: Phase,
+    /// The channel binding, if TLS protects the connection.
+    pub(super) binding: Option<[u8; 32]>,
     heard_at: Instant,
     timer_at: Instant,
 }
@@ -47,7 +54,8 @@ impl Node {
         self.timers.set(timer_at, Timer::Connection(connection));
         let stage = if target.is_some() { Stage::Opening } else { Stage::Nameless };
         let heard_at = self.now;
-        let known = Connection { stage, peer: None, target, heard_at, timer_at };
+        let (phase, binding) = (Phase::Start, None);
+        let known = Connection { stage, peer: None, target, phase, binding, heard_at, timer_at };
         self.connections.insert(connection, known);
     }
 
@@ -62,8 +70,16 @@ impl Node {
             return;
         }
         self.add_connection(connection, None);
-        let greeting = Term::tuple([Term::atom("hello"), name_term(self.spec.name())]);
-        self.send_on(connection, &greeting);
+        if !self.challenge(connection) {
+            let greeting = Term::tuple([Term::atom("hello"), name_term(self.spec.name())]);
+            self.send_on(connection, &greeting);
+        }
+    }
+
+    pub(super) fn on_encrypted(&mut self, connection: ConnectionId, binding: [u8; 32]) {
+        if let Some(known) = self.connections.get_mut(&connection) {
+            known.binding = Some(binding);
+        }
     }
 
     pub(super) fn on_opened(&mut self, connection: ConnectionId) {
@@ -132,18 +148,42 @@ impl Node {
     }
 
     pub(super) fn on_frame(&mut self, connection: ConnectionId, frame: &[u8]) {
+        if self.authenticate(connection, frame) {
+            return;
+        }
         let Some(known) = self.connections.get_mut(&connection) else {
             return;
         };
         known.heard_at = self.now;
         let (is_ready, node) = (known.stage == Stage::Ready, known.peer.clone());
-        let term = Term::decode(frame, self.config.max_frame);
-        match term.map(Incoming::from_term) {
-            Ok(Some(incoming)) => self.on_incoming(connection, incoming),
-            _ if !is_ready => self.close(connection, DecodeError::NotPartisan.into(), false),
-            Ok(None) => self.counters.ignored += 1,
+        let incoming = Term::decode(frame, self.config.max_frame).map(Incoming::from_term);
+        if let Phase::Named(name) = &known.phase {
+            if !matches!(&incoming, Ok(Ok(Incoming::Hello(said, _))) if said == name) {
+                return self.refuse(connection, AuthenticationError::Malformed);
+            }
+            known.phase = Phase::Over;
+        }
+        let foreign = DecodeError::NotPartisan.into();
+        match incoming {
+            Ok(Ok(incoming)) => self.on_incoming(connection, incoming),
+            Ok(Err(_)) if !is_ready => self.close(connection, foreign, false),
+            Ok(Err(term)) => self.on_unknown(node, "the connection", &term),
             // Erlang nodes write some long tuples wrong. The frames behind them are sound.
-            Err(error) => self.notify(Notification::FrameRefused { node, error }),
+            Err(error) => self.on_unreadable(connection, frame, error, foreign),
+        }
+    }
+
+    pub(super) fn on_skipped(&mut self, connection: ConnectionId, length: u32, front: &[u8]) {
+        let limit = self.max_frame(connection);
+        let Some(known) = self.connections.get_mut(&connection) else {
+            return;
+        };
+        known.heard_at = self.now;
+        let reason = DecodeError::Oversize { length, limit: limit.try_into().unwrap_or(u32::MAX) };
+        if known.phase == Phase::Over && front.first() == Some(&FORMAT) {
+            self.on_unreadable(connection, front, TermError::TooLong { limit }, reason.into());
+        } else {
+            self.close(connection, reason.into(), false);
         }
     }
 
@@ -156,14 +196,7 @@ impl Node {
             self.counters.ignored += 1;
             return;
         };
-        let refusal = if name == *self.spec.name() {
-            Some(Refusal::SelfConnection)
-        } else if target.name.as_ref().is_some_and(|expected| *expected != name) {
-            Some(Refusal::UnexpectedPeer)
-        } else {
-            None
-        };
-        if let Some(refusal) = refusal {
+        if let Some(refusal) = target.refusal(self.spec.name(), &name) {
             return self.close(connection, refusal.into(), false);
         }
         let is_contact = target.name.is_none();
@@ -174,11 +207,14 @@ impl Node {
             return self.close(connection, CloseReason::Surplus, false);
         }
         let me = name_term(self.spec.name());
-        self.send_on(connection, &Term::tuple([Term::atom("hello"), me, Term::atom("undefined")]));
+        self.send_on(
+            connection,
+            &Term::tuple([Term::atom("hello"), me, Term::atom(DEFAULT_CHANNEL)]),
+        );
     }
 
     /// The peer that dialed this node says its name.
-    pub(super) fn on_hello(&mut self, connection: ConnectionId, name: NodeName) {
+    pub(super) fn on_hello(&mut self, connection: ConnectionId, name: NodeName, channel: String) {
         let Some(known) = self.connections.get_mut(&connection) else {
             return;
         };
@@ -197,7 +233,7 @@ impl Node {
         if is_all {
             return self.close(connection, CloseReason::Left, true);
         }
-        self.on_peer_connected(connection, name);
+        self.on_peer_connected(connection, name, channel);
     }
 
     /// The acceptor of a connection that this node dialed sends its membership.

@@ -4,7 +4,7 @@ use core::mem;
 use core::net::SocketAddr;
 
 use crate::erlang::interface::{Action, Answer, CommandError};
-use crate::types::{ConnectionId, Duration, Instant, NodeName, Ticket};
+use crate::types::{ConnectionId, Duration, Instant, NodeName, Refusal, Ticket};
 
 use super::connections::Stage;
 use super::peers::Outgoing;
@@ -21,6 +21,16 @@ pub(super) struct Target {
     pub(super) name: Option<NodeName>,
     /// The number of the join.
     pub(super) join: Option<u64>,
+}
+
+impl Target {
+    /// Why the node that answers is not the right one.
+    pub(super) fn refusal(&self, me: &NodeName, answered: &NodeName) -> Option<Refusal> {
+        if answered == me {
+            return Some(Refusal::SelfConnection);
+        }
+        self.name.as_ref().filter(|name| *name != answered).map(|_| Refusal::UnexpectedPeer)
+    }
 }
 
 /// A join in progress.
@@ -174,11 +184,13 @@ impl Node {
         }
     }
 
-    pub(super) fn on_join_deadline(&mut self, number: u64) {
+    /// Ends the wait for a join with an error. The join goes on.
+    pub(super) fn end_join_wait(&mut self, number: u64, error: CommandError) {
         let join = self.joins.iter_mut().find(|join| join.number == number);
-        if let Some((ticket, _)) = join.and_then(|join| join.waiting.take()) {
+        if let Some((ticket, deadline)) = join.and_then(|join| join.waiting.take()) {
+            self.timers.cancel(deadline, Timer::JoinDeadline(number));
             self.joins.retain(|join| join.number != number || join.contact.is_none());
-            self.reply(ticket, Err(CommandError::Timeout));
+            self.reply(ticket, Err(error));
         }
     }
 

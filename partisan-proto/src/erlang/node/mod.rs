@@ -1,9 +1,12 @@
 //! One node of an Erlang cluster as a state machine: events in, actions out.
 
+mod authenticating;
 mod broadcasts;
 mod connections;
 mod dialing;
+mod dropped;
 mod membership;
+mod monitors;
 mod peers;
 mod processes;
 mod relay;
@@ -12,6 +15,7 @@ mod requests;
 mod tests;
 mod timers;
 mod watchers;
+mod watching;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -24,17 +28,18 @@ use core::mem;
 use rand_core::Rng;
 
 use super::config::{Config, Manager};
-use super::interface::{Action, Answer, Command, CommandError, Event, MonitorId, Outbox};
+use super::interface::{Action, Answer, Command, CommandError, Event, Outbox};
 use super::message::{Incoming, gen_cast, unwrapped};
 use super::notification::{Counters, Notification};
 use super::reference::{RefKind, RemoteRef};
 use super::spec::NodeSpec;
 use super::term::Term;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{ConnectionId, Instant, NodeName, Random, Seed, Ticket};
+use crate::types::{ConnectionId, Instant, NodeName, Nonces, Random, Seed, Ticket};
 use connections::Connection;
 use dialing::Join;
 use membership::{FullMesh, HyParView, Membership};
+use monitors::Owner;
 use peers::Peer;
 use processes::Seen;
 use requests::Request;
@@ -53,6 +58,7 @@ pub struct Node {
     actions: Vec<Action>,
     timers: Timers,
     random: Random,
+    nonces: Nonces,
     /// Tells the references of this start of the node from those of earlier ones.
     incarnation: u32,
     last_number: u64,
@@ -66,8 +72,10 @@ pub struct Node {
     /// Messages from this node to itself.
     local: VecDeque<(RefKind, Term)>,
     requests: OrderedMap<u64, Request>,
+    /// How many of the requests are checks of watchers, and not of the application.
+    checks: usize,
     /// The monitors of this node, by the reference that the other side made.
-    monitors: OrderedMap<RemoteRef, (MonitorId, NodeName)>,
+    monitors: OrderedMap<RemoteRef, (Owner, NodeName)>,
     /// The calls whose servers this node monitors, by the same kind of reference.
     calls: OrderedMap<RemoteRef, u64>,
     /// Ends of processes that overtook the answers to their monitor requests.
@@ -78,6 +86,10 @@ pub struct Node {
     seen: Seen,
     /// The broadcasts that were delivered or sent lately.
     broadcasts: Seen,
+    /// The requests for broadcasts that were made lately.
+    grafts: Seen,
+    /// The notifications that are not repeated.
+    told: Vec<Notification>,
     counters: Counters,
     stopped: bool,
 }
@@ -109,6 +121,7 @@ impl Node {
             actions: Vec::new(),
             timers: Timers::default(),
             random,
+            nonces: Nonces::new(seed),
             last_number: 0,
             connections: OrderedMap::new(),
             peers: OrderedMap::new(),
@@ -116,12 +129,15 @@ impl Node {
             names: OrderedSet::new(),
             local: VecDeque::new(),
             requests: OrderedMap::new(),
+            checks: 0,
             monitors: OrderedMap::new(),
             calls: OrderedMap::new(),
             early_downs: VecDeque::new(),
             watchers: Watchers::default(),
             seen: Seen::default(),
             broadcasts: Seen::default(),
+            grafts: Seen::default(),
+            told: Vec::new(),
             counters: Counters::default(),
             stopped: false,
         };
@@ -139,6 +155,10 @@ impl Node {
             Event::Opened { connection } => self.on_opened(connection),
             Event::OpenFailed { connection, error } => self.on_open_failed(connection, error),
             Event::Received { connection, frame } => self.on_frame(connection, &frame),
+            Event::Skipped { connection, length, front } => {
+                self.on_skipped(connection, length, &front)
+            }
+            Event::Encrypted { connection, binding } => self.on_encrypted(connection, binding),
             Event::Closed { connection, reason } => self.on_closed(connection, reason),
             Event::Congested { connection } => self.on_congestion(connection, true),
             Event::Drained { connection } => self.on_congestion(connection, false),
@@ -184,8 +204,12 @@ impl Node {
             Timer::Connection(connection) => self.on_silence(connection),
             Timer::Dial(name) => self.dial_member(&name),
             Timer::Join(number) => self.dial_contact(number),
-            Timer::JoinDeadline(number) => self.on_join_deadline(number),
-            Timer::Membership => self.on_membership_interval(),
+            Timer::JoinDeadline(number) => self.end_join_wait(number, CommandError::Timeout),
+            Timer::Membership => {
+                self.on_membership_interval();
+                self.check_all_watchers();
+                self.forget_told();
+            }
             Timer::Request(number) => self.on_request_deadline(number),
             Timer::Retransmit(number) => self.retransmit(number),
         }
@@ -216,7 +240,7 @@ impl Node {
             Command::Unregister { name, reason } => self.unregister(name, &reason),
             Command::Send { to, message } => self.send(&to, message),
             Command::Cast { to, message } => self.send(&to, gen_cast(message)),
-            Command::Respond { to, reply } => self.respond(to, reply),
+            Command::Respond { to, reply } => self.respond(to, Ok(reply)),
             Command::Reject { to, reason } => self.reject(to, reason),
             Command::Broadcast { handler, id, payload } => self.broadcast(&handler, id, payload),
             Command::Demonitor(monitor) => self.demonitor(monitor),
@@ -230,6 +254,11 @@ impl Node {
 
     fn reply(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
         self.actions.push(Action::Reply { ticket, result });
+    }
+
+    /// Whether a peer is known to be a node of this library.
+    fn is_kin(&self, node: &NodeName) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.is_kin)
     }
 
     fn notify(&mut self, notification: Notification) {
@@ -264,9 +293,10 @@ impl Node {
     }
 
     fn on_incoming(&mut self, connection: ConnectionId, incoming: Incoming) {
+        let from = self.connections.get(&connection).and_then(|known| known.peer.clone());
         match incoming {
             Incoming::Greeting(name) => self.on_greeting(connection, name),
-            Incoming::Hello(name) => self.on_hello(connection, name),
+            Incoming::Hello(name, channel) => self.on_hello(connection, name, channel),
             Incoming::State(state) => self.on_state(connection, &state),
             Incoming::Ping { sender, id, time } => self.on_ping(connection, sender, id, time),
             Incoming::Pong => {}
@@ -277,19 +307,16 @@ impl Node {
                     self.counters.duplicates += 1;
                     return;
                 }
-                let from = self.connections.get(&connection).and_then(|known| known.peer.clone());
                 self.on_message(from, to, unwrapped(message));
             }
             Incoming::Membership(message) if !connection.is_dialled() => {
-                let from = self.connections.get(&connection).and_then(|known| known.peer.clone());
                 self.on_membership_message(from, &message);
             }
             Incoming::Relay(relayed) if !connection.is_dialled() => {
-                let from = self.connections.get(&connection).and_then(|known| known.peer.clone());
                 self.on_relayed(from, relayed);
             }
             Incoming::Forward { .. } | Incoming::Membership(_) | Incoming::Relay(_) => {
-                self.counters.ignored += 1;
+                self.on_unknown(from, "a connection that this node dialed", &Term::atom("message"));
             }
         }
     }

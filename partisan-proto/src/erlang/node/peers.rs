@@ -1,5 +1,6 @@
 //! Peers: the connections in both directions, and the frames that wait for one.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 use core::net::SocketAddr;
@@ -11,7 +12,7 @@ use crate::erlang::message;
 use crate::erlang::notification::Notification;
 use crate::erlang::reference::RefKind;
 use crate::erlang::term::Term;
-use crate::types::ordered::OrderedSet;
+use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, Instant, NodeName};
 
 use super::Node;
@@ -43,7 +44,8 @@ pub(super) struct Peer {
     /// Where the node listens. Empty if it is not a member.
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) outgoing: Outgoing,
-    pub(super) incoming: OrderedSet<ConnectionId>,
+    /// The connections that the node dialed, with the names of their channels.
+    pub(super) incoming: OrderedMap<ConnectionId, String>,
     /// Whether messages can travel in both directions. The application was told.
     pub(super) up: bool,
     /// Failed dials in a row.
@@ -74,9 +76,14 @@ pub(super) enum Origin {
 
 impl Node {
     /// A peer dialed this node and said its name.
-    pub(super) fn on_peer_connected(&mut self, connection: ConnectionId, name: NodeName) {
+    pub(super) fn on_peer_connected(
+        &mut self,
+        connection: ConnectionId,
+        name: NodeName,
+        channel: String,
+    ) {
         let peer = self.peers.entry(name.clone()).or_default();
-        peer.incoming.insert(connection);
+        peer.incoming.insert(connection, channel);
         if !matches!(peer.outgoing, Outgoing::Ready(_) | Outgoing::Dialing(_)) {
             // It lives, so there is no reason to wait for the next attempt.
             self.dial_member(&name);
@@ -128,10 +135,13 @@ impl Node {
         }) else {
             return;
         };
-        peer.incoming.remove(&connection);
+        let channel = peer.incoming.remove(&connection);
         let was_last = peer.incoming.is_empty();
         if was_last {
             self.forget_monitors(&name);
+        } else if let Some(channel) = channel.filter(|_| !peer.is_kin) {
+            // A node of this library has a second connection only until it sees that it is needless.
+            self.on_channel_lost(&name, &channel);
         }
         self.update_up(&name);
         if was_last {

@@ -1,4 +1,4 @@
-//! Messages that arrive, names, and the monitors of other nodes on them.
+//! Messages that arrive, the names for which they are, and the answers to them.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -9,17 +9,16 @@ use sha2::{Digest, Sha256};
 use crate::erlang::interface::{
     Action, Answer, BROADCAST_NAME, CommandError, Delivery, Message, RPC_NAME, ReplyTo,
 };
-use crate::erlang::message::{
-    self, FunctionCall, Generic, MANAGER, MONITOR, RESERVED, alias_in, gen_cast,
-};
+use crate::erlang::message::{self, Generic, MANAGER, MONITOR, RESERVED, alias_in};
 use crate::erlang::reference::{RefKind, RemoteRef};
+use crate::erlang::rpc::{Form, FunctionCall};
 use crate::erlang::term::Term;
 use crate::types::NodeName;
 use crate::types::ordered::OrderedSet;
 
 use super::Node;
+use super::broadcasts::is_plumtree;
 use super::peers::Origin;
-use super::watchers::Watcher;
 
 /// How many messages the node remembers, to drop those that come again. Erlang nodes repeat an
 /// acknowledged one every second, and pass on a broadcast at once.
@@ -92,19 +91,22 @@ impl Node {
         match name.as_str() {
             MANAGER => self.on_manager_message(from, &message),
             MONITOR => self.on_monitor_message(from, message),
-            BROADCAST_NAME => self.on_plumtree_message(from, message),
+            BROADCAST_NAME => self.on_plumtree_message(from, &name, message),
             RPC_NAME => self.on_function_call(from, message),
             _ if self.names.contains(&name) => {
-                let message = match Generic::from_term(message) {
+                let message = match Generic::from_term(message, from.as_ref()) {
                     Generic::Info(message) => Message::Info(message),
                     Generic::Cast(message) => Message::Cast(message),
-                    Generic::Call { caller, tag, request } => {
-                        Message::Call { request, reply_to: ReplyTo { caller, tag: Some(tag) } }
-                    }
+                    Generic::Call { caller, tag, request } => Message::Call {
+                        request,
+                        reply_to: ReplyTo { caller, form: Form::Call(tag) },
+                    },
                 };
                 self.actions.push(Action::Deliver(Delivery { to: name, from, message }));
             }
-            _ => self.counters.undeliverable += 1,
+            _ if is_plumtree(&name, &message) => self.on_plumtree_message(from, &name, message),
+            _ if self.config.is_declined(&name) => self.decline(from.as_ref(), message),
+            _ => self.on_undeliverable(from, &name),
         }
     }
 
@@ -115,70 +117,25 @@ impl Node {
             }
             Some([tag, clock]) if tag.as_atom() == Some("ack") => self.on_acknowledged(clock),
             // Measurements of distances need no answer.
-            _ => self.counters.ignored += 1,
+            Some([tag, _, _, _]) if tag.as_atom() == Some("ping") => self.counters.ignored += 1,
+            _ => self.on_unknown(from, MANAGER, message),
         }
     }
 
-    fn on_monitor_message(&mut self, from: Option<NodeName>, message: Term) {
-        match Generic::from_term(message) {
-            Generic::Call { caller, tag, request } => {
-                let answer = match request.as_tuple() {
-                    Some([kind, target, _]) if kind.as_atom() == Some("monitor") => {
-                        return self.on_monitor_request(caller, tag, target);
-                    }
-                    Some([kind, monitor, _]) if kind.as_atom() == Some("demonitor") => {
-                        let monitor = RemoteRef::from_term(monitor);
-                        let number = monitor.and_then(|monitor| self.number_of(&monitor.kind));
-                        if let Some(number) = number {
-                            self.watchers.take_from(number, &caller.node);
-                        }
-                        Term::tuple([Term::atom("ok"), true.into()])
-                    }
-                    _ => {
-                        self.counters.ignored += 1;
-                        return;
-                    }
-                };
-                self.answer(ReplyTo { caller, tag: Some(tag) }, answer);
-            }
-            Generic::Cast(cast) => match cast.as_tuple() {
-                Some([tag, monitor, _, _, reason]) if tag.as_atom() == Some("DOWN") => {
-                    if let Some(monitor) = RemoteRef::from_term(monitor) {
-                        self.on_down(from, monitor, reason.clone());
-                    }
-                }
-                _ => self.counters.ignored += 1,
-            },
-            Generic::Info(_) => self.counters.ignored += 1,
+    fn decline(&mut self, from: Option<&NodeName>, message: Term) {
+        self.counters.declined += 1;
+        if let Generic::Call { caller, tag, .. } = Generic::from_term(message, from) {
+            let declined = Term::tuple([Term::atom("error"), Term::atom("declined")]);
+            self.answer(ReplyTo { caller, form: Form::Call(tag) }, declined);
         }
     }
 
-    /// Each call of an Erlang node begins with such a request.
-    fn on_monitor_request(&mut self, caller: RemoteRef, tag: Term, target: &Term) {
-        let number = self.next_number();
-        let process = RemoteRef::from_term(target).map(|target| target.kind);
-        let is_alive = process.as_ref().is_some_and(|process| self.is_alive(process));
-        let watcher = Watcher {
-            caller: caller.clone(),
-            process: process.unwrap_or_else(|| RefKind::Name(String::new())),
-            target: target.clone(),
-        };
-        let monitor = self.reference(number).to_term();
-        self.answer(ReplyTo { caller, tag: Some(tag) }, Term::tuple([Term::atom("ok"), monitor]));
-        if !is_alive {
-            self.tell_down(number, watcher, Term::atom("noproc"));
-        } else if self.watchers.len() >= self.config.max_monitors {
-            self.tell_down(number, watcher, Term::atom("system_limit"));
-        } else {
-            self.watchers.insert(number, watcher);
-        }
-    }
-
-    fn is_alive(&self, process: &RefKind) -> bool {
+    pub(super) fn is_alive(&self, process: &RefKind) -> bool {
         match process {
             RefKind::Name(name) => {
-                let is_own = RESERVED.contains(&name.as_str()) || name == BROADCAST_NAME;
-                is_own || self.names.contains(name)
+                // Partisan 6 monitors the name for function calls before each of them.
+                let is_own = matches!(name.as_str(), MANAGER | MONITOR | BROADCAST_NAME | RPC_NAME);
+                is_own || self.names.contains(name) || self.config.is_declined(name)
             }
             RefKind::Pid(_) => {
                 self.number_of(process).is_some_and(|number| self.requests.contains_key(&number))
@@ -187,27 +144,12 @@ impl Node {
         }
     }
 
-    fn tell_down(&mut self, number: u64, watcher: Watcher, reason: Term) {
-        let monitor = self.reference(number).to_term();
-        let down = [Term::atom("DOWN"), monitor, Term::atom("process"), watcher.target, reason];
-        let down = gen_cast(Term::tuple(down));
-        // Without a connection, the watcher learns that the node is down.
-        let _ = self.send_to(&watcher.caller.node, message::name(MONITOR), down, Origin::Protocol);
-    }
-
-    /// Tells all watchers of a process that it ended.
-    pub(super) fn on_process_end(&mut self, process: &RefKind, reason: &Term) {
-        for (number, watcher) in self.watchers.take_process(process) {
-            self.tell_down(number, watcher, reason.clone());
-        }
-    }
-
     fn on_function_call(&mut self, from: Option<NodeName>, message: Term) {
-        let Some(call) = FunctionCall::from_term(message) else {
-            self.counters.ignored += 1;
-            return;
+        let sender = from.as_ref().unwrap_or_else(|| self.spec.name());
+        let (call, reply_to) = match FunctionCall::from_term(message, sender) {
+            Ok(request) => request,
+            Err(message) => return self.on_unknown(from, RPC_NAME, &message),
         };
-        let reply_to = ReplyTo { caller: call.caller, tag: None };
         let target = call.arguments.first().and_then(RemoteRef::from_term);
         match (call.module.as_str(), call.function.as_str(), target) {
             ("partisan", "is_process_alive", Some(target)) => {
@@ -215,49 +157,48 @@ impl Node {
                 self.answer(reply_to, is_alive.into());
             }
             _ if self.names.contains(RPC_NAME) => {
-                let FunctionCall { module, function, arguments, .. } = call;
+                let FunctionCall { module, function, arguments } = call;
                 let message = Message::Rpc { module, function, arguments, reply_to };
                 let to = RPC_NAME.into();
                 self.actions.push(Action::Deliver(Delivery { to, from, message }));
             }
+            _ if reply_to.form == Form::Cast => self.on_undeliverable(from, RPC_NAME),
             _ => {
-                let undefined = [Term::atom("badrpc"), Term::atom("undef")];
-                self.answer(reply_to, Term::tuple(undefined));
+                let _ = self.reject(reply_to, Term::atom("undef"));
             }
         }
     }
 
     /// Sends the answer to a request. A caller that is gone does not need it.
-    fn answer(&mut self, to: ReplyTo, reply: Term) {
-        let _ = self.respond(to, reply);
+    pub(super) fn answer(&mut self, to: ReplyTo, reply: Term) {
+        let _ = self.respond(to, Ok(reply));
     }
 
-    pub(super) fn respond(&mut self, to: ReplyTo, reply: Term) -> Result<Answer, CommandError> {
-        let answer = match to.tag {
-            Some(tag) => Term::tuple([tag, reply]),
-            None => Term::tuple([Term::atom("rpc_response"), reply]),
-        };
-        self.send_to(&to.caller.node, to.caller.kind, answer, Origin::Protocol)?;
+    pub(super) fn respond(
+        &mut self,
+        to: ReplyTo,
+        result: Result<Term, Term>,
+    ) -> Result<Answer, CommandError> {
+        if let Some(answer) = to.form.answer(result) {
+            self.send_to(&to.caller.node, to.caller.kind, answer, Origin::Protocol)?;
+        }
         Ok(Answer::Done)
     }
 
     /// Refuses a request: the monitor with which it began ends.
     pub(super) fn reject(&mut self, to: ReplyTo, reason: Term) -> Result<Answer, CommandError> {
-        let Some(tag) = &to.tag else {
-            return self.respond(to, Term::tuple([Term::atom("badrpc"), reason]));
+        let Form::Call(tag) = &to.form else {
+            return self.respond(to, Err(reason));
         };
         let me = self.spec.name();
         let monitor = alias_in(tag).filter(|monitor| monitor.node == *me && to.node() != me);
         let ended = match monitor.and_then(|monitor| self.number_of(&monitor.kind)) {
-            Some(number) => {
-                let watcher = self.watchers.take_from(number, to.node());
-                watcher.map(|watcher| (number, watcher))
-            }
+            Some(number) => self.watchers.is_from(number, to.node()).then_some(number),
             // Nodes of this library use a pid of its own for each call.
-            None => self.watchers.take_newest(&to.caller),
+            None => self.watchers.newest(&to.caller),
         };
-        if let Some((number, watcher)) = ended {
-            self.tell_down(number, watcher, reason);
+        if let Some(number) = ended {
+            self.end_watcher(number, reason);
         }
         Ok(Answer::Done)
     }

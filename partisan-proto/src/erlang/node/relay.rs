@@ -32,9 +32,8 @@ impl Node {
     /// enough here, or copies of copies would fill the network.
     pub(super) fn on_relayed(&mut self, from: Option<NodeName>, relayed: Relayed) {
         let frame = Incoming::from_term(relayed.frame.clone());
-        let Some(Incoming::Forward { to, acknowledge: None, message }) = frame else {
-            self.counters.ignored += 1;
-            return;
+        let Ok(Incoming::Forward { to, acknowledge: None, message }) = frame else {
+            return self.on_unknown(from, "the relay", &relayed.frame);
         };
         if relayed.node == *self.spec.name() {
             // The neighbor has relayed the message, and the name of its sender is lost.

@@ -1,29 +1,32 @@
-//! Requests of the application that wait for an answer, and its monitors.
+//! Requests of the application that wait for an answer, and the monitors that come with calls.
 
 use alloc::format;
 use alloc::vec::Vec;
-use core::mem;
 
 use bytes::Bytes;
 
-use crate::erlang::interface::{Action, Answer, Command, CommandError, MonitorId};
-use crate::erlang::message::{
-    self, FunctionCall, MONITOR, elements, forward_acknowledged, gen_call,
-};
+use crate::erlang::interface::{Answer, Command, CommandError, MonitorId, RPC_NAME};
+use crate::erlang::message::{self, MONITOR, elements, forward_acknowledged, gen_call};
 use crate::erlang::reference::{RefKind, RemoteRef};
-use crate::erlang::term::Term;
+use crate::erlang::rpc::FunctionCall;
+use crate::erlang::term::{Term, TermError};
 use crate::types::{Duration, Instant, NodeName, Ticket};
 
+use super::monitors::Owner;
 use super::peers::{Origin, Outgoing};
+use super::watchers::Check;
 use super::{Node, Timer};
 
 /// How many ends of processes are kept until the answers to their monitor requests arrive.
 const MAX_EARLY_DOWNS: usize = 256;
+/// How long the check of a watcher waits for its answer. The next one may follow then.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request that waits for its answer. Its number is that of the pid that calls.
 #[derive(Debug)]
 pub(super) struct Request {
-    ticket: Ticket,
+    /// `None` for the check of a watcher.
+    ticket: Option<Ticket>,
     node: NodeName,
     deadline: Instant,
     kind: Kind,
@@ -34,7 +37,7 @@ enum Kind {
     /// The server, and this node's monitor on it, once there is one.
     Call(RemoteRef, Option<RemoteRef>),
     Rpc,
-    Monitor,
+    Monitor(Owner),
     /// The message, and when it is sent again.
     Acknowledged(Bytes, Instant),
 }
@@ -57,7 +60,7 @@ impl Node {
 
     /// Starts a request. After an error, there is none.
     pub(super) fn request(&mut self, ticket: Ticket, command: Command) -> Result<(), CommandError> {
-        if self.requests.len() >= self.config.max_requests {
+        if self.requests.len() - self.checks >= self.config.max_requests {
             return Err(CommandError::TooMany);
         }
         let number = self.next_number();
@@ -79,13 +82,21 @@ impl Node {
                     return Err(CommandError::NotInHyParView("monitor processes of Erlang nodes"));
                 }
                 let (to, request) = self.monitor_request(number, &target);
-                self.ask(ticket, number, to, request, Kind::Monitor, timeout)
+                let kind = Kind::Monitor(Owner::Application(MonitorId(number)));
+                self.ask(ticket, number, to, request, kind, timeout)
             }
             Command::Rpc { node, module, function, arguments, timeout } => {
-                let call = FunctionCall { module, function, arguments, caller: self.pid(number) };
+                let call = FunctionCall { module, function, arguments };
                 let milliseconds = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
-                let (kind, content) = call.into_message(milliseconds)?;
-                self.ask(ticket, number, RemoteRef { node, kind }, content, Kind::Rpc, timeout)
+                let content = call.into_request(&self.pid(number), milliseconds)?;
+                self.ask(
+                    ticket,
+                    number,
+                    RemoteRef::name(node, RPC_NAME),
+                    content,
+                    Kind::Rpc,
+                    timeout,
+                )
             }
             Command::SendAcknowledged { to, message, timeout } => {
                 self.send_acknowledged(ticket, number, to, message, timeout)
@@ -93,6 +104,17 @@ impl Node {
             // All other commands were carried out before.
             _ => Err(CommandError::Left),
         }
+    }
+
+    /// Asks for a monitor on the process that has the monitor with this number.
+    pub(super) fn monitor_watcher(&mut self, watcher: u64, caller: &RemoteRef) {
+        let number = self.next_number();
+        let (to, request) = self.monitor_request(number, caller);
+        // A request that cannot be sent ends as one that is lost.
+        let _ = self.send_to(&to.node, to.kind, request, Origin::Protocol);
+        let (deadline, kind) = (self.now + CHECK_TIMEOUT, Kind::Monitor(Owner::Watcher(watcher)));
+        self.checks += 1;
+        self.wait(number, Request { ticket: None, node: to.node, deadline, kind });
     }
 
     /// What the answer to a call must contain.
@@ -103,9 +125,7 @@ impl Node {
     /// Whether a node tells others when its processes end. With the manager of HyParView, Erlang nodes
     /// answer every request about monitors with the same reference, and tell nothing.
     fn has_monitors(&self, node: &NodeName) -> bool {
-        !self.membership.is_partial()
-            || node == self.spec.name()
-            || self.peers.get(node).is_some_and(|peer| peer.is_kin)
+        !self.membership.is_partial() || node == self.spec.name() || self.is_kin(node)
     }
 
     /// What the answer to a monitor request must contain. The same pid may have made a call.
@@ -114,7 +134,7 @@ impl Node {
     }
 
     /// What the answer to the end of a monitor contains. Nothing waits for it.
-    fn demonitor_alias(&self, number: u64) -> Term {
+    pub(super) fn demonitor_alias(&self, number: u64) -> Term {
         self.numbered_alias(number, 2)
     }
 
@@ -155,7 +175,10 @@ impl Node {
     ) -> Result<(), CommandError> {
         self.check_answerable(&to)?;
         self.send_to(&to.node, to.kind, content, Origin::Application)?;
-        self.wait(number, Request { ticket, node: to.node, deadline: self.now + timeout, kind });
+        self.wait(
+            number,
+            Request { ticket: Some(ticket), node: to.node, deadline: self.now + timeout, kind },
+        );
         Ok(())
     }
 
@@ -189,7 +212,10 @@ impl Node {
         let kind = Kind::Acknowledged(frame.clone(), again);
         self.timers.set(again, Timer::Retransmit(number));
         self.send_if_ready(&to.node, frame);
-        self.wait(number, Request { ticket, node: to.node, deadline: self.now + timeout, kind });
+        self.wait(
+            number,
+            Request { ticket: Some(ticket), node: to.node, deadline: self.now + timeout, kind },
+        );
         Ok(())
     }
 
@@ -239,7 +265,15 @@ impl Node {
         if let Kind::Acknowledged(_, again) = request.kind {
             self.timers.cancel(again, Timer::Retransmit(number));
         }
-        self.reply(request.ticket, result);
+        if let Kind::Monitor(Owner::Watcher(watcher)) = request.kind {
+            self.checks -= 1;
+            if result.is_err() {
+                self.watchers.set_check(watcher, Check::Due);
+            }
+        }
+        if let Some(ticket) = request.ticket {
+            self.reply(ticket, result);
+        }
         if let Kind::Call(_, Some(monitor)) = request.kind {
             self.calls.remove(&monitor);
             self.end_monitor(&request.node, &monitor);
@@ -255,8 +289,14 @@ impl Node {
 
     /// A message arrived for the pid of a request.
     pub(super) fn on_answer(&mut self, number: u64, from: Option<NodeName>, answer: Term) {
+        if !matches!(answer.as_tuple(), Some([_, _])) {
+            // Partisan 6 sends the end of a process to the pid that asked for the monitor.
+            if !self.on_signal(from.clone(), &answer) {
+                self.on_unknown(from, "the pid of a request", &answer);
+            }
+            return;
+        }
         let Some([tag, value]) = elements(answer) else {
-            self.counters.ignored += 1;
             return;
         };
         let is_monitor = tag == self.monitor_alias(number);
@@ -273,35 +313,59 @@ impl Node {
         let node = request.node.clone();
         let fits = from.is_none_or(|from| from == node);
         match request.kind {
-            Kind::Monitor if fits && is_monitor => self.on_monitor_answer(number, node, value),
-            Kind::Call(_, None) if fits && is_monitor => self.on_call_monitored(number, &value),
-            Kind::Call(..) if fits && tag == self.alias(number) => {
-                self.finish(number, Ok(Answer::Value(value)));
+            Kind::Monitor(owner) if fits && is_monitor => {
+                self.on_monitor_answer(number, owner, node, value);
             }
-            Kind::Rpc if fits && tag.as_atom() == Some("rpc_response") => {
+            Kind::Call(_, None) if fits && is_monitor => self.on_call_monitored(number, &value),
+            _ if fits && self.is_result(number, &tag) => {
                 self.finish(number, Ok(Answer::Value(value)));
             }
             _ => self.counters.ignored += 1,
         }
     }
 
-    fn on_monitor_answer(&mut self, number: u64, node: NodeName, answer: Term) {
-        let id = MonitorId(number);
-        let Some(monitor) = monitor_in(&answer) else {
-            // Erlang nodes refuse to monitor a name that they have never heard.
-            if answer != Term::tuple([Term::atom("error"), Term::atom("badarg")]) {
-                return self.finish(number, Err(CommandError::Refused(answer)));
+    /// A message for the pid of a request cannot be read beyond its front.
+    pub(super) fn on_unreadable_answer(
+        &mut self,
+        number: u64,
+        from: Option<NodeName>,
+        front: &Term,
+        error: TermError,
+    ) {
+        let asked = self.requests.get(&number).map(|request| &request.node);
+        match front.as_tuple() {
+            Some([tag, _]) if asked == from.as_ref() && self.is_result(number, tag) => {
+                self.finish(number, Err(CommandError::Unreadable(error)));
             }
-            self.finish(number, Ok(Answer::Monitoring(id)));
-            return self.actions.push(Action::Down { monitor: id, reason: Term::atom("noproc") });
-        };
-        self.finish(number, Ok(Answer::Monitoring(id)));
-        match self.take_early_down(&monitor) {
-            Some(reason) => self.actions.push(Action::Down { monitor: id, reason }),
-            None => {
-                self.monitors.insert(monitor, (id, node));
+            _ => {
+                self.on_signal(from, front);
             }
         }
+    }
+
+    /// Whether an answer with this tag has the result of a call or function call.
+    fn is_result(&self, number: u64, tag: &Term) -> bool {
+        match self.requests.get(&number).map(|request| &request.kind) {
+            Some(Kind::Call(..)) => *tag == self.alias(number),
+            Some(Kind::Rpc) => tag.as_atom() == Some("rpc_response"),
+            _ => false,
+        }
+    }
+
+    fn on_monitor_answer(&mut self, number: u64, owner: Owner, node: NodeName, answer: Term) {
+        let monitor = monitor_in(&answer);
+        // Erlang nodes refuse to monitor a name that they have never heard.
+        let is_unknown = answer == Term::tuple([Term::atom("error"), Term::atom("badarg")]);
+        if monitor.is_none() && !is_unknown {
+            return self.finish(number, Err(CommandError::Refused(answer)));
+        }
+        self.finish(number, Ok(Answer::Monitoring(MonitorId(number))));
+        match monitor.map(|monitor| (self.take_early_down(&monitor), monitor)) {
+            Some((None, monitor)) => self.keep_monitor(monitor, owner, node.clone()),
+            Some((Some(reason), _)) => self.on_monitor_end(owner, reason),
+            None => self.on_monitor_end(owner, Term::atom("noproc")),
+        }
+        self.check_watchers(&node);
     }
 
     /// The node of a server answers the monitor request that came with a call.
@@ -339,8 +403,19 @@ impl Node {
         self.early_downs.remove(place).map(|(_, reason)| reason)
     }
 
+    /// Handles the message `{'DOWN', Ref, process, Target, Reason}`. Returns false for any other.
+    pub(super) fn on_signal(&mut self, from: Option<NodeName>, message: &Term) -> bool {
+        let down = match message.as_tuple() {
+            Some([tag, monitor, _, _, reason]) if tag.as_atom() == Some("DOWN") => {
+                RemoteRef::from_term(monitor).zip(Some(reason))
+            }
+            _ => None,
+        };
+        down.map(|(monitor, reason)| self.on_down(from, monitor, reason.clone())).is_some()
+    }
+
     /// A monitored process ended. The news may overtake the answer to the monitor request.
-    pub(super) fn on_down(&mut self, from: Option<NodeName>, monitor: RemoteRef, reason: Term) {
+    fn on_down(&mut self, from: Option<NodeName>, monitor: RemoteRef, reason: Term) {
         let is_from = |node: &NodeName| from.as_ref().is_none_or(|from| from == node);
         if let Some(number) = self.calls.get(&monitor).copied()
             && self.requests.get(&number).is_some_and(|request| is_from(&request.node))
@@ -349,12 +424,12 @@ impl Node {
             return self.end_call(number, reason);
         }
         match self.monitors.get(&monitor) {
-            Some((id, node)) if is_from(node) => {
-                self.actions.push(Action::Down { monitor: *id, reason });
+            Some(&(owner, ref node)) if is_from(node) => {
                 self.monitors.remove(&monitor);
+                self.on_monitor_end(owner, reason);
             }
             None if self.requests.values().any(|request| {
-                let awaits = matches!(request.kind, Kind::Monitor | Kind::Call(_, None));
+                let awaits = matches!(request.kind, Kind::Monitor(_) | Kind::Call(_, None));
                 awaits && is_from(&request.node)
             }) =>
             {
@@ -364,39 +439,6 @@ impl Node {
                 }
             }
             _ => self.counters.ignored += 1,
-        }
-    }
-
-    pub(super) fn demonitor(&mut self, monitor: MonitorId) -> Result<Answer, CommandError> {
-        let mut monitors = self.monitors.iter();
-        if let Some((reference, (_, node))) = monitors.find(|(_, (id, _))| *id == monitor) {
-            let (reference, node) = (reference.clone(), node.clone());
-            self.monitors.remove(&reference);
-            self.end_monitor(&node, &reference);
-        }
-        Ok(Answer::Done)
-    }
-
-    /// Tells a node that a monitor is over.
-    fn end_monitor(&mut self, node: &NodeName, monitor: &RemoteRef) {
-        let options = Term::list([Term::atom("flush")]);
-        let request = Term::tuple([Term::atom("demonitor"), monitor.to_term(), options]);
-        let number = self.next_number();
-        let content = gen_call(&self.pid(number), self.demonitor_alias(number), request);
-        let _ = self.send_to(node, message::name(MONITOR), content, Origin::Protocol);
-    }
-
-    /// A node has no connection to this one any longer, so it forgets all monitors between the two.
-    pub(super) fn forget_monitors(&mut self, node: &NodeName) {
-        self.watchers.forget_node(node);
-        let monitors = mem::take(&mut self.monitors);
-        for (reference, (id, of)) in monitors {
-            if of == *node {
-                let reason = Term::atom("noconnection");
-                self.actions.push(Action::Down { monitor: id, reason });
-            } else {
-                self.monitors.insert(reference, (id, of));
-            }
         }
     }
 

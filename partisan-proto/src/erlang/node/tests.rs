@@ -1,12 +1,17 @@
 //! Conversations with Erlang nodes, as they were recorded.
 
+mod authentication;
 mod broadcasts;
 mod calls;
 mod cluster;
+mod dropped;
+mod faults;
 mod hyparview;
 mod model;
 mod neighbor_model;
+mod process_model;
 mod relay;
+mod users;
 
 use alloc::string::ToString;
 use alloc::vec;
@@ -68,31 +73,39 @@ impl Bob {
         self.hear_bytes(connection, &message::frame(term, 1 << 20).unwrap())
     }
 
-    /// Joins the cluster of alice, which also dials this node.
     fn connected() -> Self {
-        let mut bob = Self::start();
-        let opened = bob.command(Command::Join("127.0.0.1:7101".parse().unwrap()));
+        Self::connected_with(Config::default())
+    }
+
+    fn connected_with(config: Config) -> Self {
+        let mut bob = Self::with(config);
+        bob.connect();
+        bob
+    }
+
+    /// Joins the cluster of alice, which also dials this node.
+    fn connect(&mut self) {
+        let opened = self.command(Command::Join("127.0.0.1:7101".parse().unwrap()));
         let connection = TO_ALICE;
         let is_open = matches!(opened[0], Action::Open { connection: TO_ALICE, .. });
         assert!(is_open, "{opened:?}");
-        assert!(bob.handle(Event::Opened { connection }).is_empty());
-        let hello = sent(&bob.hear(connection, "hello_acceptor"));
+        assert!(self.handle(Event::Opened { connection }).is_empty());
+        let hello = sent(&self.hear(connection, "hello_acceptor"));
         assert_eq!(hello, [frame("hello_default").text]);
-        let joined = bob.hear(connection, "state_one");
+        let joined = self.hear(connection, "state_one");
         let gossip = sent(&joined);
         assert!(gossip.iter().all(|text| text.contains("membership_strategy")), "{gossip:?}");
-        let greeting = sent(&bob.handle(Event::Accepted { connection: FROM_ALICE }));
+        let greeting = sent(&self.handle(Event::Accepted { connection: FROM_ALICE }));
         assert_eq!(greeting, ["{hello,'bob@127.0.0.1'}"]);
         let hello = Term::tuple([
             Term::atom("hello"),
             Term::atom("alice@127.0.0.1"),
             Term::atom("undefined"),
         ]);
-        let up = bob.hear_term(FROM_ALICE, &hello);
+        let up = self.hear_term(FROM_ALICE, &hello);
         let is_up = |action: &Action| matches!(action, Action::Notify(Notification::NodeUp(_)));
         assert!(up.iter().any(is_up), "{up:?}");
-        assert_eq!(bob.node.members().count(), 2);
-        bob
+        assert_eq!(self.node.members().count(), 2);
     }
 }
 
@@ -100,6 +113,15 @@ impl Bob {
 fn sent(actions: &[Action]) -> Vec<String> {
     let text = |action: &Action| match action {
         Action::Send { frame, .. } => Some(Term::decode(&frame[4..], 1 << 20).unwrap().to_string()),
+        _ => None,
+    };
+    actions.iter().filter_map(text).collect()
+}
+
+/// The texts of the notifications.
+fn notified(actions: &[Action]) -> Vec<String> {
+    let text = |action: &Action| match action {
+        Action::Notify(notification) => Some(notification.to_string()),
         _ => None,
     };
     actions.iter().filter_map(text).collect()
@@ -134,7 +156,7 @@ fn pings_are_answered_in_the_form_in_which_they_come() {
 #[test]
 fn recorded_messages_are_delivered() {
     let mut bob = Bob::connected();
-    assert!(bob.hear(FROM_ALICE, "to_name").is_empty(), "nothing is registered");
+    assert!(notified(&bob.hear(FROM_ALICE, "to_name"))[0].contains("nothing is registered"));
     bob.command(Command::Register("sink".into()));
     for (name, expected) in
         [("to_name", "{hello_from,alice,42}"), ("causal", "{c,2}"), ("padded", "{p,1}")]

@@ -1,11 +1,12 @@
-//! The monitors of other nodes on processes of this one.
+//! The table of the monitors that other nodes have on processes of this one.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::erlang::reference::{RefKind, RemoteRef};
 use crate::erlang::term::Term;
-use crate::types::NodeName;
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{Instant, NodeName};
 
 /// A monitor of another node.
 #[derive(Debug)]
@@ -15,14 +16,44 @@ pub(super) struct Watcher {
     pub(super) process: RefKind,
     /// The process as the other node wrote it.
     pub(super) target: Term,
+    /// The channel with which the monitor ends.
+    pub(super) channel: String,
+    pub(super) since: Instant,
+    pub(super) check: Check,
 }
 
-/// All monitors, by the number in the reference that this node made.
+/// What this node knows of the process that asked for a monitor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Check {
+    /// Nothing.
+    Due,
+    /// It has asked for a monitor on that process.
+    Asked,
+    /// It has this monitor on it.
+    Alive(RemoteRef),
+}
+
+/// The monitors of one node whose checks are equally far.
+type Group = (NodeName, u8);
+
+impl Check {
+    fn group(&self, node: &NodeName) -> Group {
+        let progress = match self {
+            Self::Due => 0,
+            Self::Asked => 1,
+            Self::Alive(_) => 2,
+        };
+        (node.clone(), progress)
+    }
+}
+
+/// All monitors, by the number in the reference that this node made. Older ones have smaller numbers.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     by_number: OrderedMap<u64, Watcher>,
     by_process: OrderedSet<(RefKind, u64)>,
     by_caller: OrderedSet<(RemoteRef, u64)>,
+    groups: OrderedMap<Group, OrderedSet<u64>>,
 }
 
 impl Watchers {
@@ -33,40 +64,69 @@ impl Watchers {
     pub(super) fn insert(&mut self, number: u64, watcher: Watcher) {
         self.by_process.insert((watcher.process.clone(), number));
         self.by_caller.insert((watcher.caller.clone(), number));
+        self.groups.entry(watcher.check.group(&watcher.caller.node)).or_default().insert(number);
         self.by_number.insert(number, watcher);
     }
 
-    /// Removes a monitor if it belongs to this node.
-    pub(super) fn take_from(&mut self, number: u64, node: &NodeName) -> Option<Watcher> {
-        self.by_number.get(&number).filter(|watcher| watcher.caller.node == *node)?;
-        self.take(number)
-    }
-
-    /// Removes the newest monitor of this process.
-    pub(super) fn take_newest(&mut self, caller: &RemoteRef) -> Option<(u64, Watcher)> {
-        let range = (caller.clone(), 0)..=(caller.clone(), u64::MAX);
-        let (_, number) = *self.by_caller.range(range).next_back()?;
-        Some((number, self.take(number)?))
-    }
-
-    fn take(&mut self, number: u64) -> Option<Watcher> {
+    pub(super) fn take(&mut self, number: u64) -> Option<Watcher> {
         let watcher = self.by_number.remove(&number)?;
         self.by_process.remove(&(watcher.process.clone(), number));
         self.by_caller.remove(&(watcher.caller.clone(), number));
+        let group = watcher.check.group(&watcher.caller.node);
+        if let Some(numbers) = self.groups.get_mut(&group) {
+            numbers.remove(&number);
+            if numbers.is_empty() {
+                self.groups.remove(&group);
+            }
+        }
         Some(watcher)
     }
 
-    /// Removes the monitors of a process that ended.
-    pub(super) fn take_process(&mut self, process: &RefKind) -> Vec<(u64, Watcher)> {
-        let range = (process.clone(), 0)..=(process.clone(), u64::MAX);
-        let numbers: Vec<u64> = self.by_process.range(range).map(|(_, number)| *number).collect();
-        numbers.into_iter().filter_map(|number| Some((number, self.take(number)?))).collect()
+    /// Returns whether the monitor still exists.
+    pub(super) fn set_check(&mut self, number: u64, check: Check) -> bool {
+        let watcher = self.take(number);
+        watcher.map(|watcher| self.insert(number, Watcher { check, ..watcher })).is_some()
     }
 
-    /// Forgets the monitors of a node that has no connection to this one, as the node itself does.
-    pub(super) fn forget_node(&mut self, node: &NodeName) {
-        self.by_number.retain(|_, watcher| watcher.caller.node != *node);
-        self.by_process.retain(|(_, number)| self.by_number.contains_key(number));
-        self.by_caller.retain(|(caller, _)| caller.node != *node);
+    pub(super) fn is_from(&self, number: u64, node: &NodeName) -> bool {
+        self.by_number.get(&number).is_some_and(|watcher| watcher.caller.node == *node)
+    }
+
+    /// The newest monitor that this process asked for.
+    pub(super) fn newest(&self, caller: &RemoteRef) -> Option<u64> {
+        let range = (caller.clone(), 0)..=(caller.clone(), u64::MAX);
+        self.by_caller.range(range).next_back().map(|(_, number)| *number)
+    }
+
+    /// The monitors on a process.
+    pub(super) fn on_process(&self, process: &RefKind) -> Vec<u64> {
+        let range = (process.clone(), 0)..=(process.clone(), u64::MAX);
+        self.by_process.range(range).map(|(_, number)| *number).collect()
+    }
+
+    /// The monitors of a node.
+    pub(super) fn of_node(&self, node: &NodeName) -> impl Iterator<Item = (u64, &Watcher)> {
+        let groups = self.groups.range((node.clone(), 0)..=(node.clone(), u8::MAX));
+        let numbers = groups.flat_map(|(_, numbers)| numbers.iter());
+        numbers.filter_map(|number| Some((*number, self.by_number.get(number)?)))
+    }
+
+    /// How many monitors of a node are this far.
+    pub(super) fn count(&self, node: &NodeName, check: &Check) -> usize {
+        self.groups.get(&check.group(node)).map_or(0, OrderedSet::len)
+    }
+
+    /// The oldest monitor of a node that has not been checked.
+    pub(super) fn first_due(&self, node: &NodeName) -> Option<(u64, &Watcher)> {
+        let number = *self.groups.get(&Check::Due.group(node))?.first()?;
+        Some((number, self.by_number.get(&number)?))
+    }
+
+    /// The monitor that makes room for a new one: the oldest of the largest group. So a node that
+    /// fills the table loses only its own monitors, and a flood of unchecked ones ends neither those
+    /// that are known to be alive nor those of the calls that are under way.
+    pub(super) fn surplus(&self) -> Option<(NodeName, u64)> {
+        let ((node, _), numbers) = self.groups.iter().max_by_key(|(_, numbers)| numbers.len())?;
+        Some((node.clone(), *numbers.first()?))
     }
 }

@@ -10,8 +10,17 @@ use super::{Atom, MAX_DEPTH, MAX_INTEGER, Opaque, OpaqueKind, Term, TermError, T
 pub const MAX_TERMS: usize = 1 << 20;
 
 /// The first byte of each term.
-pub(super) const FORMAT: u8 = 131;
+pub(in crate::erlang) const FORMAT: u8 = 131;
 const COMPRESSED: u8 = 80;
+/// The tag of a native record, which OTP 29 has.
+pub(super) const RECORD: u8 = 67;
+
+/// How many bytes of an unreadable term [`Term::decode_front`] looks at.
+pub(in crate::erlang) const FRONT: usize = 16 << 10;
+/// How many levels of tuples it reads in part: enough for a call within its wrappers.
+const FRONT_DEPTH: usize = 4;
+/// The atom that stands for what it cannot read.
+pub(in crate::erlang) const UNREAD: &str = "$unread";
 
 impl Term {
     /// Reads one term, which may be compressed. `limit` bounds its uncompressed size, in bytes.
@@ -41,6 +50,28 @@ impl Term {
             _ => Err(TermError::NoTerm),
         }
     }
+
+    /// Reads the beginning of a term that is cut off or does not decode. In the outer tuples,
+    /// [`UNREAD`] stands for the first element that fails, and for all behind it.
+    pub(in crate::erlang) fn decode_front(bytes: &[u8]) -> Option<Self> {
+        let inflated;
+        let rest = match &bytes[..bytes.len().min(FRONT)] {
+            [FORMAT, COMPRESSED, _, _, _, _, body @ ..] => {
+                let result = miniz_oxide::inflate::decompress_to_vec_zlib_with_limit(body, FRONT);
+                inflated = result.unwrap_or_else(|error| error.output);
+                &inflated[..]
+            }
+            [FORMAT, body @ ..] => body,
+            _ => return None,
+        };
+        Some(Reader { rest, terms_left: MAX_TERMS }.front(FRONT_DEPTH))
+    }
+}
+
+/// The atoms that begin at this place of an opaque term.
+pub(super) fn atoms(rest: &[u8]) -> impl Iterator<Item = Atom> {
+    let mut reader = Reader { rest, terms_left: 0 };
+    core::iter::from_fn(move || reader.tagged_atom().ok())
 }
 
 fn whole(body: &[u8]) -> Result<Term, TermError> {
@@ -112,6 +143,17 @@ impl<'a> Reader<'a> {
                 let length = start.len() - self.rest.len();
                 Term::Opaque(Opaque::new(kind, start[..length].to_vec()))
             }
+        })
+    }
+
+    fn front(&mut self, depth: usize) -> Term {
+        if let ([104, count, rest @ ..], Some(depth)) = (self.rest, depth.checked_sub(1)) {
+            self.rest = rest;
+            return Term::Tuple((0..*count).map(|_| self.front(depth)).collect());
+        }
+        self.term(MAX_DEPTH).unwrap_or_else(|_| {
+            self.rest = &[];
+            Term::atom(UNREAD)
         })
     }
 
@@ -239,11 +281,25 @@ impl<'a> Reader<'a> {
             88 => (OpaqueKind::Pid, 12),
             103 => (OpaqueKind::Pid, 9),
             112 | 113 => return self.function(tag, depth),
+            RECORD => return self.record(depth),
             _ => return Err(TermError::UnknownTag(tag)),
         };
         self.tagged_atom()?;
         self.take(length)?;
         Ok(kind)
+    }
+
+    /// The number of fields, a byte of flags, the module, the name, the names of the fields, and their
+    /// values.
+    fn record(&mut self, depth: usize) -> Result<OpaqueKind, TermError> {
+        let fields = self.u32()?;
+        self.take(1)?;
+        for _ in 0..fields.saturating_add(2) {
+            self.spend(1)?;
+            self.tagged_atom()?;
+        }
+        self.terms(fields, depth)?;
+        Ok(OpaqueKind::Function)
     }
 
     fn function(&mut self, tag: u8, depth: usize) -> Result<OpaqueKind, TermError> {

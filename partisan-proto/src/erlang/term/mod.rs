@@ -22,6 +22,7 @@ use core::ops::Deref;
 
 pub use atom::{Atom, MAX_ATOM};
 pub use decode::MAX_TERMS;
+pub(super) use decode::{FORMAT, FRONT, UNREAD};
 pub use integer::{BigInteger, MAX_INTEGER};
 pub use map::Map;
 pub use opaque::{Opaque, OpaqueKind};
@@ -45,7 +46,7 @@ pub enum Term {
     Float(f64),
     /// An atom.
     Atom(Atom),
-    /// A pid, port, reference or function of the runtime system of a node.
+    /// A pid, port, reference, function or native record of the runtime system of a node.
     Opaque(Opaque),
     /// A tuple.
     Tuple(Terms),

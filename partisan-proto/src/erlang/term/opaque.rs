@@ -1,14 +1,18 @@
-//! Pids, ports, references and functions of the runtime system.
+//! Pids, ports, references, functions and native records of the runtime system.
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
+
+use super::Atom;
+use super::decode::{RECORD, atoms};
 
 /// The type of an [`Opaque`] term, in Erlang's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OpaqueKind {
     /// A reference, as `make_ref/0` returns it.
     Reference = 2,
-    /// A function.
+    /// A function, or a native record: [`Opaque::is_record`] tells them apart.
     Function = 3,
     /// A port.
     Port = 4,
@@ -46,10 +50,22 @@ impl Opaque {
         &self.bytes
     }
 
-    /// The last `N` numbers of 32 bits.
-    fn numbers<const N: usize>(&self) -> [u32; N] {
+    /// Whether the term is a native record, which OTP 29 has.
+    #[must_use]
+    pub fn is_record(&self) -> bool {
+        self.bytes.first() == Some(&RECORD)
+    }
+
+    /// The node of a pid, and its text on that node.
+    pub(in crate::erlang) fn as_pid(&self) -> Option<(Atom, String)> {
+        let body = self.bytes.get(1..).filter(|_| self.kind == OpaqueKind::Pid)?;
+        Some((atoms(body).next()?, self.to_string()))
+    }
+
+    /// The last `N` numbers of 32 bits before the last `behind` bytes.
+    fn numbers<const N: usize>(&self, behind: usize) -> [u32; N] {
         let mut numbers = [0; N];
-        let words = self.bytes.rchunks_exact(4).take(N);
+        let words = self.bytes[..self.bytes.len().saturating_sub(behind)].rchunks_exact(4).take(N);
         for (number, word) in numbers.iter_mut().rev().zip(words) {
             *number = word.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
         }
@@ -61,16 +77,23 @@ impl fmt::Display for Opaque {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             OpaqueKind::Pid => {
-                let [id, serial, _] = self.numbers();
+                // The creation comes last, with one byte in the old form.
+                let [id, serial] =
+                    self.numbers(if self.bytes.first() == Some(&103) { 1 } else { 4 });
                 write!(f, "<0.{id}.{serial}>")
             }
             OpaqueKind::Reference => {
-                let [a, b, c] = self.numbers();
+                let [a, b, c] = self.numbers(0);
                 write!(f, "#Ref<0.{c}.{b}.{a}>")
             }
             OpaqueKind::Port => {
-                let [id, _] = self.numbers();
+                let [id, _] = self.numbers(0);
                 write!(f, "#Port<0.{id}>")
+            }
+            OpaqueKind::Function if self.is_record() => {
+                let names = atoms(self.bytes.get(6..).unwrap_or_default()).take(2);
+                let names: Vec<String> = names.map(|name| name.to_string()).collect();
+                write!(f, "#{}{{...}}", names.join(":"))
             }
             OpaqueKind::Function => f.write_str("#Fun<...>"),
         }

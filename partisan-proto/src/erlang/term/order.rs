@@ -49,19 +49,20 @@ fn rank(term: &Term) -> u8 {
     match term {
         Term::Integer(_) | Term::BigInteger(_) | Term::Float(_) => 0,
         Term::Atom(_) => 1,
+        Term::Opaque(opaque) if opaque.is_record() => 7,
         Term::Opaque(opaque) => opaque.kind() as u8,
         Term::Tuple(_) => 6,
-        Term::Map(_) => 7,
-        Term::List(list) if list.is_empty() => 8,
-        Term::List(_) | Term::ImproperList(_) => 9,
-        Term::Binary(_) | Term::BitString(..) => 10,
+        Term::Map(_) => 8,
+        Term::List(list) if list.is_empty() => 9,
+        Term::List(_) | Term::ImproperList(_) => 10,
+        Term::Binary(_) | Term::BitString(..) => 11,
     }
 }
 
 fn compare(a: &Term, b: &Term, numbers: Numbers) -> Ordering {
     match (a, b) {
         (Term::Atom(a), Term::Atom(b)) => a.cmp(b),
-        (Term::Opaque(a), Term::Opaque(b)) => a.cmp(b),
+        (Term::Opaque(a), Term::Opaque(b)) if a.is_record() == b.is_record() => a.cmp(b),
         (Term::Tuple(a), Term::Tuple(b)) => {
             a.len().cmp(&b.len()).then_with(|| sequence(a, b, numbers))
         }

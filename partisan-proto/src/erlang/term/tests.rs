@@ -24,7 +24,7 @@ fn atom(text: &'static str) -> Term {
 #[test]
 fn recorded_frames_decode_to_their_terms_and_encode_to_their_bytes() {
     let frames = testing::frames();
-    assert_eq!(frames.len(), 54);
+    assert_eq!(frames.len(), 65);
     for Frame { name, text, bytes } in frames {
         let body = &bytes[4..];
         assert_eq!(
@@ -37,10 +37,12 @@ fn recorded_frames_decode_to_their_terms_and_encode_to_their_bytes() {
             // The printed term names the two opaque ones by their bytes.
             assert_eq!(term.to_string(), text, "{name}");
         }
-        let form = if name.starts_with("foreign") { Form::Short } else { Form::Partisan };
+        // From OTP 26 on, atoms are short.
+        let form = if body[3] == 119 { Form::Short } else { Form::Partisan };
         let mut encoded = Vec::new();
         term.encode_as(form, &mut encoded).unwrap();
-        if body[1] == 80 {
+        // No form has both short atoms and the nested lists of Partisan's aliases.
+        if body[1] == 80 || name.starts_with("plum_db") {
             assert_eq!(decode(&encoded).unwrap(), term, "{name}");
         } else {
             assert_eq!(encoded, body, "{name}");
@@ -241,4 +243,19 @@ fn types_convert_to_terms_and_back() {
     assert!(error.to_string().contains("length"), "{error}");
     let error = from_term::<Vec<u8>>(atom("x")).unwrap_err();
     assert_eq!(error.to_string(), "expected a list, found x");
+}
+
+#[test]
+fn a_native_record_of_otp_29_passes_as_it_is() {
+    let bytes = testing::from_hex("834300000002007705745f7265637705706f696e7477017877017961016102");
+    let record = Term::decode(&bytes, 100).unwrap();
+    assert_eq!(record.to_string(), "#t_rec:point{...}");
+    assert!(matches!(&record, Term::Opaque(opaque) if opaque.is_record()));
+    let mut again = Vec::new();
+    from_term::<Term>(to_term(&record).unwrap()).unwrap().encode(&mut again).unwrap();
+    assert_eq!(again, bytes);
+    assert!(Term::tuple([Term::Integer(1)]) < record && record < Term::Map(Map::new()));
+    assert!((0..bytes.len()).all(|length| Term::decode(&bytes[..length], 100).is_err()));
+    let nested = [&[131][..], &[67, 0, 0, 0, 1, 0, 119, 0, 119, 0, 119, 0].repeat(MAX_DEPTH + 1)];
+    assert_eq!(Term::decode(&nested.concat(), 1 << 20), Err(TermError::TooDeep));
 }

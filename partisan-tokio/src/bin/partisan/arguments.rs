@@ -94,7 +94,7 @@ pub(crate) enum Task {
     Demo(DemoArguments),
     /// Join a cluster of Erlang nodes with Partisan 5.0, and send and print messages.
     #[command(after_help = ERLANG_HELP)]
-    Erlang(ErlangArguments),
+    Erlang(Box<ErlangArguments>),
     /// Print a new secret of 256 random bits, for all nodes of one cluster
     ///
     /// Write it to a file that only you can read, and name that file on every node:
@@ -412,6 +412,29 @@ pub(crate) struct ErlangArguments {
     /// members need no certificate.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     pub(crate) authority: Option<PathBuf>,
+    /// The channels of this node, each as its name and options: data:2:monotonic:compressed. Peer
+    /// discovery before Partisan 6.3 demands exactly those of the Erlang nodes, by default
+    /// partisan_membership:compressed.
+    #[arg(long, value_delimiter = ',', value_name = "CHANNEL")]
+    pub(crate) channels: Vec<partisan_tokio::erlang::Channel>,
+    /// Answer all calls to these names with {error, declined}; * stands for any text. The names of
+    /// plum_db's anti-entropy are always declined.
+    #[arg(long, value_delimiter = ',', value_name = "NAME")]
+    pub(crate) decline: Vec<String>,
+    /// The greatest size of a message; longer ones are skipped. The default is 64 MiB, as
+    /// `max_message_size` of Partisan 6.
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(65_536..))]
+    pub(crate) max_frame: Option<u32>,
+    /// Authenticate by `hmac_secret` of Partisan 6.4: a file with the key in `peer_auth_secret`.
+    #[arg(long, value_name = "FILE", group = "keys")]
+    pub(crate) secret_file: Option<PathBuf>,
+    /// Authenticate by `gossip_keyring` of Partisan 6.4: a file with one key of `peer_auth_keyring`.
+    /// Repeat it for each key, in their order.
+    #[arg(long, value_name = "FILE", group = "keys")]
+    pub(crate) keyring_file: Vec<PathBuf>,
+    /// Also admit peers without a key, as `anonymous` in `peer_auth_methods` does.
+    #[arg(long, requires = "keys")]
+    pub(crate) allow_anonymous: bool,
 }
 
 /// The managers of Erlang nodes that a node of this library understands.

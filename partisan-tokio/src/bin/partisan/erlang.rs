@@ -1,9 +1,11 @@
 //! `partisan erlang`: joins a cluster of Erlang nodes, and sends and prints messages.
 
+use std::path::Path;
+
 use partisan_tokio::NodeName;
 use partisan_tokio::erlang::{
-    Content, Mailbox, Manager, Node, NodeError, NodeEvent, Notification, RemoteRef, Settings,
-    StartError, Term, TlsFiles,
+    Authentication, Content, Mailbox, Manager, Node, NodeError, NodeEvent, Notification, RemoteRef,
+    Settings, StartError, Term, TlsFiles,
 };
 
 use crate::arguments::{ErlangArguments, ErlangManager, LogFormat};
@@ -22,20 +24,7 @@ quit            leave the cluster and stop";
 /// Runs a node until it is told to stop. It leaves the cluster then.
 pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
-    let mut settings = Settings::new(arguments.name).listen(arguments.listen);
-    settings = settings.manager(match arguments.manager {
-        ErlangManager::Pluggable => Manager::Pluggable,
-        ErlangManager::HyParView => Manager::HyParView,
-    });
-    settings.advertise = arguments.advertise;
-    settings.tls = arguments.certificate.zip(arguments.key).map(|(certificate, key)| {
-        let files = TlsFiles::new(certificate, key);
-        match arguments.authority {
-            Some(authority) => files.authority(authority),
-            None => files,
-        }
-    });
-    let node = Node::start(settings).await.map_err(|error| {
+    let node = Node::start(settings(&arguments)?).await.map_err(|error| {
         let text = format!("the node cannot start: {error}");
         let usage = matches!(error, StartError::Spec(_));
         if usage { Failure::usage(text) } else { Failure::failed(text) }
@@ -73,6 +62,49 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     Ok(())
 }
 
+fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
+    let mut settings = Settings::new(&arguments.name).listen(arguments.listen);
+    settings = settings.manager(match arguments.manager {
+        ErlangManager::Pluggable => Manager::Pluggable,
+        ErlangManager::HyParView => Manager::HyParView,
+    });
+    settings.advertise.clone_from(&arguments.advertise);
+    settings.channels.clone_from(&arguments.channels);
+    let files = arguments.certificate.as_ref().zip(arguments.key.as_ref());
+    settings.tls = files.map(|(certificate, key)| {
+        let mut files = TlsFiles::new(certificate, key);
+        files.authority.clone_from(&arguments.authority);
+        files
+    });
+    let config = &mut settings.config;
+    config.declined.extend_from_slice(&arguments.decline);
+    config.max_frame = arguments.max_frame.map_or(config.max_frame, |bytes| bytes as usize);
+    config.authentication = authentication(arguments)?;
+    Ok(settings)
+}
+
+fn authentication(arguments: &ErlangArguments) -> Result<Option<Authentication>, Failure> {
+    let keys = match (&arguments.secret_file, &arguments.keyring_file[..]) {
+        (Some(file), _) => Authentication::secret(read_key(file)?),
+        (None, []) => return Ok(None),
+        (None, files) => {
+            let keys: Result<Vec<_>, _> = files.iter().map(|file| read_key(file)).collect();
+            Authentication::keyring(keys?)
+        }
+    };
+    let keys = keys.map_err(|error| Failure::usage(format!("a key cannot be used: {error}")))?;
+    Ok(Some(if arguments.allow_anonymous { keys.or_anonymous() } else { keys }))
+}
+
+/// The bytes of a file. A text loses the line break at its end.
+fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
+    let failed = |error| Failure::usage(format!("cannot read {}: {error}", file.display()));
+    Ok(match String::from_utf8(std::fs::read(file).map_err(failed)?) {
+        Ok(text) => text.trim_end_matches(['\r', '\n']).into(),
+        Err(binary) => binary.into_bytes(),
+    })
+}
+
 /// Handles input until it asks to quit. The end of a pipe does not.
 async fn obey(node: &Node, console: &Console, mut lines: tokio::sync::mpsc::Receiver<Line>) {
     while let Some(line) = lines.recv().await {
@@ -86,7 +118,7 @@ async fn obey(node: &Node, console: &Console, mut lines: tokio::sync::mpsc::Rece
             "members" => console.print(&members(node)),
             line => match send(node, line).await {
                 Ok(()) => {}
-                Err(error) => console.print(&format!("error: {error}")),
+                Err(error) => console.error(&error),
             },
         }
     }
@@ -140,7 +172,7 @@ async fn print_events(node: Node, console: Console) {
     drop(node);
     while let Some(event) = events.next().await {
         let text = match event {
-            NodeEvent::Notification(notification) => words(&notification),
+            NodeEvent::Notification(notification) => Some(words(&notification)),
             NodeEvent::Missed(count) => Some(format!("! {count} events were not printed")),
             _ => None,
         };
@@ -150,36 +182,16 @@ async fn print_events(node: Node, console: Console) {
     }
 }
 
-fn words(notification: &Notification) -> Option<String> {
-    let called = |node: &Option<NodeName>| {
-        node.as_ref().map_or_else(|| "a stranger".into(), ToString::to_string)
+fn words(notification: &Notification) -> String {
+    let mark = match notification {
+        Notification::MemberJoined(_) => '+',
+        Notification::MemberLeft(_) => '-',
+        Notification::NodeUp(_) => '^',
+        Notification::NodeDown(_) => 'v',
+        _ if notification.is_problem() => '!',
+        _ => ' ',
     };
-    Some(match notification {
-        Notification::MemberJoined(spec) => format!("+ {} is a member", spec.name()),
-        Notification::MemberLeft(name) => format!("- {name} is not a member any longer"),
-        Notification::Removed => {
-            "! another node removed this one from the cluster; join again if that was a mistake"
-                .into()
-        }
-        Notification::NodeUp(name) => format!("^ {name} is up"),
-        Notification::NodeDown(name) => format!("v {name} is down"),
-        Notification::DialFailed { address, reason } => {
-            format!("  {address} cannot be reached: {reason}")
-        }
-        Notification::Unreachable { address, error } => {
-            format!("  {address} cannot be reached: {error}")
-        }
-        Notification::MembershipRefused { node, error } => {
-            format!("! the membership of {} is ignored: {error}", called(node))
-        }
-        Notification::FrameRefused { node, error } => {
-            format!("! a message of {} is ignored: {error}", called(node))
-        }
-        Notification::GossipStorm(name) => {
-            format!("! {name} never agrees on the membership; it is told less often now")
-        }
-        _ => return None,
-    })
+    format!("{mark} {}", harmless(&notification.to_string()))
 }
 
 async fn print_messages(mut mailbox: Mailbox, console: Console) {
@@ -205,5 +217,52 @@ fn text(term: &Term) -> String {
     match term {
         Term::Binary(_) => term.as_text().unwrap_or_else(|| term.to_string()),
         _ => term.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    fn read(options: &[&str]) -> Option<Settings> {
+        let words = [&["erlang", "--name", "a@h"], options].concat();
+        let command = ErlangArguments::augment_args(Command::new("erlang"));
+        let matches = command.try_get_matches_from(words).ok()?;
+        settings(&ErlangArguments::from_arg_matches(&matches).ok()?).ok()
+    }
+
+    #[test]
+    fn options_become_settings() {
+        let options =
+            ["--channels", "a:2,b:compressed", "--decline", "x_*", "--max-frame", "70000"];
+        let settings = read(&options).unwrap();
+        assert_eq!((settings.channels.len(), settings.config.max_frame), (2, 70_000));
+        assert_eq!(settings.config.declined, ["plum_db_partition_*_hashtree", "x_*"]);
+        for wrong in [&["--channels", "a:0"][..], &["--max-frame", "1"], &["--allow-anonymous"]] {
+            assert!(read(wrong).is_none(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_is_a_line_of_text_or_any_bytes() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = |name: &str, bytes: &[u8]| {
+            std::fs::write(folder.path().join(name), bytes).unwrap();
+            folder.path().join(name).display().to_string()
+        };
+        let bytes = [255, b'\n'].repeat(8);
+        let (text, binary) = (file("text", b"0123456789abcdef\n"), file("binary", &bytes));
+        let keys = |options: &[&str]| read(options)?.config.authentication;
+        assert_eq!(
+            keys(&["--secret-file", &text]),
+            Authentication::secret("0123456789abcdef").ok()
+        );
+        let ring = Authentication::keyring([&bytes[..], b"0123456789abcdef"]).unwrap();
+        let options = ["--keyring-file", &binary, "--keyring-file", &text, "--allow-anonymous"];
+        assert_eq!(keys(&options), Some(ring.or_anonymous()));
+        assert!(read(&["--secret-file", &file("short", b"short")]).is_none());
+        assert!(read(&["--secret-file", &text, "--keyring-file", &text]).is_none());
     }
 }

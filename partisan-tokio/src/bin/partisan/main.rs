@@ -61,7 +61,7 @@ async fn perform(arguments: Arguments) -> Result<(), Failure> {
         Task::Node(node) => node::run(*node).await,
         Task::Ctl(ctl) => ask::ask(ctl).await,
         Task::Demo(demo) => demo::run(demo).await,
-        Task::Erlang(erlang) => erlang::run(erlang).await,
+        Task::Erlang(erlang) => erlang::run(*erlang).await,
         Task::Secret => secret::print(),
         Task::Completions { shell } => manual::completions(shell),
         Task::Man { directory } => manual::man(directory.as_deref()),

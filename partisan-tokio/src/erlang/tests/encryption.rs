@@ -78,3 +78,29 @@ async fn a_file_that_cannot_be_used_is_named() {
     let error = Node::start(Settings::new("a@127.0.0.1").tls(missing)).await.unwrap_err();
     assert!(error.to_string().contains("missing.pem"), "{error}");
 }
+
+#[tokio::test]
+async fn members_prove_their_key_with_and_without_tls() {
+    let folder = TempDir::new().unwrap();
+    let files = files(folder.path(), &authority(&folder.path().join("authority.pem")));
+    for tls in [None, Some(files)] {
+        let start = async |name: &str, key: Option<[u8; 16]>| {
+            let mut settings = Settings::new(format!("{name}@127.0.0.1"));
+            settings.tls.clone_from(&tls);
+            settings.config.authentication = key.map(|key| Authentication::secret(key).unwrap());
+            Node::start(settings).await.unwrap()
+        };
+        let (a, b) = (start("a", Some([1; 16])).await, start("b", Some([1; 16])).await);
+        b.sync_join(a.address(), DEADLINE).await.unwrap();
+        tokio::spawn(serve(a.register("calc").await.unwrap()));
+        let (calc, long) = (RemoteRef::name(a.name().clone(), "calc"), "x".repeat(100_000));
+        assert_eq!(b.call(&calc, &Request::Text(long.clone()), DEADLINE).await, Ok(long));
+
+        let demanded = AuthenticationError::Method(vec!["hmac_secret".into()]);
+        for (key, error) in [(Some([2; 16]), AuthenticationError::Key), (None, demanded)] {
+            let refused = start("c", key).await.sync_join(a.address(), DEADLINE).await;
+            assert_eq!(refused, Err(CommandError::Authentication(error).into()));
+        }
+        assert_eq!(a.members().len(), 2);
+    }
+}

@@ -19,6 +19,8 @@ use crate::types::{CloseReason, Duration, Instant, NodeName, Random};
 use super::{Change, Context, Membership};
 use crate::erlang::node::peers::Outgoing;
 
+/// The channel that every Erlang node has beside the default one.
+const MEMBERSHIP_CHANNEL: &str = "partisan_membership";
 /// How often in an interval the node tells all members of changes at once. Further changes wait for
 /// the next interval.
 const MAX_ROUNDS: u32 = 64;
@@ -109,6 +111,9 @@ impl FullMesh {
         let me = Arc::clone(&self.me);
         let was_elsewhere = self.members.remove(|spec| spec.name() == me.name() && *spec != *me);
         if !self.members.is_member(&me) {
+            if let Some(advice) = self.other_channels(sender) {
+                cx.notify(advice);
+            }
             cx.notify(Notification::Removed);
             self.depart(cx, CloseReason::Removed);
         } else if changed || was_elsewhere {
@@ -121,6 +126,14 @@ impl FullMesh {
             self.correct(cx, sender);
         }
         Ok(())
+    }
+
+    /// The channels of the Erlang nodes, if this node has others. Those of the sender count first.
+    fn other_channels(&self, sender: &NodeName) -> Option<Notification> {
+        let members = self.members.members().map(|spec| (spec.name().clone(), spec.channels()));
+        let erlang = members.filter(|(_, all)| all.iter().any(|it| it.name == MEMBERSHIP_CHANNEL));
+        let (node, channels) = erlang.min_by_key(|(name, _)| name != sender)?;
+        (channels != self.me.channels()).then_some(Notification::OtherChannels { node, channels })
     }
 
     /// Tells a peer what it lacks.
@@ -232,14 +245,14 @@ impl Membership for FullMesh {
             _ => return Err(MembershipError::HyParView),
         };
         let Some([spec, state]) = content.as_tuple() else {
-            cx.counters.ignored += 1;
+            cx.change(Change::Unknown(from.cloned(), message.clone()));
             return Ok(());
         };
         let (theirs, _) = MemberSet::from_term(state)?;
         match from.cloned().or_else(|| gossip_sender(spec)) {
             Some(sender) => self.merge(cx, &sender, &theirs),
             None => {
-                cx.counters.ignored += 1;
+                cx.change(Change::Unknown(from.cloned(), message.clone()));
                 Ok(())
             }
         }

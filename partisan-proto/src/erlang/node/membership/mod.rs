@@ -18,7 +18,7 @@ use crate::erlang::config::Config;
 use crate::erlang::interface::{Answer, CommandError};
 use crate::erlang::members::MembershipError;
 use crate::erlang::message;
-use crate::erlang::notification::{Counters, Notification};
+use crate::erlang::notification::Notification;
 use crate::erlang::spec::NodeSpec;
 use crate::erlang::term::Term;
 use crate::types::ordered::OrderedMap;
@@ -83,7 +83,6 @@ pub(super) struct Context<'a> {
     pub(super) config: &'a Config,
     pub(super) peers: &'a OrderedMap<NodeName, Peer>,
     pub(super) random: &'a mut Random,
-    pub(super) counters: &'a mut Counters,
     changes: Vec<Change>,
 }
 
@@ -105,6 +104,8 @@ pub(super) enum Change {
     /// Send a frame to all members that are connected.
     TellAll(Bytes),
     Notify(Notification),
+    /// Drop a message of this node that makes no sense.
+    Unknown(Option<NodeName>, Term),
 }
 
 impl Context<'_> {
@@ -138,7 +139,6 @@ impl Node {
             config: &self.config,
             peers: &self.peers,
             random: &mut self.random,
-            counters: &mut self.counters,
             changes: Vec::new(),
         };
         let answer = question(&mut *self.membership, &mut cx);
@@ -172,6 +172,7 @@ impl Node {
                 Change::Tell(name, frame) => self.tell(&name, frame),
                 Change::TellAll(frame) => self.tell_all(&frame),
                 Change::Notify(notification) => self.notify(notification),
+                Change::Unknown(node, message) => self.on_unknown(node, "the membership", &message),
             }
         }
     }

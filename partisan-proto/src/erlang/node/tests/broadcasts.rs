@@ -14,6 +14,11 @@ fn push(id: i64) -> Term {
     cast(&[kind, id.into(), payload, handler, Term::Integer(0), alice.clone(), alice])
 }
 
+fn is_prune(actions: &[Action]) -> bool {
+    let prune = "{prune,'alice@127.0.0.1','bob@127.0.0.1'}";
+    actions.len() == 1 && sent(actions).concat().contains(prune)
+}
+
 fn announcement(id: i64) -> Term {
     let alice = Term::atom("alice@127.0.0.1");
     let handler = Term::atom("h");
@@ -23,13 +28,13 @@ fn announcement(id: i64) -> Term {
 #[test]
 fn a_broadcast_is_delivered_once() {
     let mut bob = Bob::connected();
-    assert!(bob.hear_term(FROM_ALICE, &push(1)).is_empty(), "nothing is registered");
+    assert!(is_prune(&bob.hear_term(FROM_ALICE, &push(1))), "nothing is registered");
     bob.command(Command::Register(BROADCAST_NAME.into()));
     let delivery = delivered(&bob.hear_term(FROM_ALICE, &push(1)));
     assert_eq!(delivery.to, BROADCAST_NAME);
     let (id, payload) = (Term::Integer(1), Term::atom("hello"));
     assert_eq!(delivery.message, Message::Broadcast { handler: "h".into(), id, payload });
-    assert!(bob.hear_term(FROM_ALICE, &push(1)).is_empty());
+    assert_eq!(sent(&bob.hear_term(FROM_ALICE, &push(1))), [frame("pt_prune").text]);
     assert_eq!(bob.node.counters().duplicates, 1);
     // What keeps the trees in shape is not for the application.
     assert!(bob.hear(FROM_ALICE, "pt_broadcast").is_empty());
@@ -47,6 +52,8 @@ fn every_announcement_is_answered() {
     assert!(answer(&mut bob, 1).contains("{graft,1,h,1,"));
     bob.hear_term(FROM_ALICE, &push(1));
     assert!(answer(&mut bob, 1).contains("{ignored_i_have,1,h,1,"));
+    let grafts = (0..9).filter(|_| answer(&mut bob, 2).contains("{graft,2,"));
+    assert_eq!(grafts.count(), 3, "a peer that cannot deliver is not asked for ever");
     for name in ["pt_prune", "pt_ignored"] {
         assert!(bob.hear(FROM_ALICE, name).is_empty(), "{name}");
     }
@@ -65,5 +72,5 @@ fn a_broadcast_goes_to_all_members_or_fails() {
     let pushed = bob.command(command);
     let expected = "{broadcast,1,hello,h,0,'bob@127.0.0.1','bob@127.0.0.1'}";
     assert!(sent(&pushed).concat().contains(expected), "{pushed:?}");
-    assert!(bob.hear_term(FROM_ALICE, &push(1)).is_empty(), "it comes back and is dropped");
+    assert!(is_prune(&bob.hear_term(FROM_ALICE, &push(1))), "it comes back and is dropped");
 }

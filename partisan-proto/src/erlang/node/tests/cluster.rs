@@ -1,6 +1,6 @@
 //! Nodes of this library and models of Erlang nodes in one cluster, in virtual time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -13,13 +13,17 @@ use super::super::Node;
 use super::model::ErlangNode;
 use super::neighbor_model::NeighborNode;
 use crate::erlang::config::{Config, Manager};
-use crate::erlang::interface::{Action, Command, Event, Outbox};
+use crate::erlang::frames::FrameReader;
+use crate::erlang::interface::{Action, Command, Delivery, Event, Message, Outbox};
 use crate::erlang::spec::NodeSpec;
+use crate::erlang::term::Term;
 use crate::types::{CloseReason, ConnectionId, Instant, OpenError, Random, Ticket};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
 
 pub(super) enum Machine {
     Rust(alloc::boxed::Box<Node>),
-    Erlang(ErlangNode),
+    Erlang(alloc::boxed::Box<ErlangNode>),
     Neighbor(NeighborNode),
 }
 
@@ -43,6 +47,14 @@ pub(super) struct World {
     gossip: usize,
     /// The frames that were sent.
     pub(super) frames: usize,
+    /// Draws how long the network takes. Without it, it takes a millisecond.
+    pub(super) delays: Option<Random>,
+    /// When the last event arrives at each end of a connection. None overtakes another.
+    arrivals: BTreeMap<End, Instant>,
+    /// The pairs of nodes of which the first cannot dial the second.
+    pub(super) cuts: BTreeSet<(usize, usize)>,
+    /// What nodes of this library told their applications. These answer requests with themselves.
+    pub(super) told: Vec<Action>,
 }
 
 pub(super) fn address(port: u16) -> SocketAddr {
@@ -63,6 +75,10 @@ impl World {
             count: 0,
             gossip: 0,
             frames: 0,
+            delays: None,
+            arrivals: BTreeMap::new(),
+            cuts: BTreeSet::new(),
+            told: Vec::new(),
         };
         for number in 0..rust + erlang {
             let (name, port) = (format!("n{number}@127.0.0.1"), 7000 + number as u16);
@@ -70,7 +86,9 @@ impl World {
                 _ if number < rust => {
                     Machine::Rust(rust_node(world.now, &name, port, manager).into())
                 }
-                Manager::Pluggable => Machine::Erlang(ErlangNode::start(world.now, &name, port)),
+                Manager::Pluggable => {
+                    Machine::Erlang(ErlangNode::start(world.now, &name, port).into())
+                }
                 Manager::HyParView => {
                     Machine::Neighbor(NeighborNode::start(world.now, &name, port))
                 }
@@ -80,14 +98,27 @@ impl World {
         world
     }
 
-    fn later(&mut self, node: usize, event: Event) {
+    /// An event reaches an end of a connection.
+    fn later(&mut self, end: End, event: Event) {
+        let delay = self.delays.as_mut().map(|random| match random.chance(0.05) {
+            true => random.up_to(Duration::from_millis(150)),
+            false => random.up_to(Duration::from_millis(20)),
+        });
+        let at = self.arrivals.entry(end).or_insert(self.now);
+        *at = (*at).max(self.now + MILLISECOND + delay.unwrap_or_default());
         self.count += 1;
-        let at = self.now + Duration::from_millis(1);
-        self.queue.insert((at, self.count), (node, event));
+        self.queue.insert((*at, self.count), (end.0, event));
     }
 
     pub(super) fn command(&mut self, node: usize, command: Command) {
-        self.later(node, Event::Command { ticket: Ticket(0), command });
+        self.count += 1;
+        let event = Event::Command { ticket: Ticket(0), command };
+        self.queue.insert((self.now + MILLISECOND, self.count), (node, event));
+    }
+
+    /// The other end of a connection, while both are open.
+    fn other_end(&self, end: End) -> Option<End> {
+        self.links.get(&end).copied().filter(|other| self.links.get(other) == Some(&end))
     }
 
     /// Every other node joins the first one.
@@ -127,7 +158,7 @@ impl World {
         }
         let mut outbox = Outbox::default();
         match &mut self.places[node].machine {
-            Machine::Rust(machine) => machine.handle(self.now, event, &mut outbox),
+            Machine::Rust(machine) => machine.handle(self.now, read(machine, event), &mut outbox),
             Machine::Erlang(machine) => machine.handle(self.now, event, &mut outbox),
             Machine::Neighbor(machine) => machine.handle(self.now, event, &mut outbox),
         }
@@ -141,54 +172,79 @@ impl World {
         match action {
             Action::Open { connection, address, .. } => {
                 let port = address.port();
-                let Some(other) = self.places.iter().position(|place| place.port == port) else {
+                let other = self.places.iter().position(|place| place.port == port);
+                let Some(other) = other.filter(|other| !self.cuts.contains(&(node, *other))) else {
                     let error = OpenError::Refused;
-                    return self.later(node, Event::OpenFailed { connection, error });
+                    return self.later((node, connection), Event::OpenFailed { connection, error });
                 };
                 self.count += 1;
                 let accepted = ConnectionId::accepted(self.count);
                 self.links.insert((node, connection), (other, accepted));
                 self.links.insert((other, accepted), (node, connection));
-                self.later(node, Event::Opened { connection });
-                self.later(other, Event::Accepted { connection: accepted });
+                self.later((node, connection), Event::Opened { connection });
+                self.later((other, accepted), Event::Accepted { connection: accepted });
             }
             Action::Send { connection, frame } => {
                 self.frames += 1;
                 let name = b"membership_strategy";
                 self.gossip += usize::from(frame.windows(name.len()).any(|part| part == name));
-                if let Some((other, connection)) = self.links.get(&(node, connection)).copied() {
+                if let Some((other, connection)) = self.other_end((node, connection)) {
                     let frame = frame.slice(4..);
-                    self.later(other, Event::Received { connection, frame });
+                    self.later((other, connection), Event::Received { connection, frame });
                 }
             }
             Action::Close { connection, .. } => {
-                if let Some((other, connection)) = self.links.remove(&(node, connection)) {
-                    let reason = CloseReason::ClosedByPeer;
-                    self.later(other, Event::Closed { connection, reason });
-                }
+                self.close((node, connection), CloseReason::ClosedByPeer)
             }
-            _ => {}
+            told => {
+                let answer = match &told {
+                    Action::Deliver(Delivery { message, .. }) => echo(message),
+                    _ => None,
+                };
+                answer.into_iter().for_each(|answer| self.command(node, answer));
+                self.told.push(told);
+            }
         }
+    }
+
+    /// Closes an end of a connection. The other end learns of it behind all frames.
+    fn close(&mut self, end: End, reason: CloseReason) {
+        if let Some(other) = self.other_end(end) {
+            self.later(other, Event::Closed { connection: other.1, reason });
+        }
+        self.links.remove(&end);
     }
 
     /// Ends a node without a word, and starts another in its place.
     pub(super) fn restart(&mut self, node: usize, machine: Machine, port: u16) {
         let ends = self.links.keys().filter(|(end, _)| *end == node).copied();
         for end in Vec::from_iter(ends) {
-            let (other, connection) = self.links[&end];
-            self.links.remove(&end);
-            self.later(other, Event::Closed { connection, reason: CloseReason::Broken });
+            self.close(end, CloseReason::Broken);
         }
+        self.queue.retain(|_, (receiver, _)| *receiver != node);
         self.places[node] = Place { machine, port, wake_at: Some(self.now) };
     }
 
     /// Breaks a random connection.
     pub(super) fn break_link(&mut self, random: &mut Random) {
         let place = random.below(self.links.len());
-        if let Some((one, other)) = self.links.iter().nth(place).map(|(a, b)| (*a, *b)) {
-            for (node, connection) in [one, other] {
-                self.later(node, Event::Closed { connection, reason: CloseReason::Broken });
-            }
+        if let Some(end) = self.links.keys().nth(place).copied() {
+            self.break_at(end);
+        }
+    }
+
+    fn break_at(&mut self, end: End) {
+        self.close(end, CloseReason::Broken);
+        self.later(end, Event::Closed { connection: end.1, reason: CloseReason::Broken });
+    }
+
+    /// Breaks the connections that one node dialed to another, and refuses new ones.
+    pub(super) fn cut(&mut self, one: usize, other: usize) {
+        self.cuts.insert((one, other));
+        let between =
+            self.links.iter().filter(|(a, b)| (a.0, b.0) == (one, other) && a.1.is_dialled());
+        for end in Vec::from_iter(between.map(|(end, _)| *end)) {
+            self.break_at(end);
         }
     }
 
@@ -203,7 +259,7 @@ impl World {
         members
     }
 
-    fn assert_members(&self, nodes: &[usize]) {
+    pub(super) fn assert_members(&self, nodes: &[usize]) {
         let expected: Vec<_> =
             nodes.iter().map(|node| self.places[*node].port.to_string()).collect();
         for node in nodes {
@@ -220,6 +276,24 @@ impl World {
         self.run(Duration::from_secs(100));
         self.gossip / 10
     }
+}
+
+/// The event that a driver makes of a frame.
+fn read(node: &Node, event: Event) -> Event {
+    let Event::Received { connection, frame } = event else {
+        return event;
+    };
+    let bytes = [&(frame.len() as u32).to_be_bytes(), &frame[..]].concat();
+    FrameReader::new(connection).take(&mut bytes[..].into(), node.max_frame(connection)).unwrap()
+}
+
+fn echo(message: &Message) -> Option<Command> {
+    let (to, reply) = match message.clone() {
+        Message::Call { request, reply_to } => (reply_to, request),
+        Message::Rpc { arguments, reply_to, .. } => (reply_to, Term::list(arguments)),
+        _ => return None,
+    };
+    Some(Command::Respond { to, reply })
 }
 
 pub(super) fn rust_node(now: Instant, name: &str, port: u16, manager: Manager) -> Node {

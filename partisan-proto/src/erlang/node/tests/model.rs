@@ -1,5 +1,5 @@
 //! A small model of an Erlang node in a full mesh, for tests: what the recordings show of its
-//! membership and connections. It panics where a real node would crash or hang up.
+//! membership and connections, with its [`Processes`]. It panics where a real node would crash or hang up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::process_model::Processes;
+use crate::erlang::channel::{Channel, DEFAULT_CHANNEL};
 use crate::erlang::interface::{Action, Command, Event, Outbox};
 use crate::erlang::members::MemberSet;
-use crate::erlang::message;
+use crate::erlang::message::{self, Incoming};
 use crate::erlang::reference::name_term;
 use crate::erlang::spec::NodeSpec;
 use crate::erlang::term::Term;
@@ -39,16 +41,32 @@ pub(super) struct ErlangNode {
     /// Nodes whose last connection ended while they were members. They are dialed until they answer,
     /// even if they have left meanwhile, and what they answer is taken in.
     pending: Vec<Arc<NodeSpec>>,
+    /// No dial begins earlier, after one that failed.
+    dial_at: Instant,
+    tick_at: Instant,
+    /// If true, the node removes members with other channels, as peer discovery of Partisan 5 does.
+    pub(super) discovers: bool,
+    pub(super) processes: Processes,
 }
 
 impl ErlangNode {
     pub(super) fn start(now: Instant, name: &str, port: u16) -> Self {
         let spec = erlang_spec(name, port);
         let members = MemberSet::alone(Arc::clone(&spec), name.as_bytes().to_vec());
-        let gossip_at = now + SECOND * 10;
-        let links = BTreeMap::new();
-        let pending = Vec::new();
-        Self { spec, members, links, now, gossip_at, next: 0, contact: None, pending }
+        Self {
+            processes: Processes::new(spec.name().clone(), now.as_nanos()),
+            spec,
+            members,
+            links: BTreeMap::new(),
+            now,
+            gossip_at: now + SECOND * 10,
+            next: 0,
+            contact: None,
+            pending: Vec::new(),
+            dial_at: now,
+            tick_at: now,
+            discovers: false,
+        }
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Arc<NodeSpec>> {
@@ -78,15 +96,11 @@ impl ErlangNode {
                     false => self.on_frame_of_connector(connection, &parts, outbox),
                 }
             }
-            Event::OpenFailed { connection, .. } | Event::Closed { connection, .. } => {
-                let peer = self.links.remove(&connection).filter(|link| link.ready);
-                let peer = peer.and_then(|link| link.peer);
-                let mut members = self.members.members();
-                let member = members.find(|member| Some(member.name()) == peer.as_ref());
-                let is_last =
-                    self.links.iter().all(|(id, link)| !id.is_dialled() || link.peer != peer);
-                self.pending.extend(member.filter(|_| is_last).cloned());
+            Event::OpenFailed { connection, .. } => {
+                self.links.remove(&connection);
+                self.dial_at = now + SECOND;
             }
+            Event::Closed { connection, .. } => self.on_closed(connection),
             Event::Command { command: Command::Join(address), .. } => self.contact = Some(address),
             _ => {}
         }
@@ -94,9 +108,62 @@ impl ErlangNode {
             self.gossip_at += SECOND * 10;
             self.gossip(outbox);
         }
-        self.dial(outbox);
+        if self.tick_at <= now {
+            self.tick_at = now + SECOND;
+            self.processes.tick();
+            self.discover(outbox);
+        }
+        if self.dial_at <= now {
+            self.dial(outbox);
+        }
         self.ping(outbox);
-        outbox.wake_at = Some(now + SECOND);
+        self.carry(outbox);
+        outbox.wake_at = Some(self.tick_at);
+    }
+
+    fn on_closed(&mut self, connection: ConnectionId) {
+        let Some(Link { peer: Some(peer), channel, ready: true, .. }) =
+            self.links.remove(&connection)
+        else {
+            return;
+        };
+        let is_last = self.link_to(&peer, None).is_none();
+        self.processes
+            .on_down(&peer, channel.as_ref().and_then(Term::as_atom).filter(|_| !is_last));
+        let member = self.members.members().find(|member| *member.name() == peer);
+        self.pending.extend(member.filter(|_| is_last).cloned());
+    }
+
+    /// A connection that carries frames to a node, on this channel or on any.
+    fn link_to(&self, node: &NodeName, channel: Option<&str>) -> Option<ConnectionId> {
+        let mut links = self.links.iter().filter(|(_, link)| {
+            let fits =
+                channel.is_none() || link.channel.as_ref().and_then(Term::as_atom) == channel;
+            link.ready && link.peer.as_ref() == Some(node) && fits
+        });
+        links.next().map(|(id, _)| *id)
+    }
+
+    /// Sends the frames of the processes. A channel without a connection falls back on the default.
+    fn carry(&mut self, outbox: &mut Outbox) {
+        let others = self.members.members().filter(|member| **member != self.spec);
+        self.processes.peers = others.map(|member| member.name().clone()).collect();
+        for (node, channel, frame) in core::mem::take(&mut self.processes.frames) {
+            let link = self.link_to(&node, Some(channel));
+            if let Some(id) = link.or_else(|| self.link_to(&node, Some(DEFAULT_CHANNEL))) {
+                send(id, &frame, outbox);
+            }
+        }
+    }
+
+    fn discover(&mut self, outbox: &mut Outbox) {
+        if !self.discovers {
+            return;
+        }
+        let (before, own) = (Vec::from_iter(self.members().cloned()), self.spec.channels());
+        if self.members.remove(|member| member.channels() != own) {
+            self.gossip_to(&before, outbox);
+        }
     }
 
     fn link(&mut self, connection: ConnectionId, peer: Option<NodeName>, channel: Option<Term>) {
@@ -132,7 +199,7 @@ impl ErlangNode {
     fn on_frame_of_connector(&mut self, id: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
         match (parts[0].as_atom().unwrap(), parts.len()) {
             ("hello", 3) => {
-                let state = self.members.to_term();
+                let state = self.state();
                 send(
                     id,
                     &Term::tuple([Term::atom("state"), Term::atom("undefined"), state]),
@@ -144,7 +211,13 @@ impl ErlangNode {
                 let pong = [Term::atom("pong"), me, parts[2].clone(), parts[3].clone()];
                 send(id, &Term::tuple(pong), outbox);
             }
-            ("forward_message", 3) => self.on_gossip(&parts[2], outbox),
+            ("forward_message", 3) => match Incoming::from_term(Term::tuple(parts)) {
+                Ok(Incoming::Forward { message, .. }) if is_gossip(&message) => {
+                    self.on_gossip(&message, outbox);
+                }
+                Ok(Incoming::Forward { to, message, .. }) => self.processes.on_message(to, message),
+                other => panic!("{other:?}"),
+            },
             other => panic!("delivers nothing more after {other:?}"),
         }
     }
@@ -159,19 +232,24 @@ impl ErlangNode {
         }
     }
 
+    /// The membership, without the mark of this library.
+    fn state(&self) -> Term {
+        let mut parts = self.members.to_term().as_tuple().unwrap().to_vec();
+        parts[1] = Term::text("an actor");
+        Term::tuple(parts)
+    }
+
     /// Tells every member the whole state, over any connection to it.
-    fn gossip(&mut self, outbox: &mut Outbox) {
-        let content = Term::tuple([self.spec.term().clone(), self.members.to_term()]);
+    fn gossip(&self, outbox: &mut Outbox) {
+        self.gossip_to(&Vec::from_iter(self.members().cloned()), outbox);
+    }
+
+    fn gossip_to(&self, members: &[Arc<NodeSpec>], outbox: &mut Outbox) {
+        let content = Term::tuple([self.spec.term().clone(), self.state()]);
         let content = Term::tuple([Term::atom("membership_strategy"), content]);
         let frame = message::forward(&message::name(message::MANAGER), content).unwrap();
-        for member in self.members.members() {
-            let mut links = self.links.iter();
-            let to_member = |(id, link): &(&ConnectionId, &Link)| {
-                id.is_dialled() && link.ready && link.peer.as_ref() == Some(member.name())
-            };
-            if let Some((id, _)) = links.find(to_member) {
-                send(*id, &frame, outbox);
-            }
+        for id in members.iter().filter_map(|member| self.link_to(member.name(), None)) {
+            send(id, &frame, outbox);
         }
     }
 
@@ -230,17 +308,12 @@ impl ErlangNode {
 /// The description of a node with the two channels that every Erlang node has.
 pub(super) fn erlang_spec(name: &str, port: u16) -> Arc<NodeSpec> {
     let address = core::net::SocketAddr::from(([127, 0, 0, 1], port));
-    let Term::Map(mut map) = NodeSpec::new(name, [address].into()).unwrap().term().clone() else {
-        panic!("no map");
-    };
-    let Some(Term::Map(channels)) = map.get_atom("channels") else {
-        panic!("no channels");
-    };
-    let mut channels = channels.clone();
-    let options = channels.get_atom("undefined").unwrap().clone();
-    channels.insert(Term::atom("partisan_membership"), options);
-    map.insert(Term::atom("channels"), Term::Map(channels));
-    Arc::new(NodeSpec::from_term(Term::Map(map)).unwrap())
+    let spec = NodeSpec::new(name, [address].into()).unwrap();
+    Arc::new(spec.with_channels(&[Channel::new("partisan_membership")]).unwrap())
+}
+
+fn is_gossip(message: &Term) -> bool {
+    message.as_tuple().is_some_and(|parts| parts[0].as_atom() == Some("membership_strategy"))
 }
 
 fn send(connection: ConnectionId, term: &Term, outbox: &mut Outbox) {

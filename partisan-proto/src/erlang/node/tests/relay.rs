@@ -72,7 +72,7 @@ fn a_relayed_message_takes_one_way_or_ends() {
     bob.command(Command::Register("sink".into()));
     assert_eq!(delivered(&bob.hear_relayed(alice, "bob@127.0.0.1", hello, 0)).to, "sink");
     // Erlang nodes crash on other frames.
-    assert!(bob.hear_relayed(alice, "carol@127.0.0.1", Term::atom("wrong"), 3).is_empty());
+    assert!(sent(&bob.hear_relayed(alice, "carol@127.0.0.1", Term::atom("wrong"), 3)).is_empty());
     assert_eq!(bob.node.counters().ignored, 1);
 }
 
@@ -126,7 +126,8 @@ fn a_broadcast_is_passed_on_once() {
     assert_eq!(passed[0].0, carol.1);
     let expected = "{broadcast,1,hello,h,3,'alice@127.0.0.1','bob@127.0.0.1'}";
     assert!(passed[0].1.contains(expected), "{passed:?}");
-    assert!(bob.hear_term(carol.0, &broadcast(1)).is_empty());
+    let again = carried(&bob.hear_term(carol.0, &broadcast(1)));
+    assert_eq!(again, [(carol.1, frame("pt_prune").text)]);
     bob.command(Command::Register(BROADCAST_NAME.into()));
     let both = bob.hear_term(alice.0, &broadcast(2));
     assert_eq!((both.len(), carried(&both).len()), (2, 1), "{both:?}");

@@ -355,7 +355,7 @@ impl Membership for HyParView {
             Some(message) if from.is_none_or(|from| from == message.sender()) => message,
             None if is_gossip(message) => return Err(MembershipError::FullMesh),
             _ => {
-                cx.counters.ignored += 1;
+                cx.change(Change::Unknown(from.cloned(), message.clone()));
                 return Ok(());
             }
         };

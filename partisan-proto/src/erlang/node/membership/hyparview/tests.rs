@@ -57,7 +57,6 @@ impl Bob {
             config: &self.config,
             peers: &OrderedMap::new(),
             random: &mut self.random,
-            counters: &mut Default::default(),
             changes: Vec::new(),
         };
         question(&mut self.membership, &mut cx);
@@ -193,11 +192,12 @@ fn the_views_have_bounds_and_never_share_a_node() {
 #[test]
 fn forged_messages_are_ignored() {
     let mut bob = Bob::among(2);
+    let is_dropped = |done: &[String]| matches!(done, [one] if one.starts_with("Unknown("));
     let alice = NodeName::new("alice@127.0.0.1").unwrap();
     // Another node says that it is alice.
     let foreign = Writer::new(spec(9), 1).join();
     let done = bob.does(|membership, cx| membership.on_message(cx, Some(&alice), &foreign));
-    assert!(done.is_empty(), "{done:?}");
+    assert!(is_dropped(&done), "{done:?}");
     // A description that would crash Erlang nodes is never passed on.
     let Term::Tuple(parts) = recorded("hv_shuffle") else {
         panic!("no tuple");

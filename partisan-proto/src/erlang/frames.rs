@@ -1,0 +1,85 @@
+//! Cuts the bytes of a connection into frames, and skips those that are too long.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::interface::Event;
+use super::message::take_frame;
+use super::term::{FORMAT, FRONT};
+use crate::types::ConnectionId;
+
+/// Turns the bytes that arrive on one connection into events.
+#[derive(Debug)]
+pub struct FrameReader {
+    connection: ConnectionId,
+    /// How many bytes of a skipped frame are still to come.
+    skipping: usize,
+}
+
+impl FrameReader {
+    /// The reader of a connection on which nothing has arrived yet.
+    #[must_use]
+    pub const fn new(connection: ConnectionId) -> Self {
+        Self { connection, skipping: 0 }
+    }
+
+    /// Takes the next [`Event::Received`] or [`Event::Skipped`] off the received bytes. Returns `None`
+    /// if it needs more bytes. [`Node::max_frame`](super::Node::max_frame) is the limit.
+    ///
+    /// A skipped frame takes no memory beyond its first bytes.
+    pub fn take(&mut self, received: &mut BytesMut, limit: usize) -> Option<Event> {
+        let skipped = self.skipping.min(received.len());
+        received.advance(skipped);
+        self.skipping -= skipped;
+        let connection = self.connection;
+        if let Ok(frame) = take_frame(received, limit) {
+            return frame.map(|frame| Event::Received { connection, frame });
+        }
+        let (length, body) = received.split_first_chunk()?;
+        let length = u32::from_be_bytes(*length);
+        let wanted = FRONT.min(length as usize);
+        // Other protocols only seem to announce a long frame, and wait for an answer.
+        if *body.first()? == FORMAT && body.len() < wanted {
+            return None;
+        }
+        let front = Bytes::copy_from_slice(&body[..wanted.min(body.len())]);
+        received.advance(4);
+        self.skipping = length as usize;
+        Some(Event::Skipped { connection, length, front })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+
+    #[test]
+    fn frames_behind_a_long_one_arrive_in_chunks_of_any_size() {
+        let lengths = [100, 101, 1, 3 * FRONT, FRONT, 0, 7];
+        let frame = |length: usize| {
+            [&(length as u32).to_be_bytes(), &*alloc::vec![FORMAT; length]].concat()
+        };
+        let bytes = lengths.map(frame).concat();
+        for chunk in [1, 3, 104, 5000, bytes.len()] {
+            let mut reader = FrameReader::new(ConnectionId::accepted(1));
+            let (mut received, mut seen) = (BytesMut::new(), Vec::new());
+            for part in bytes.chunks(chunk) {
+                received.extend_from_slice(part);
+                while let Some(event) = reader.take(&mut received, 100) {
+                    seen.push(match event {
+                        Event::Received { frame, .. } => (frame.len(), None),
+                        Event::Skipped { length, front, .. } => {
+                            (length as usize, Some(front.len()))
+                        }
+                        other => panic!("{other:?}"),
+                    });
+                }
+                assert!(received.len() < 4 + FRONT);
+            }
+            let expected =
+                lengths.map(|length| (length, (length > 100).then(|| length.min(FRONT))));
+            assert_eq!(seen, expected, "in chunks of {chunk}");
+        }
+    }
+}
