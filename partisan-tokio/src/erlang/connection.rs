@@ -150,13 +150,19 @@ async fn run(
         return;
     };
     match secured {
-        Ok((stream, binding)) => {
-            let _ = around.inputs.send(Input::Encrypted(id, binding.0)).await;
+        Ok((stream, session)) => {
+            let _ = around.inputs.send(Input::Encrypted(id, session.binding.0)).await;
             let (from, to) = tokio::io::split(stream);
-            tokio::join!(
-                read(id, from, max_frame, &around),
-                write(id, to, frames, &queue, &around)
-            );
+            let reading = read(id, from, max_frame, &around);
+            let writing = write(id, to, frames, &queue, &around);
+            tokio::select! {
+                biased;
+                // Erlang nodes cannot show a renewed certificate, except on a new connection.
+                error = session.until_invalid(None, drop) => {
+                    let _ = around.inputs.send(Input::Closed(id, error.into())).await;
+                }
+                _ = async { tokio::join!(reading, writing) } => {}
+            }
         }
         Err(error) => {
             tracing::warn!(%error, "a connection of the Erlang cluster could not be encrypted");

@@ -72,6 +72,26 @@ async fn a_stranger_is_refused_and_learns_why() {
 }
 
 #[tokio::test]
+async fn connections_end_when_their_authority_is_dropped() {
+    let folder = TempDir::new().unwrap();
+    let trusted = folder.path().join("authority.pem");
+    let old = files(folder.path(), &authority(&trusted));
+    let a = start_with("a", old.clone().authority(&trusted)).await;
+    let b = start_with("b", old).await;
+    b.sync_join(a.address(), DEADLINE).await.unwrap();
+    form(&[&a, &b]).await;
+    files(folder.path(), &authority(&trusted));
+    // The node reads its files again at this interval.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(5)).await;
+    tokio::time::resume();
+    let mut events = a.events();
+    let down = NodeEvent::Notification(Notification::NodeDown(b.name().clone()));
+    let ended = async { while a.is_connected(b.name()) && events.next().await.unwrap() != down {} };
+    tokio::time::timeout(DEADLINE, ended).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_file_that_cannot_be_used_is_named() {
     let folder = TempDir::new().unwrap();
     let missing = TlsFiles::new(folder.path().join("missing.pem"), folder.path().join("node.key"));
