@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
-use super::stamp::{Before, Stamp, age};
+use super::stamp::{Before, Date, Stamp, lifetime};
+use crate::config::DeliveryConfig;
 use crate::interface::Context;
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
@@ -27,12 +28,10 @@ pub(super) struct Waiting {
 impl Waiting {
     /// Whether the headers show that `earlier` precedes this message, at the receiver `me`.
     fn follows(&self, earlier: &Self, me: Instance) -> bool {
-        let CausalHeader { number, after, elsewhere, .. } = &self.header;
-        let covers =
-            |it: &Dependency| it.origin == earlier.from && it.number >= earlier.header.number;
-        (earlier.from == self.from && earlier.header.number < *number)
-            || after.iter().any(covers)
-            || elsewhere.iter().any(|expired| expired.to == me && covers(&expired.message))
+        let number = earlier.header.number;
+        let covers = |it: Dependency| it.origin == earlier.from && it.number >= number;
+        (earlier.from == self.from && number < self.header.number)
+            || predecessors(&self.header, me).any(covers)
     }
 }
 
@@ -40,7 +39,7 @@ impl Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Dated {
     number: u64,
-    at: Instant,
+    at: Date,
 }
 
 /// The state of one label.
@@ -50,6 +49,9 @@ pub(super) struct Causal {
     sent: u64,
     /// The last message of each origin that was delivered here.
     delivered: OrderedMap<Instance, Dated>,
+    /// The last message of each origin that was missing when a later one was delivered. It and the
+    /// earlier ones of its origin have lost their place in the order.
+    passed: OrderedMap<Instance, Dated>,
     /// The causal barrier: for each receiver and origin, the last message that precedes the next
     /// message of this node and is not known to be delivered.
     barrier: OrderedMap<(Instance, Instance), Dated>,
@@ -93,7 +95,7 @@ impl Causal {
         if stamp.after().any(|before| before.message.origin != from) {
             self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == from);
         }
-        self.barrier.insert((to, from), Dated { number: self.sent, at: now });
+        self.barrier.insert((to, from), Dated { number: self.sent, at: Date::of(now) });
         stamp
     }
 
@@ -122,14 +124,22 @@ impl Causal {
     }
 
     /// Notes that a message of this node failed. The messages that it replaced return to the
-    /// barrier, with their own dates, so that they become old.
-    pub(super) fn failed(&mut self, stamp: &Stamp) {
-        let key = (stamp.to, stamp.from);
-        if self.barrier.get(&key).is_some_and(|dated| dated.number == stamp.number) {
-            self.barrier.remove(&key);
-            for Before { message, at } in stamp.after() {
-                self.learn(stamp.to, message.origin, Dated { number: message.number, at });
-            }
+    /// barrier, with their own dates, so that they become old. It stays there itself as an expired
+    /// one, because its receiver may still get it and must not deliver it after its successors.
+    pub(super) fn failed(&mut self, now: Instant, config: &DeliveryConfig, stamp: &Stamp) {
+        let (key, number) = ((stamp.to, stamp.from), stamp.number);
+        let Some(own) = self.barrier.get(&key).copied().filter(|own| own.number == number) else {
+            return;
+        };
+        self.barrier.remove(&key);
+        for Before { message, at } in stamp.after() {
+            self.learn(stamp.to, message.origin, Dated { number: message.number, at });
+        }
+        // An expired message stands for the earlier ones of this node, so they must be over, too.
+        let is_over = |earlier: &Dated| earlier.at.plus(config.expire_after) <= now;
+        if self.barrier.get(&key).is_none_or(is_over) {
+            let at = own.at.min(Date::before(now, lifetime(config)));
+            self.barrier.insert(key, Dated { number, at });
         }
     }
 
@@ -144,7 +154,7 @@ impl Causal {
         for ((to, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
             let limit = MAX_DEPENDENCIES;
-            let full = past.push(Elsewhere { to: *to, message, age: age(now, dated.at) }).is_err();
+            let full = past.push(Elsewhere { to: *to, message, age: dated.at.age(now) }).is_err();
             if full {
                 return Err(CommandError::TooManyDependencies { limit });
             }
@@ -157,7 +167,7 @@ impl Causal {
     pub(super) fn recall(&mut self, now: Instant, me: Instance, past: &[Elsewhere]) {
         for Elsewhere { to, message, age } in past.iter().copied() {
             if to.node != me.node {
-                let at = back(now, Duration::from_millis(age.into()));
+                let at = Date::before(now, Duration::from_millis(age.into()));
                 self.learn(to, message.origin, Dated { number: message.number, at });
             }
         }
@@ -239,8 +249,7 @@ impl Causal {
     /// Whether a message for this node was delivered, or neither it nor any message that it stands
     /// for can still arrive.
     fn is_over(&self, cx: &Context<'_>, before: Dependency, since: Instant) -> bool {
-        let Dependency { origin, number } = before;
-        let delivered = self.delivered.get(&origin).is_some_and(|last| last.number >= number);
+        let origin = before.origin;
         // A later incarnation of the sender has connected, so nothing more comes from this one. But
         // the lost message may stand for messages of other nodes, which they retransmit until
         // `expire_after`.
@@ -251,7 +260,30 @@ impl Causal {
             let peer = cx.routes.peer(origin.node);
             peer.is_some_and(|peer| peer.instance.incarnation > origin.incarnation)
         };
-        delivered || origin == cx.me.instance || later()
+        !self.is_missing(before) || origin == cx.me.instance || later()
+    }
+
+    /// Whether a message for this node was neither delivered nor passed.
+    fn is_missing(&self, message: Dependency) -> bool {
+        !reaches(&self.delivered, message) && !self.has_passed(message)
+    }
+
+    /// Whether a successor of this message was delivered without it.
+    pub(super) fn has_passed(&self, message: Dependency) -> bool {
+        reaches(&self.passed, message)
+    }
+
+    /// Takes out the next waiting message that may precede `next` although no header says so.
+    /// Headers leave out old messages, and those that a lost one stands for. A sender that has not
+    /// given such a message up retransmits it.
+    pub(super) fn next_overtaken(&mut self, cx: &Context<'_>, next: &Waiting) -> Option<Waiting> {
+        self.waiting.front()?;
+        let me = cx.me.instance;
+        let follows_a_loss = expired(&next.header, me).any(|before| self.is_missing(before));
+        let span = if follows_a_loss { Duration::ZERO } else { cx.config.delivery.expire_after };
+        let mut earlier = self.waiting.iter().take_while(|one| one.since + span < next.since);
+        let place = earlier.position(|one| !one.follows(next, me))?;
+        self.waiting.remove(place)
     }
 
     /// Notes a delivered message whose header arrived at `dated`. The messages that precede it also
@@ -264,14 +296,18 @@ impl Causal {
         dated: Instant,
     ) {
         let (now, me, number) = (cx.now, cx.me.instance, header.number);
-        let last = self.delivered.entry(from).or_insert(Dated { number, at: now });
-        (last.number, last.at) = (last.number.max(number), now);
+        raise(&mut self.delivered, Dependency { origin: from, number }, now);
+        for before in predecessors(header, me) {
+            if self.is_missing(before) {
+                raise(&mut self.passed, before, now);
+            }
+        }
         for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
             // This node knows best which of its own messages can still arrive.
             if to == me || message.origin == me || Bug::ForgetsCausalPast.is_planted() {
                 continue;
             }
-            let at = back(dated, Duration::from_millis(age.into()));
+            let at = Date::before(dated, Duration::from_millis(age.into()));
             self.learn(to, message.origin, Dated { number: message.number, at });
         }
     }
@@ -279,9 +315,10 @@ impl Causal {
     /// Removes entries that are older than any message that can still arrive.
     pub(super) fn forget_old(&mut self, now: Instant, patience: Duration) {
         self.tidied = now;
-        self.barrier.retain(|_, dated| dated.at + patience > now);
+        self.barrier.retain(|_, dated| dated.at.plus(patience) > now);
         // Waiting messages may need these entries for longer than the barrier does.
-        self.delivered.retain(|_, dated| dated.at + 2 * patience > now);
+        self.delivered.retain(|_, dated| dated.at.plus(2 * patience) > now);
+        self.passed.retain(|_, dated| dated.at.plus(2 * patience) > now);
     }
 
     /// When this label needs attention next: a message has waited long enough, or entries may be
@@ -308,8 +345,23 @@ impl Causal {
     }
 }
 
-/// The time `span` ago.
-fn back(now: Instant, span: Duration) -> Instant {
-    let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
-    Instant::from_nanos(now.as_nanos().saturating_sub(nanos))
+/// The messages for `me` that a header names: those to wait for, and the expired ones.
+fn predecessors(header: &CausalHeader, me: Instance) -> impl Iterator<Item = Dependency> {
+    header.after.iter().copied().chain(expired(header, me))
+}
+
+fn expired(header: &CausalHeader, me: Instance) -> impl Iterator<Item = Dependency> {
+    header.elsewhere.iter().filter(move |one| one.to == me).map(|one| one.message)
+}
+
+/// Whether `last` has this message or a later one of its origin.
+fn reaches(last: &OrderedMap<Instance, Dated>, message: Dependency) -> bool {
+    last.get(&message.origin).is_some_and(|last| last.number >= message.number)
+}
+
+/// Makes a message the last one of its origin, unless `last` has a later one.
+fn raise(last: &mut OrderedMap<Instance, Dated>, message: Dependency, now: Instant) {
+    let (number, at) = (message.number, Date::of(now));
+    let last = last.entry(message.origin).or_insert(Dated { number, at });
+    *last = Dated { number: last.number.max(number), at };
 }

@@ -34,6 +34,8 @@
 //! after `delivery.expire_after`, which all nodes must therefore have in common. In both cases the
 //! message that waits is transmitted again at once. If its sender has ended or given up, too, it
 //! waits for `delivery.causal_patience`. Messages that waited are delivered in their causal order.
+//! A failed message is delivered in its place or not at all: headers go on naming it as expired,
+//! and the receiver drops it once it has delivered a message that may follow it.
 //!
 //! **Restarts.** An acknowledged message is delivered once for each start of its receiver. Only the
 //! application knows whether it had processed a message before it died, so a message that was not
@@ -151,8 +153,8 @@ pub struct DeliveryCounters {
     /// no room for that. Their senders retransmit them, or are told. Also relayed messages of an
     /// earlier incarnation of their sender.
     pub refused: u64,
-    /// Ordered and causal messages that arrived after a later one of their order. Their sender had given them
-    /// up, so they are not delivered.
+    /// Ordered and causal messages that a later one of their order has overtaken. They are not
+    /// delivered, and not acknowledged.
     pub overtaken: u64,
     /// Causal messages with a label that is not configured here.
     pub unknown_label: u64,

@@ -16,7 +16,7 @@ use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
 use crate::types::planted::Bug;
 use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
 use crate::wire::{
-    Acknowledgement, CausalHeader, ControlMessage, Destination, InOrder, RelayedFrame,
+    Acknowledgement, CausalHeader, ControlMessage, Dependency, Destination, InOrder, RelayedFrame,
     ReliableHeader,
 };
 
@@ -289,11 +289,30 @@ impl Deliveries {
     }
 
     fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Waiting) {
+        let (label, number) = (waiting.header.label, waiting.header.number);
+        let message = Dependency { origin: waiting.from, number };
+        if self.labels.get(&label).is_some_and(|causal| causal.has_passed(message)) {
+            return self.drop_overtaken(&waiting);
+        }
+        while let Some(causal) = self.labels.get_mut(&label)
+            && let Some(overtaken) = causal.next_overtaken(cx, &waiting)
+        {
+            self.drop_overtaken(&overtaken);
+        }
         let Waiting { from, sequence, header, arrival, dated, .. } = waiting;
         if self.deliver(cx, from, sequence, arrival)
-            && let Some(causal) = self.labels.get_mut(&header.label)
+            && let Some(causal) = self.labels.get_mut(&label)
         {
             causal.deliver(cx, from, &header, dated);
+        }
+    }
+
+    /// Drops a causal message that has lost its place in the order, without acknowledging it.
+    fn drop_overtaken(&mut self, waiting: &Waiting) {
+        self.counters.overtaken += 1;
+        let incoming = self.incoming.get_mut(&waiting.from.node);
+        if let Some(incoming) = incoming.filter(|incoming| incoming.from() == waiting.from) {
+            incoming.dropped(waiting.sequence);
         }
     }
 

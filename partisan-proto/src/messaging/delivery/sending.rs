@@ -265,7 +265,7 @@ impl Deliveries {
                 {
                     match error {
                         None => causal.delivered_to(stamp.to, stamp.from, stamp.number),
-                        Some(_) => causal.failed(stamp),
+                        Some(_) => causal.failed(cx.now, &cx.config.delivery, stamp),
                     }
                 }
                 cx.reply(message.ticket, error.cloned().map_or(Ok(Answer::Acknowledged), Err));

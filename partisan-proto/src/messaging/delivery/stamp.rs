@@ -65,7 +65,7 @@ impl Stamp {
             return false;
         }
         let own = self.after().filter(|before| before.message != failed.message());
-        let inherited = failed.after().filter(|before| before.at + patience > now);
+        let inherited = failed.after().filter(|before| before.at.plus(patience) > now);
         let mut all: Vec<Before> = own.chain(inherited).collect();
         // The last message of an origin stands for its earlier ones.
         all.sort_unstable_by_key(|before| core::cmp::Reverse(before.message));
@@ -99,7 +99,7 @@ impl Stamp {
         let elsewhere = elsewhere.map(|(to, Before { message, at })| Elsewhere {
             to,
             message,
-            age: age(now, at),
+            age: at.age(now),
         });
         CausalHeader { label, number, after, elsewhere: Bounded::from_first(elsewhere) }
     }
@@ -109,15 +109,20 @@ impl Stamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Before {
     pub(super) message: Dependency,
-    pub(super) at: Instant,
+    pub(super) at: Date,
 }
 
 impl Before {
-    /// When the senders of this message and of all that it stands for have given up. A sixteenth is
-    /// added for the last transmission, and for clocks that run at different rates.
+    /// When the senders of this message and of all that it stands for have given up.
     fn expires(&self, config: &DeliveryConfig) -> Instant {
-        self.at + config.expire_after + config.expire_after / 16
+        self.at.plus(lifetime(config))
     }
+}
+
+/// How long a message can arrive after it was sent. A sixteenth is added for the last transmission,
+/// and for clocks that run at different rates.
+pub(super) fn lifetime(config: &DeliveryConfig) -> Duration {
+    config.expire_after + config.expire_after / 16
 }
 
 /// Earlier messages to the same receiver, and to others.
@@ -127,7 +132,35 @@ struct Dependencies {
     elsewhere: Vec<(Instance, Before)>,
 }
 
-/// The time since `at`, in milliseconds.
-pub(super) fn age(now: Instant, at: Instant) -> u32 {
-    u32::try_from(now.since(at).as_millis()).unwrap_or(u32::MAX)
+/// When a message was sent, in nanoseconds. Unlike an [`Instant`], it can lie before the start of
+/// this node's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Date(i64);
+
+impl Date {
+    pub(super) fn of(at: Instant) -> Self {
+        Self(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX))
+    }
+
+    /// The date `span` before `now`.
+    pub(super) fn before(now: Instant, span: Duration) -> Self {
+        Self(Self::of(now).0 - i64::try_from(span.as_nanos()).unwrap_or(i64::MAX))
+    }
+
+    /// The instant `span` after this date, or the start of the clock if that is later.
+    pub(super) fn plus(self, span: Duration) -> Instant {
+        match u64::try_from(self.0) {
+            Ok(nanos) => Instant::from_nanos(nanos) + span,
+            Err(_) => {
+                let lead = Duration::from_nanos(self.0.unsigned_abs());
+                Instant::from_nanos(0) + span.saturating_sub(lead)
+            }
+        }
+    }
+
+    /// The time since this date, in milliseconds.
+    pub(super) fn age(self, now: Instant) -> u32 {
+        let millis = Self::of(now).0.saturating_sub(self.0).max(0) / 1_000_000;
+        u32::try_from(millis).unwrap_or(u32::MAX)
+    }
 }

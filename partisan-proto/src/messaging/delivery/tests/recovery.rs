@@ -131,3 +131,50 @@ fn a_message_that_waits_shares_no_memory_with_the_read_buffer() {
         assert!(buffer.is_unique());
     }
 }
+
+/// Node 2 learns of the failure of a message for node 1, and then sends to node 1.
+fn send_after_a_failure(net: &mut Net) {
+    say(net, 0, 2, 7);
+    net.settle();
+    say(net, 2, 1, 8);
+    net.settle();
+}
+
+#[test]
+fn a_failed_message_is_not_delivered_after_a_successor_from_another_node() {
+    let mut net = cluster(3);
+    let short = SendReliable { expires: Some(SECOND / 2), ..causal(&net, 1, 1) };
+    send(&mut net, 0, short);
+    net.hold(1);
+    let late = net.take_held();
+    net.run_for(SECOND);
+    send_after_a_failure(&mut net);
+    assert_eq!(delivered(&mut net, 1), [8], "nothing waits for the failed one");
+    net.release(late);
+    net.run_for(SECOND);
+    assert_eq!(delivered(&mut net, 1), [0; 0]);
+}
+
+#[test]
+fn a_failed_message_that_waits_is_delivered_in_its_place_or_never() {
+    for (seconds, expected) in [(70, [3, 8].as_slice()), (119, &[8])] {
+        let mut config = config();
+        config.connections.keep_alive.enabled = false;
+        let mut net = cluster_of(4, &config);
+        net.mute = vec![1];
+        say(&mut net, 3, 1, 1);
+        say(&mut net, 3, 0, 2);
+        net.settle();
+        net.crash(3);
+        say(&mut net, 0, 1, 3);
+        // The message arrives late, so it still waits when headers no longer name it.
+        net.run_for(20 * SECOND);
+        net.mute.clear();
+        net.run_for(seconds * SECOND);
+        // This removes the old entries from the barrier.
+        net.command(0, Command::CausalPast(LabelId::of(&label())));
+        send_after_a_failure(&mut net);
+        net.run_for(300 * SECOND);
+        assert_eq!(delivered(&mut net, 1), expected, "after {seconds} s");
+    }
+}
