@@ -57,8 +57,9 @@ pub struct BroadcastConfig {
     /// messages shape the tree. Default 7 (from the experiments of the paper).
     pub optimize_threshold: u8,
     /// Up to this number of neighbors, a node uses all of them for broadcasts. With more neighbors,
-    /// it chooses half of this number, and also uses the neighbors that chose it. So broadcasts in
-    /// a large full mesh cost no more than in a partial view. At least 4. Default 16.
+    /// a node of a full mesh chooses half of this number, and also uses the neighbors that chose
+    /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
+    /// use all neighbors. At least 4. Default 16.
     pub max_links: usize,
     /// The greatest number of missing messages that a node remembers. It forgets further ones and
     /// gets them by an exchange. Default 8,192.

@@ -168,7 +168,8 @@ fn unsound_links(node: &Node) -> Option<String> {
     if let Some(stranger) = all().find(|link| !neighbors.contains(link)) {
         return Some(format!("has a link to {stranger}, which is not a neighbor"));
     }
-    let complete = neighbors.len() <= node.config().broadcast.max_links;
+    let config = node.config();
+    let complete = !config.manager.is_full_mesh() || neighbors.len() <= config.broadcast.max_links;
     let missing = neighbors.iter().find(|node| !distinct.contains(node));
     missing.filter(|_| complete).map(|node| format!("has no link to its neighbor {node}"))
 }

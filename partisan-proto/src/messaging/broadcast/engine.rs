@@ -68,7 +68,7 @@ impl Engine {
     pub(super) fn new(cx: &Context<'_>, random: Random, congested: Vec<ConnectionId>) -> Self {
         let config = &cx.config.broadcast;
         let mut links = Links::default();
-        for node in links.choice(cx.me.instance.node, cx.neighbors, config.max_links) {
+        for node in links.choice(cx.me.instance.node, cx.neighbors, Links::most(cx.config)) {
             links.insert(node);
         }
         Self {
@@ -206,7 +206,7 @@ impl Engine {
     }
 
     fn neighbor_up(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let (me, most) = (cx.me.instance.node, cx.config.broadcast.max_links);
+        let (me, most) = (cx.me.instance.node, Links::most(cx.config));
         if self.links.wants(me, node, cx.neighbors, most) {
             self.add_link(cx, node);
         } else {
@@ -260,7 +260,7 @@ impl Engine {
             }
         }
         // With fewer neighbors, more of them can be links, perhaps all.
-        let (me, most) = (cx.me.instance.node, cx.config.broadcast.max_links);
+        let (me, most) = (cx.me.instance.node, Links::most(cx.config));
         for node in self.links.choice(me, cx.neighbors, most) {
             self.add_link(cx, node);
         }

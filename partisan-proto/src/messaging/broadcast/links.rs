@@ -5,11 +5,15 @@
 //! chooses half of `max_links` as links, and also accepts the neighbors that choose it. The choice
 //! depends on a hash of the two identifiers, so it hardly changes when other nodes come and go. The
 //! result is a random graph of about `max_links` links a node, which is almost certainly connected.
+//!
+//! In every other overlay, a neighbor may be the only way to a part of the cluster, so all
+//! neighbors are links.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::lag::Lag;
+use crate::config::Config;
 use crate::interface::Neighbors;
 use crate::types::{Duration, NodeId};
 use crate::wire::{Announcement, StableHasher};
@@ -41,6 +45,11 @@ impl Link {
 pub(super) struct Links(Vec<Link>);
 
 impl Links {
+    /// Up to how many neighbors all of them are links.
+    pub(super) fn most(config: &Config) -> usize {
+        if config.manager.is_full_mesh() { config.broadcast.max_links } else { usize::MAX }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::config;
 use super::net::{Net, ms, plumtree};
 use super::rules::mesh;
-use crate::config::OwnTrees;
+use crate::config::{ManagerConfig, OwnTrees, StaticConfig};
 use crate::interface::Change;
 use crate::types::{Bounded, CloseReason, Incarnation, Instance, NodeId};
 use crate::wire::{Heartbeat, PlumtreeMessage};
@@ -154,6 +154,18 @@ fn all_neighbors_become_links_when_few_are_left() {
     for number in left {
         assert!(is_link(&net, number), "{number} of {links:?} and {others:?}");
     }
+}
+
+#[test]
+fn broadcasts_cross_the_only_link_between_two_hubs() {
+    let mut config = config(|broadcast| broadcast.max_links = 4);
+    config.manager = ManagerConfig::Static(StaticConfig::default());
+    let mut net = Net::with(40, config);
+    let leaves = (2..40).map(|leaf| (leaf % 2, leaf));
+    net.connect_all(&leaves.chain([(0, 1)]).collect::<Vec<_>>());
+    let id = net.broadcast(2);
+    net.pass(Duration::from_secs(5));
+    assert_eq!(net.receivers(id), net.all());
 }
 
 /// A new incarnation does not use the trees of earlier ones.
