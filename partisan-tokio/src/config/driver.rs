@@ -53,7 +53,7 @@ pub struct DriverConfig {
     pub shutdown_grace: Duration,
     /// The maximum number of accepted connections that are in their handshake or are being closed.
     /// No further connection is accepted until there is room. Choose more than
-    /// `connections.max_pending`, at which the node answers further connections with a refusal.
+    /// `connections.max_pending`, at which the node closes idle connections to make room.
     /// Default 1,024.
     pub accept_backlog: usize,
     /// How long a broadcast store or a cost oracle of the application may take for one answer. The

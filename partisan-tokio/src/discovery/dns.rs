@@ -27,8 +27,8 @@ const LIFETIME_PATIENCE: Duration = Duration::from_millis(500);
 /// of a service.
 ///
 /// A host name resolves as for every other program of the machine (`getent ahosts`), unless
-/// [`Dns::resolvers`] names others. The name is looked up again when the lifetime of its records ends, but at least once in the
-/// interval of [`Dns::every`].
+/// [`Dns::resolvers`] names others. The name is looked up again when the lifetime of its records
+/// ends, but at least once in the interval of [`Dns::every`].
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
