@@ -92,7 +92,7 @@ pub(crate) enum Task {
     /// All nodes run in this process, on free ports of the loopback interface. Every statement that
     /// is printed is checked. The exit code is 0 only if all of them came true in time.
     Demo(DemoArguments),
-    /// Join a cluster of Erlang nodes with Partisan 5.0, and send and print messages.
+    /// Join a cluster of Erlang nodes with Partisan 5.0 or 6, and send and print messages.
     #[command(after_help = ERLANG_HELP)]
     Erlang(Box<ErlangArguments>),
     /// Print a new secret of 256 random bits, for all nodes of one cluster

@@ -1,5 +1,7 @@
 //! `partisan erlang`: joins a cluster of Erlang nodes, and sends and prints messages.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use partisan_tokio::NodeName;
@@ -20,6 +22,9 @@ NODE NAME TEXT  send a text to the process NAME on NODE, as in: alice sink hello
 members         list the members
 help            show this
 quit            leave the cluster and stop";
+
+/// The longest file with a key, in bytes.
+const MAX_KEY: u64 = 1 << 20;
 
 /// Runs a node until it is told to stop. It leaves the cluster then.
 pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
@@ -96,10 +101,20 @@ fn authentication(arguments: &ErlangArguments) -> Result<Option<Authentication>,
     Ok(Some(if arguments.allow_anonymous { keys.or_anonymous() } else { keys }))
 }
 
-/// The bytes of a file. A text loses the line break at its end.
+/// The bytes of a file. A text loses the line break at its end. Errors do not repeat the path, since
+/// people write the key itself in its place.
 fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
-    let failed = |error| Failure::usage(format!("cannot read {}: {error}", file.display()));
-    Ok(match String::from_utf8(std::fs::read(file).map_err(failed)?) {
+    let failed = |why: String| {
+        Failure::usage(format!(
+            "a file of `--secret-file` or `--keyring-file` cannot be used: {why}"
+        ))
+    };
+    let mut bytes = Vec::new();
+    let read = File::open(file).and_then(|file| file.take(MAX_KEY + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| failed(error.to_string()))? as u64 > MAX_KEY {
+        return Err(failed("it has more than 1 MiB; is it the right file?".into()));
+    }
+    Ok(match String::from_utf8(bytes) {
         Ok(text) => text.trim_end_matches(['\r', '\n']).into(),
         Err(binary) => binary.into_bytes(),
     })
@@ -263,6 +278,8 @@ mod tests {
         let options = ["--keyring-file", &binary, "--keyring-file", &text, "--allow-anonymous"];
         assert_eq!(keys(&options), Some(ring.or_anonymous()));
         assert!(read(&["--secret-file", &file("short", b"short")]).is_none());
+        assert!(read(&["--secret-file", &file("long", &vec![b'k'; (1 << 20) + 1])]).is_none());
+        assert!(!format!("{:?}", read_key(Path::new("hush hush, not a word"))).contains("hush"));
         assert!(read(&["--secret-file", &text, "--keyring-file", &text]).is_none());
     }
 }
