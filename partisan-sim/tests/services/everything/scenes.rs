@@ -102,9 +102,12 @@ pub(super) async fn busy_async_server(ledger: &Ledger, node: &Node, peer: &Node)
     pass(2 * SECOND).await;
     let count = count.load(Relaxed);
     ledger.check("async servers: no cast is dropped", count == 1100, || format!("{count} of 1100"));
-    let answered = server.call(&40).await;
-    ledger
-        .check("async servers: many calls at once", answered == Ok(40), || format!("{answered:?}"));
+    // HyParView may have replaced the neighbor meanwhile, and calls need a session.
+    if ledger.plan.is_mesh || node.neighbors().iter().any(|other| other.node == peer.id()) {
+        let answered = server.call(&40).await;
+        let promise = "async servers: many calls at once";
+        ledger.check(promise, answered == Ok(40), || format!("{answered:?}"));
+    }
     Ok(())
 }
 
