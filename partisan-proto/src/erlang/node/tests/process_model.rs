@@ -113,8 +113,8 @@ impl Processes {
         if self.running.remove(pid).is_some() {
             self.results.insert(pid.clone(), result);
         }
-        let ended = self.watched.extract_if(.., |_, (_, target)| target == pid);
-        for (monitor, (watcher, target)) in Vec::from_iter(ended) {
+        let ended = take_all(&mut self.watched, |_, (_, target)| target == pid);
+        for (monitor, (watcher, target)) in ended {
             let [tag, kind, reason] = ["DOWN", "process", "ended"].map(Term::atom);
             let down =
                 Term::tuple([tag, monitor.to_term(), kind, self.own(target).to_term(), reason]);
@@ -135,8 +135,8 @@ impl Processes {
         let is_lost = |bound: &str| channel.is_none_or(|channel| channel == bound);
         self.watched.retain(|_, (watcher, _)| watcher.node != *node || !is_lost(DEFAULT_CHANNEL));
         let lost =
-            self.watching.extract_if(.., |it, (_, bound)| it.node == *node && is_lost(bound));
-        for (_, (pid, _)) in Vec::from_iter(lost) {
+            take_all(&mut self.watching, |it, (_, bound)| it.node == *node && is_lost(bound));
+        for (_, (pid, _)) in lost {
             self.end(&pid, "{'DOWN',noconnection}".into());
         }
     }
@@ -199,8 +199,8 @@ impl Processes {
             panic!("{answer}");
         };
         if tag.as_atom() != Some("r0") {
-            let own = self.watching.extract_if(.., |_, (watcher, _)| *watcher == pid);
-            for (monitor, _) in Vec::from_iter(own) {
+            let own = take_all(&mut self.watching, |_, (watcher, _)| *watcher == pid);
+            for (monitor, _) in own {
                 let request = [Term::atom("demonitor"), monitor.to_term(), Term::list([])];
                 self.ask_monitor(&pid, &monitor.node, Term::tuple(request));
             }
@@ -250,7 +250,7 @@ impl Processes {
     /// What happens every second.
     pub(super) fn tick(&mut self) {
         self.asking.values_mut().for_each(|seconds| *seconds += 1);
-        for (pid, _) in Vec::from_iter(self.asking.extract_if(.., |_, seconds| *seconds > 5)) {
+        for (pid, _) in take_all(&mut self.asking, |_, seconds| *seconds > 5) {
             self.end(&pid, "{'DOWN',noconnection}".into());
         }
         for (node, frame) in self.unacknowledged.values() {
@@ -319,4 +319,12 @@ impl Processes {
             other => panic!("the process crashes after {other}"),
         }
     }
+}
+
+/// Removes the entries that fit, and returns them.
+fn take_all<K: Ord, V>(map: &mut BTreeMap<K, V>, fits: impl Fn(&K, &V) -> bool) -> BTreeMap<K, V> {
+    let all = core::mem::take(map).into_iter();
+    let (taken, left) = all.partition(|(key, value)| fits(key, value));
+    *map = left;
+    taken
 }
