@@ -108,8 +108,8 @@ impl Tree {
         if level >= LEVELS {
             return None;
         }
-        let first = index as usize * FANOUT;
-        let children = self.levels[level as usize + 1].get(first..first + FANOUT)?;
+        let first = (index as usize).checked_mul(FANOUT)?;
+        let children = self.levels[level as usize + 1].get(first..)?.get(..FANOUT)?;
         Some(Branch { level, index, children: children.try_into().ok()? })
     }
 
