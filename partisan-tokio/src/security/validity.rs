@@ -117,7 +117,7 @@ impl Session {
         end
     }
 
-    /// The certificates of a renewal, if the peer has signed it for this session with their key.
+    /// The certificates of a renewal, if the peer has signed it with their key for this connection.
     fn proven_chain(&self, trust: &Trust, renewal: &RenewedCertificate) -> Option<Chain> {
         let chain: Chain = renewal.chain.iter().map(|der| der.to_vec().into()).collect();
         let sender = match self.role {
