@@ -185,21 +185,22 @@ impl HyParView {
         from: Option<NodeId>,
     ) {
         // Only a neighbor knows the current incarnation. All other nodes pass the removal on
-        // without one, and drop the incarnation that they know.
+        // without one, and drop the incarnation that they know, unless that is over already.
         let present = self.peers.get(node).filter(|peer| peer.state == State::Active);
+        let latest = self
+            .latest_incarnation(node)
+            .filter(|&incarnation| !self.removals.covers(Instance { node, incarnation }));
         let named = match (upto, present) {
             (Incarnation::NONE, Some(peer)) => peer.incarnation,
+            // Other nodes would take a removal without an incarnation for the recent one. If that
+            // went on, it would end every later incarnation of a node that joins again at once.
+            (Incarnation::NONE, None) if self.removals.is_recent(node, cx.now) => {
+                let Some(latest) = latest.filter(|_| from.is_none()) else { return };
+                latest
+            }
             (upto, _) => upto,
         };
-        if named == Incarnation::NONE && from.is_some() && self.removals.is_recent(node, cx.now) {
-            // The news of a removal that this node has passed on already. If it went on, it would end
-            // every later incarnation of a node that joins again at once.
-            return;
-        }
-        let upto = match named {
-            Incarnation::NONE => self.latest_incarnation(node).unwrap_or(named),
-            named => named,
-        };
+        let upto = if named == Incarnation::NONE { latest.unwrap_or(named) } else { named };
         if !self.removals.note(node, upto, cx.now) {
             return;
         }

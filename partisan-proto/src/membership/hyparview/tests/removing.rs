@@ -219,6 +219,36 @@ fn a_removal_reaches_the_current_incarnation_even_if_the_remover_does_not_know_i
 }
 
 #[test]
+fn a_removal_is_passed_on_by_a_node_that_knows_only_an_incarnation_that_is_over() {
+    for is_remover in [true, false] {
+        let mut machine = with_neighbors(config(), 3);
+        machine.run(|manager, cx| {
+            manager.reserve(intro(7, INCARNATION).into());
+            manager.removals.note(id(7), Incarnation(INCARNATION), cx.now);
+        });
+        machine.now += REPEAT_PAUSE;
+        assert!(knows(&machine, 7));
+        let (output, told) = match is_remover {
+            true => (machine.command(5, Command::Remove(id(7))), 3),
+            false => (receive(&mut machine, 1, removal(7, 0)), 2),
+        };
+        let unnamed = removals(&output).into_iter().filter(|(_, _, upto)| *upto == 0);
+        assert_eq!(unnamed.count(), told, "node 7 may have joined again");
+        assert!(!knows(&machine, 7));
+    }
+}
+
+#[test]
+fn a_second_removal_within_the_pause_names_the_later_incarnation() {
+    let mut machine = with_neighbors(config(), 2);
+    receive(&mut machine, 1, removal(7, INCARNATION));
+    assert_eq!(removals(&machine.command(5, Command::Remove(id(7)))), [], "the same removal");
+    machine.up(&spec(7), INCARNATION + 1, ConnectionId::accepted(7), None);
+    let output = machine.command(6, Command::Remove(id(7)));
+    assert!(removals(&output).contains(&(1, id(7), INCARNATION + 1)));
+}
+
+#[test]
 fn the_number_of_remembered_removals_is_limited() {
     let mut machine = with_neighbors(HyParViewConfig { max_removals: 3, ..config() }, 1);
     for number in 20..26 {
