@@ -58,51 +58,47 @@
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection
 //! is delivered after the protocol has closed that connection.
 
+mod api;
 mod config;
-mod connections;
 pub mod discovery;
+mod driver;
 pub mod erlang;
 pub mod guide;
-mod messaging;
-mod node;
-mod processes;
-mod security;
+mod io;
 mod telemetry;
 mod types;
 
+pub use api::Node;
+pub use api::behaviour::{ServerGroup, ServerHandle, ServerStartError, StartOptions, StopError};
+pub use api::broadcasts::{
+    Broadcast, BroadcastHandler, Broadcasts, CostOracle, Exchange, HandlerError, Overflow,
+    ReceivedBroadcast, Registration,
+};
+pub use api::calls::{
+    CallOptions, MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
+};
+pub use api::cluster::{LocalCluster, LocalClusterBuilder};
+pub use api::events::{EventStream, NodeEvent, Subscription};
+pub use api::groups::{Group, GroupError};
+pub use api::leases::{Lease, LeaseError, Leases};
+pub use api::process::{
+    Down, Input, IntoExitReason, Monitor, NodeChange, NodeMonitor, Process, Request, SpawnOptions,
+};
+pub use api::sending::{Recipient, SendOptions};
+pub use api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
+pub use api::{behaviour, process};
 pub use config::discovery::DiscoveryConfig;
 pub use config::driver::DriverConfig;
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
 pub use config::tls::{EncryptionMode, TlsConfig};
-pub use connections::network::simulated::{NetworkEvent, SimulatedNetwork};
-pub use messaging::broadcasts::{
-    Broadcast, BroadcastHandler, Broadcasts, CostOracle, Exchange, HandlerError, Overflow,
-    ReceivedBroadcast, Registration,
-};
-pub use messaging::mailbox::{Mailbox, Message};
-pub use messaging::reliable::DeliveryHandle;
-pub use messaging::sending::{Recipient, SendOptions};
-pub use node::Node;
-pub use node::cluster::{LocalCluster, LocalClusterBuilder};
-pub use node::disk::Disk;
-pub use node::events::{EventStream, NodeEvent, Subscription};
-pub use node::shared::{NodeCounters, View};
-pub use node::store::Recovered;
-pub use processes::behaviour::{
-    ServerGroup, ServerHandle, ServerStartError, StartOptions, StopError,
-};
-pub use processes::calls::{
-    CallOptions, MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
-};
-pub use processes::groups::{Group, GroupError};
-pub use processes::leases::{Lease, LeaseError, Leases};
-pub use processes::process::{
-    Down, Input, IntoExitReason, Monitor, NodeChange, NodeMonitor, Process, Request, SpawnOptions,
-};
-pub use processes::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
-pub use processes::{behaviour, process};
-pub use security::CertificateStatus;
+pub use driver::messaging::mailbox::{Mailbox, Message};
+pub use driver::reliable::DeliveryHandle;
+pub use driver::shared::{NodeCounters, View};
+pub use io::files::disk::Disk;
+pub use io::files::store::Recovered;
+pub use io::simulated::{NetworkEvent, SimulatedNetwork};
+pub use io::tls::CertificateStatus;
 #[cfg(feature = "http")]
 pub use telemetry::http::{HttpOptions, HttpServer};
 pub use telemetry::{HealthError, ReadyGuard};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::tls::TlsConfig;
-use crate::connections::network::simulated::SimulatedNetwork;
+use crate::io::simulated::SimulatedNetwork;
 
 /// The limits of the driver. They bound every queue that it has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

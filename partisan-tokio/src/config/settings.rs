@@ -9,7 +9,7 @@ use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::file::{SettingsFile, parse, read_text};
 use crate::config::tls::TlsConfig;
-use crate::node::disk::Disk;
+use crate::io::files::disk::Disk;
 use crate::types::error::StartError;
 
 /// The settings with which a node starts. Only the name is required.

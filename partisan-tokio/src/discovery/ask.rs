@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use super::run::Progress;
 use super::{Discover, DiscoveryError, Found, MAX_FOUND};
-use crate::node::events::NodeEvent;
-use crate::node::shared::Shared;
+use crate::api::events::NodeEvent;
+use crate::driver::shared::Shared;
 use crate::types::watch;
 
 /// How long a provider may take for an answer.

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
-use crate::connections::network::resolve::resolve;
+use crate::io::network::resolve::resolve;
 
 /// How many hosts of one service are looked up at a time.
 const MAX_LOOKUPS: usize = 16;

@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::Discover;
 use super::ask::ask;
 use super::search::{Known, Search};
+use crate::api::Node;
+use crate::api::events::{EventStream, NodeEvent};
 use crate::config::discovery::DiscoveryConfig;
-use crate::node::Node;
-use crate::node::event_loop::Request;
-use crate::node::events::{EventStream, NodeEvent};
-use crate::node::shared::Shared;
+use crate::driver::event_loop::Request;
+use crate::driver::shared::Shared;
 use crate::types::error::{NodeError, StartError};
 use crate::types::watch;
 

@@ -9,7 +9,7 @@ use partisan_proto::{
 };
 use tokio::time::Instant;
 
-use crate::node::shared::View;
+use crate::driver::shared::View;
 use crate::types::error::NodeError;
 
 /// The time between two joins while the node is alone.

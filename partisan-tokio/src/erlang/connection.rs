@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::event_loop::{Deliveries, Input};
-use crate::security::{Tls, close_reason};
+use crate::io::tls::{Tls, close_reason};
 
 /// How much is read at once, and about how much is written at once.
 const CHUNK: usize = 64 << 10;
@@ -29,7 +29,7 @@ const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 
 /// What a connection needs of its surroundings.
 #[derive(Clone, Debug)]
-pub(super) struct Surroundings {
+pub(super) struct Driver {
     pub(super) inputs: mpsc::Sender<Input>,
     /// `None` if connections are not encrypted.
     pub(super) tls: Option<Arc<Tls>>,
@@ -72,7 +72,7 @@ impl Link {
         id: ConnectionId,
         stream: TcpStream,
         max_frame: usize,
-        around: &Surroundings,
+        driver: &Driver,
     ) -> Self {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "TCP_NODELAY refused");
@@ -80,7 +80,7 @@ impl Link {
         let (frames, receiver) = mpsc::unbounded_channel();
         let queue = Arc::new(Queue::default());
         let task =
-            tokio::spawn(run(id, stream, max_frame, receiver, Arc::clone(&queue), around.clone()));
+            tokio::spawn(run(id, stream, max_frame, receiver, Arc::clone(&queue), driver.clone()));
         Self { frames, queue, longest: 0, task }
     }
 
@@ -131,11 +131,11 @@ async fn run(
     max_frame: usize,
     frames: mpsc::UnboundedReceiver<Bytes>,
     queue: Arc<Queue>,
-    around: Surroundings,
+    driver: Driver,
 ) {
-    let Some(tls) = &around.tls else {
+    let Some(tls) = &driver.tls else {
         let (from, to) = stream.into_split();
-        tokio::join!(read(id, from, max_frame, &around), write(id, to, frames, &queue, &around));
+        tokio::join!(read(id, from, max_frame, &driver), write(id, to, frames, &queue, &driver));
         return;
     };
     let secured = async {
@@ -146,27 +146,27 @@ async fn run(
         tls.connect(stream, None).await
     };
     let Ok(secured) = tokio::time::timeout(TLS_TIMEOUT, secured).await else {
-        let _ = around.inputs.send(Input::Closed(id, CloseReason::HandshakeTimeout)).await;
+        let _ = driver.inputs.send(Input::Closed(id, CloseReason::HandshakeTimeout)).await;
         return;
     };
     match secured {
         Ok((stream, session)) => {
-            let _ = around.inputs.send(Input::Encrypted(id, session.binding.0)).await;
+            let _ = driver.inputs.send(Input::Encrypted(id, session.binding.0)).await;
             let (from, to) = tokio::io::split(stream);
-            let reading = read(id, from, max_frame, &around);
-            let writing = write(id, to, frames, &queue, &around);
+            let reading = read(id, from, max_frame, &driver);
+            let writing = write(id, to, frames, &queue, &driver);
             tokio::select! {
                 biased;
                 // Erlang nodes cannot show a renewed certificate, except on a new connection.
                 error = session.until_invalid(None, drop) => {
-                    let _ = around.inputs.send(Input::Closed(id, error.into())).await;
+                    let _ = driver.inputs.send(Input::Closed(id, error.into())).await;
                 }
                 _ = async { tokio::join!(reading, writing) } => {}
             }
         }
         Err(error) => {
             tracing::warn!(%error, "a connection of the Erlang cluster could not be encrypted");
-            let _ = around.inputs.send(Input::Closed(id, close_reason(&error))).await;
+            let _ = driver.inputs.send(Input::Closed(id, close_reason(&error))).await;
         }
     }
 }
@@ -175,7 +175,7 @@ async fn read(
     id: ConnectionId,
     mut from: impl AsyncRead + Unpin,
     mut max_frame: usize,
-    around: &Surroundings,
+    driver: &Driver,
 ) {
     let (mut buffer, mut reader) = (BytesMut::new(), FrameReader::new(id));
     let reason = loop {
@@ -197,14 +197,14 @@ async fn read(
         }
         let (done, handled) = oneshot::channel();
         // An error means that the event loop has closed the connection, or has ended.
-        let _ = around.inputs.send(Input::Received(id, event, done)).await;
+        let _ = driver.inputs.send(Input::Received(id, event, done)).await;
         let Ok((deliveries, next)) = handled.await else {
             return discard(from).await;
         };
         max_frame = next;
-        deliver(deliveries, around.mailbox_patience).await;
+        deliver(deliveries, driver.mailbox_patience).await;
     };
-    let _ = around.inputs.send(Input::Closed(id, reason)).await;
+    let _ = driver.inputs.send(Input::Closed(id, reason)).await;
 }
 
 /// Reads until the peer closes its side.
@@ -234,7 +234,7 @@ async fn write(
     mut to: impl AsyncWrite + Unpin,
     mut frames: mpsc::UnboundedReceiver<Bytes>,
     queue: &Queue,
-    around: &Surroundings,
+    driver: &Driver,
 ) {
     let mut batch = Vec::new();
     while let Some(frame) = frames.recv().await {
@@ -245,14 +245,14 @@ async fn write(
             batch.extend_from_slice(&frame);
         }
         if to.write_all(&batch).await.is_err() || to.flush().await.is_err() {
-            let _ = around.inputs.send(Input::Closed(id, CloseReason::Broken)).await;
+            let _ = driver.inputs.send(Input::Closed(id, CloseReason::Broken)).await;
             return;
         }
         let left = queue.waiting.fetch_sub(batch.len(), SeqCst) - batch.len();
         batch.clear();
         batch.shrink_to(2 * CHUNK);
         if left == 0 && queue.congested.swap(false, SeqCst) {
-            let _ = around.inputs.send(Input::Drained(id)).await;
+            let _ = driver.inputs.send(Input::Drained(id)).await;
         }
     }
     let _ = to.shutdown().await;

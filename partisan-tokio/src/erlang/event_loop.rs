@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
-use super::connection::{Link, Sent, Surroundings};
+use super::connection::{Driver, Link, Sent};
 use super::error::NodeError;
 use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
@@ -104,7 +104,7 @@ pub(super) struct EventLoop {
     pub(super) node: Node,
     pub(super) outbox: Outbox,
     pub(super) settings: Settings,
-    pub(super) around: Surroundings,
+    pub(super) driver: Driver,
     pub(super) requests: Requests,
     pub(super) started: tokio::time::Instant,
     pub(super) view: watch::Sender<View>,
@@ -243,7 +243,7 @@ impl EventLoop {
     }
 
     fn link(&mut self, connection: ConnectionId, stream: TcpStream) {
-        let link = Link::start(connection, stream, self.node.max_frame(connection), &self.around);
+        let link = Link::start(connection, stream, self.node.max_frame(connection), &self.driver);
         self.state.links.insert(connection, link);
     }
 
@@ -274,7 +274,7 @@ impl EventLoop {
     fn perform_one(&mut self, action: Action) {
         match action {
             Action::Open { connection, address, timeout } => {
-                let inputs = self.around.inputs.clone();
+                let inputs = self.driver.inputs.clone();
                 let dialing = tokio::spawn(async move {
                     let result = dial(address, timeout).await;
                     let _ = inputs.send(Input::Opened(connection, result)).await;

@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 use super::error::NodeError;
 use super::mailbox::{Call, Content, Mailbox};
 use super::node::Node;
-use crate::messaging::sending::SendOptions;
-use crate::processes::behaviour::ServerHandle;
-use crate::processes::calls::RequestError;
-use crate::processes::process::Monitor;
+use crate::api::behaviour::ServerHandle;
+use crate::api::calls::RequestError;
+use crate::api::process::Monitor;
+use crate::api::sending::SendOptions;
 
 /// How many calls to one server may wait for its answers. Further ones are refused.
 const MAX_CALLS: usize = 16_384;

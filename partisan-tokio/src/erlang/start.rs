@@ -8,12 +8,12 @@ use partisan_proto::types::{Host, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{broadcast, mpsc};
 
-use super::connection::{Surroundings, deliver_all};
+use super::connection::{Driver, deliver_all};
 use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
 use super::settings::Settings;
-use crate::security;
+use crate::io::tls;
 use crate::types::watch;
 
 /// How many requests may wait for the event loop.
@@ -78,7 +78,7 @@ impl Node {
         listening: Vec<SocketAddr>,
         accept: impl FnOnce(mpsc::Sender<Input>) -> A,
     ) -> Result<Self, StartError> {
-        let tls = settings.tls.as_ref().map(security::of_erlang).transpose();
+        let tls = settings.tls.as_ref().map(tls::of_erlang).transpose();
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
         let told =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
@@ -103,11 +103,11 @@ impl Node {
         let accepting = tokio::spawn(async {
             tokio::join!(accepted, async {
                 if let Some(tls) = renewed {
-                    security::renew(tls).await;
+                    tls::renew(tls).await;
                 }
             });
         });
-        let around = Surroundings { inputs, tls, mailbox_patience: settings.mailbox_patience };
+        let driver = Driver { inputs, tls, mailbox_patience: settings.mailbox_patience };
         let started = tokio::time::Instant::now();
         let (local, waiting) = mpsc::channel(INPUTS);
         tokio::spawn(deliver_all(waiting, settings.mailbox_patience));
@@ -116,7 +116,7 @@ impl Node {
             node,
             outbox,
             settings,
-            around,
+            driver,
             requests,
             started,
             view,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use partisan_proto::Counters;
 
-use crate::node::shared::NodeCounters;
+use crate::driver::shared::NodeCounters;
 
 /// A name, its meaning and the count. Names are those of `partisan ctl counters`.
 type Counter = (&'static str, &'static str, u64);

@@ -7,7 +7,7 @@ use partisan_proto::readiness::NotReady;
 use thiserror::Error;
 
 use super::sample::{Sample, Status};
-use crate::node::Node;
+use crate::api::Node;
 
 /// Why a node is not healthy, or not ready.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 use super::counters;
 use super::sample::{Peer, Sample};
 use super::traffic::ChannelTraffic;
-use crate::messaging::mailboxes::Waiting;
+use crate::driver::messaging::mailboxes::Waiting;
 
 /// The value of the label `peer` that stands for all peers without a name of their own here. It has a
 /// space, so no node can have this name.

@@ -9,7 +9,7 @@ use partisan_proto::RoundTrips;
 
 use super::metrics::{Kind, Metric, ROUND_TRIPS, metrics as metrics_of};
 use super::sample::Sample;
-use crate::node::Node;
+use crate::api::Node;
 
 impl Node {
     /// Records all metrics of the node in the installed recorder of the crate `metrics`. Call this as

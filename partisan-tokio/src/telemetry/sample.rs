@@ -10,11 +10,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::traffic::ChannelTraffic;
-use crate::messaging::mailboxes::Waiting;
-use crate::node::Node;
-use crate::node::event_loop::Request;
-use crate::node::shared::{NodeCounters, View};
-use crate::security::CertificateStatus;
+use crate::api::Node;
+use crate::driver::event_loop::Request;
+use crate::driver::messaging::mailboxes::Waiting;
+use crate::driver::shared::{NodeCounters, View};
+use crate::io::tls::CertificateStatus;
 use crate::types::error::NodeError;
 
 /// How long the event loop may take to answer.

@@ -6,7 +6,7 @@ use partisan_proto::RoundTrips;
 
 use super::metrics::{Kind, Label, Metric, ROUND_TRIPS, metrics};
 use super::sample::Sample;
-use crate::node::Node;
+use crate::api::Node;
 
 /// How many peers have values of their own. All others share one, so that the metrics of a large
 /// cluster stay small.

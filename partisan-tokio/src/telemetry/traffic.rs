@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use partisan_proto::{ChannelId, ConnectionId, NodeId};
 
-use crate::connections::Connection;
+use crate::driver::connections::Connection;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
 
@@ -111,7 +111,7 @@ impl Drop for Counted {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::connections::{Lane, Terms};
+    use crate::driver::connections::{Lane, Terms};
 
     #[test]
     fn what_a_connection_carried_stays_counted_when_it_ends() {

@@ -50,7 +50,7 @@ impl<T> RefUnwindSafe for RwLock<T> {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::processes::process::NodeMonitor;
+    use crate::api::process::NodeMonitor;
     use crate::{Mailbox, Node, Process};
 
     const fn is_usable_after_a_panic<T: UnwindSafe + RefUnwindSafe>() {}

@@ -6,8 +6,8 @@ use std::time::Duration;
 use partisan_proto::{CloseReason, NodeId, Notification};
 use tokio::time::Instant;
 
-use crate::node::Node;
-use crate::node::events::{EventStream, NodeEvent};
+use crate::api::Node;
+use crate::api::events::{EventStream, NodeEvent};
 use crate::types::sync::Mutex;
 
 /// How many events are kept.

@@ -22,9 +22,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::connections::network::listener::bind;
-use crate::node::Node;
-use crate::node::events::NodeEvent;
+use crate::api::Node;
+use crate::api::events::NodeEvent;
+use crate::io::network::listener::bind;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use events::Recent;

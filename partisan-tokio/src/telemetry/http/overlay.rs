@@ -8,8 +8,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::state::MAX_PEERS;
-use crate::node::Node;
-use crate::processes::rpc::{BROADCAST_TREE, TreePart};
+use crate::api::Node;
+use crate::driver::rpc::{BROADCAST_TREE, TreePart};
 
 /// How long peers may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

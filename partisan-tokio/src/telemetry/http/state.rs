@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use self::concerns::{concerns, has_keys, is_missing};
 use super::events::Recent;
-use crate::messaging::mailboxes::Waiting;
-use crate::node::Node;
+use crate::api::Node;
+use crate::driver::messaging::mailboxes::Waiting;
 use crate::telemetry::counters;
 use crate::telemetry::sample::{Peer, Sample};
 use crate::telemetry::traffic::ChannelTraffic;

@@ -1,0 +1,75 @@
+//! Why a server did not start or stop.
+
+use partisan_proto::types::{CallError, Failure};
+use partisan_proto::{ExitReason, ProcessId};
+use thiserror::Error;
+
+use crate::api::calls::RequestError;
+use crate::types::error::NodeError;
+
+/// Why a server did not start. Nothing of the server is left running.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ServerStartError {
+    /// A process of this node has this name already.
+    #[error("{0:?} has this name already; use that process, or choose another name")]
+    AlreadyStarted(ProcessId),
+    /// The server's `init` decided not to start it.
+    #[error("its `init` decided not to start it")]
+    Ignored,
+    /// The server's `init` returned an error or panicked, or the process was ended while it ran.
+    #[error("it ended during its `init`: {0}")]
+    Init(ExitReason),
+    /// The server's `init` took too long, and the process was killed.
+    #[error("its `init` took too long, and it was killed; allow more time, or do less in `init`")]
+    Timeout,
+    /// The node refused to spawn the process.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The request to start could not be sent, or its answer was lost.
+    #[error(transparent)]
+    Request(RequestError),
+}
+
+/// Why a server was not stopped, or ended for another reason than the given one.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum StopError {
+    /// There is no such process (`noproc`).
+    #[error("there is no such process")]
+    NoProcess,
+    /// The server ended for another reason.
+    #[error("it ended for another reason: {0}")]
+    Ended(ExitReason),
+    /// The server did not end in time. It may still end later.
+    #[error("it did not end in time; wait, or kill it with an exit signal")]
+    Timeout,
+    /// The request to stop could not be sent, or its answer was lost.
+    #[error(transparent)]
+    Request(RequestError),
+}
+
+impl From<RequestError> for ServerStartError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Call(CallError::Timeout) => Self::Timeout,
+            RequestError::Call(CallError::Failed(Failure::Exited(reason))) => Self::Init(reason),
+            // The process was killed before it got the request.
+            RequestError::Call(CallError::Failed(Failure::NoProcess)) => {
+                Self::Init(ExitReason::Killed)
+            }
+            error => Self::Request(error),
+        }
+    }
+}
+
+impl From<RequestError> for StopError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Call(CallError::Timeout) => Self::Timeout,
+            RequestError::Call(CallError::Failed(Failure::NoProcess)) => Self::NoProcess,
+            RequestError::Call(CallError::Failed(Failure::Exited(reason))) => Self::Ended(reason),
+            error => Self::Request(error),
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Typed handles of servers.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, OnceLock};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::interface::Lane;
+use partisan_proto::processes::behaviour::{
+    Caller, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
+};
+use partisan_proto::types::write_whole;
+use partisan_proto::{ChannelId, ExitReason, ProcessId, Target};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::StopError;
+use crate::api::Node;
+use crate::api::calls::{CallOptions, RequestError, RequestHandle, decoded, log_unsent_cast};
+use crate::api::sending::SendOptions;
+use crate::driver::calls::OpenRequest;
+use crate::driver::connections;
+use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::types::error::SendError;
+use crate::types::payloads;
+
+/// A handle of a server with the protocol `P`, on this node or another one.
+///
+/// It is cheap to clone. It holds a handle of the node that makes the calls, and so keeps that node
+/// running.
+pub struct ServerHandle<P> {
+    node: Node,
+    server: ServerRef<P>,
+    /// The mailbox of a process of this node, once it was looked up.
+    mailbox: OnceLock<Arc<MailboxQueue>>,
+}
+
+impl<P: Protocol> ServerHandle<P> {
+    pub(super) const fn new(node: Node, server: ServerRef<P>) -> Self {
+        Self { node, server, mailbox: OnceLock::new() }
+    }
+
+    /// The mailbox of the server, if it runs on this node. A name may pass to another process, so it is
+    /// looked up each time.
+    #[inline]
+    fn mailbox(&self) -> Option<Cow<'_, Arc<MailboxQueue>>> {
+        if let Some(mailbox) = self.mailbox.get() {
+            return Some(Cow::Borrowed(mailbox));
+        }
+        let target = self.server.target();
+        if target.node() != self.node.id {
+            return None;
+        }
+        let mailbox = self.node.shared.mailboxes.of_process(target)?;
+        Some(match target {
+            Target::Process(_) => Cow::Borrowed(self.mailbox.get_or_init(|| mailbox)),
+            Target::Name(..) => Cow::Owned(mailbox),
+        })
+    }
+
+    /// The reference to the server, which can be sent to other nodes.
+    #[must_use]
+    pub const fn reference(&self) -> &ServerRef<P> {
+        &self.server
+    }
+
+    /// The identifier of the process, if the server is not referred to by name.
+    #[must_use]
+    pub const fn process(&self) -> Option<ProcessId> {
+        self.server.process()
+    }
+
+    /// The node that makes the calls.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The options of [`ServerHandle::call`]: a timeout of five seconds, and the lane of the
+    /// reference.
+    #[must_use]
+    pub fn options(&self) -> CallOptions {
+        CallOptions { lane: self.server.lane(), ..CallOptions::default() }
+    }
+
+    /// Makes a call and waits for the answer, at most five seconds (`gen_server:call/2`). When the
+    /// wait is canceled, the call is abandoned.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
+        self.call_with(call, self.options()).await
+    }
+
+    /// As [`ServerHandle::call`], with options for this call.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn call_with(
+        &self,
+        call: &P::Call,
+        options: impl Into<CallOptions>,
+    ) -> Result<P::Reply, RequestError> {
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let options = options.into();
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        match self.call_here(waker, payload, options.timeout) {
+            Ok(mut request) => decoded(request.answer().await?),
+            // On the heap, so that local calls do not copy it with their futures.
+            Err(payload) => Box::pin(self.ask(payload, options)).await?.answer().await,
+        }
+    }
+
+    /// Makes a call to a process of this node. Returns the request if it must take another way.
+    #[inline]
+    fn call_here(
+        &self,
+        waker: Waker,
+        call: Bytes,
+        timeout: Option<Duration>,
+    ) -> Result<OpenRequest, Bytes> {
+        match self.mailbox() {
+            Some(mailbox) if !self.node.is_behind() => {
+                self.node.call_here((&self.node.shared.own, Some(waker)), &mailbox, call, timeout)
+            }
+            _ => Err(call),
+        }
+    }
+
+    /// Sends a call. The answer can be awaited later (`gen_server:send_request/2`).
+    ///
+    /// # Errors
+    /// [`RequestError`] when the request could not be sent.
+    pub async fn send_request(
+        &self,
+        call: &P::Call,
+        options: impl Into<CallOptions>,
+    ) -> Result<RequestHandle<P::Reply>, RequestError> {
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        self.ask(payload, options.into()).await
+    }
+
+    async fn ask<R: DeserializeOwned>(
+        &self,
+        payload: Bytes,
+        options: CallOptions,
+    ) -> Result<RequestHandle<R>, RequestError> {
+        let (mailbox, from) = (self.mailbox(), (&self.node, &self.node.shared.own));
+        let to = (|| self.server.target().clone().into(), mailbox.as_deref());
+        RequestHandle::ask_known(from, to, payload, options, decoded).await
+    }
+
+    /// Sends a message without waiting for its effect (`gen_server:cast/2`). This waits only while
+    /// the queue or the mailbox is full. Errors are logged.
+    pub async fn cast(&self, cast: &P::Cast) {
+        let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
+            Ok(payload) => self.send(payload).await,
+            Err(error) => Err(SendError::Encode(error)),
+        };
+        if let Err(error) = sent {
+            log_unsent_cast(self.server.target(), &error);
+        }
+    }
+
+    async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
+        let Lane { channel, key } = self.server.lane();
+        if channel == ChannelId::DEFAULT
+            && !self.node.is_behind()
+            && let Some(mailbox) = self.mailbox()
+        {
+            match mailbox.push_local(connections::Lane::local(self.node.id, channel), payload) {
+                Ok(()) => return Ok(()),
+                Err(unsent) => payload = unsent,
+            }
+        }
+        let options = SendOptions::from_parts(channel, key, false);
+        // On the heap, so that local casts do not copy it with their futures.
+        Box::pin(self.node.send_bytes_to(self.server.target().clone(), payload, &options)).await
+    }
+
+    /// Ends the server with this reason, and waits until it has ended (`gen_server:stop/3`).
+    ///
+    /// # Errors
+    /// [`StopError`].
+    pub async fn stop(
+        &self,
+        reason: ExitReason,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<(), StopError> {
+        let options = CallOptions { timeout: timeout.into(), ..self.options() };
+        let request = SystemRequest::Stop(reason.clone());
+        match self.system_with::<()>(request, options).await.map_err(StopError::from) {
+            Err(StopError::Ended(why)) if why == reason => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Sends a request that every behaviour answers. [`SystemRequest`] says which type the answer
+    /// has.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn system<R: Term>(&self, request: SystemRequest) -> Result<R, RequestError> {
+        self.system_with(request, self.options()).await
+    }
+
+    async fn system_with<R: Term>(
+        &self,
+        request: SystemRequest,
+        options: CallOptions,
+    ) -> Result<R, RequestError> {
+        let payload = request.write().map_err(RequestError::Encode)?;
+        self.ask(payload, options).await?.answer().await
+    }
+
+    /// Makes the server handle only system requests until [`ServerHandle::resume`]
+    /// (`sys:suspend/1`).
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn suspend(&self) -> Result<(), RequestError> {
+        self.system(SystemRequest::Suspend).await
+    }
+
+    /// Ends the effect of [`ServerHandle::suspend`] (`sys:resume/1`).
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn resume(&self) -> Result<(), RequestError> {
+        self.system(SystemRequest::Resume).await
+    }
+
+    /// The status and the statistics of the server (`sys:get_status/1`, `sys:statistics/2`).
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn status(&self) -> Result<Status, RequestError> {
+        self.system(SystemRequest::Status).await
+    }
+
+    /// Reports everything that the server receives to `tracer`. `None` ends this (`sys:trace/2`).
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn trace(&self, tracer: Option<ProcessId>) -> Result<(), RequestError> {
+        self.system(SystemRequest::Trace(tracer)).await
+    }
+
+    /// The state of the server, which it returns in the postcard format (`sys:get_state/1`). `None`
+    /// if the server does not show its state.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn state<T: DeserializeOwned>(&self) -> Result<Option<T>, RequestError> {
+        let state: Option<StateBytes> = self.system(SystemRequest::GetState).await?;
+        let read = |state: StateBytes| partisan_proto::types::read_whole(state.as_bytes());
+        state.map(read).transpose().map_err(RequestError::Decode)
+    }
+
+    /// Replaces the state of the server; it is sent in the postcard format (`sys:replace_state/2`).
+    /// Returns `false` if the server does not accept it.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn replace_state<T: Serialize + ?Sized>(
+        &self,
+        state: &T,
+    ) -> Result<bool, RequestError> {
+        let bytes = write_whole(state).map_err(RequestError::Encode)?;
+        match StateBytes::new(&bytes) {
+            Some(state) => self.system(SystemRequest::ReplaceState(state)).await,
+            None => Ok(false),
+        }
+    }
+}
+
+impl Node {
+    /// Answers a call that was sent to another process (`gen_server:reply/2`). Only the first
+    /// answer counts.
+    ///
+    /// # Errors
+    /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
+    /// error when the caller does not exist any more.
+    pub async fn answer<R: Term>(&self, caller: Caller<R>, reply: &R) -> Result<(), RequestError> {
+        let reply = Caller::write(reply).map_err(RequestError::Encode)?;
+        self.reply(caller.reply_to(), Ok(reply)).await
+    }
+}
+
+impl<P> Clone for ServerHandle<P> {
+    fn clone(&self) -> Self {
+        let (node, server) = (self.node.clone(), self.server.clone());
+        Self { node, server, mailbox: self.mailbox.clone() }
+    }
+}
+
+impl<P> fmt::Debug for ServerHandle<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.server, f)
+    }
+}

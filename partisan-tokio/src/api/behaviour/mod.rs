@@ -1,0 +1,72 @@
+//! OTP's behaviours on real nodes. See [`partisan_proto::processes::behaviour`] for their
+//! guarantees.
+//!
+//! ```
+//! use partisan_tokio::behaviour::{
+//!     ActorContext, CallResult, Caller, GenServer, Next, Protocol,
+//! };
+//! use partisan_tokio::{Node, NodeName, Settings};
+//!
+//! #[derive(Debug, Default)]
+//! struct Counter(u64);
+//!
+//! impl Protocol for Counter {
+//!     type Call = ();
+//!     type Reply = u64;
+//!     type Cast = u64;
+//! }
+//!
+//! impl GenServer for Counter {
+//!     type Continue = ();
+//!
+//!     fn handle_call(&mut self, _: (), _: Caller<u64>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+//!         CallResult::reply(self.0)
+//!     }
+//!
+//!     fn handle_cast(&mut self, more: u64, _: &mut ActorContext<'_>) -> Next<Self> {
+//!         self.0 += more;
+//!         Next::Wait
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
+//! let counter = node.start_server(Counter::default()).await?;
+//! counter.cast(&20).await;
+//! counter.cast(&22).await;
+//! assert_eq!(counter.call(&()).await?, 42);
+//! # node.shutdown().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Reports
+//!
+//! Reports of behaviours ([`Report`]) become `tracing` events with the target `partisan::reports`:
+//! progress at the level `INFO`, warnings at `WARN`, errors at `ERROR`. A normal end or a shutdown
+//! is never an error. Errors and warnings are also counted
+//! ([`NodeCounters::reported_errors`](crate::NodeCounters::reported_errors)).
+//!
+//! | field | content |
+//! |---|---|
+//! | `process` | the process that reports |
+//! | `report` | the kind of report in one word ([`Report::name`]), such as `child_ended` |
+//! | `about` | the child or the kind of handler, if the report is about one |
+//! | `reason` | the exit reason, if something ended |
+//! | `message` | the whole report as a sentence |
+
+mod error;
+mod group;
+mod handle;
+mod start;
+
+pub use partisan_proto::processes::ActorContext;
+pub use partisan_proto::processes::behaviour::*;
+
+pub use error::{ServerStartError, StopError};
+pub use group::ServerGroup;
+pub use handle::ServerHandle;
+pub use start::StartOptions;
+
+pub use crate::api::rpc::spawn_place;

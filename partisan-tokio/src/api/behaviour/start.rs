@@ -1,0 +1,228 @@
+//! Starting servers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_proto::interface::Lane;
+use partisan_proto::processes::behaviour::gen_event::{Bus, EventManager};
+use partisan_proto::processes::behaviour::{
+    AsyncServer, AsyncServerProcess, Behaviour, Engine, EventManagerProcess, GenServer, GenStatem,
+    Protocol, ServerProcess, ServerRef, Started, StatemProcess, Supervisor, SupervisorProcess,
+    SystemRequest,
+};
+use partisan_proto::{ChannelId, CommandError, ProcessName};
+
+use super::{ServerHandle, ServerStartError};
+use crate::api::Node;
+use crate::api::calls::{CallOptions, RequestError, RequestHandle, decoded};
+use crate::api::process::{ExpectedSignal, Process, SpawnOptions};
+use crate::driver::processes::{KillOnDrop, ProcessState};
+use crate::types::error::NodeError;
+
+/// How a server starts. By default it has no name and no link, its `init` has no time limit, and
+/// its calls use the default channel.
+#[derive(Clone, Debug, Default)]
+pub struct StartOptions {
+    spawn: SpawnOptions,
+    timeout: Option<Duration>,
+    lane: Lane,
+}
+
+impl StartOptions {
+    /// Registers the server under this name.
+    #[must_use]
+    pub fn name(mut self, name: ProcessName) -> Self {
+        self.spawn = self.spawn.name(name);
+        self
+    }
+
+    /// Traps exit signals, so that `terminate` runs when the parent or the node ends.
+    #[must_use]
+    pub fn trap_exit(mut self) -> Self {
+        self.spawn = self.spawn.trap_exit();
+        self
+    }
+
+    /// Sets the size of the mailbox: see [`SpawnOptions::mailbox`].
+    #[must_use]
+    pub fn mailbox(mut self, messages: usize, bytes: usize) -> Self {
+        self.spawn = self.spawn.mailbox(messages, bytes);
+        self
+    }
+
+    /// Kills the server when its `init` takes longer than this.
+    #[must_use]
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Sends calls and casts on this channel. This applies to the handle that the start returns,
+    /// and to its clones.
+    #[must_use]
+    pub const fn channel(mut self, channel: ChannelId) -> Self {
+        self.lane.channel = channel;
+        self
+    }
+}
+
+impl Node {
+    /// Starts a server and waits until its `init` has run (`gen_server:start/3`).
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_server<S: GenServer>(
+        &self,
+        server: S,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.start_behaviour(StartOptions::default(), ServerProcess::new(server)).await
+    }
+
+    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits until
+    /// its `init` has run.
+    ///
+    /// # Errors
+    /// [`ServerStartError`], also when the name is taken.
+    pub async fn start_named_server<S: GenServer>(
+        &self,
+        name: ProcessName,
+        server: S,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.start_behaviour(StartOptions::default().name(name), ServerProcess::new(server)).await
+    }
+
+    /// Starts a server whose handlers may wait ([`AsyncServer`]), also for anything that tokio offers.
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_async_server<S: AsyncServer>(
+        &self,
+        server: S,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.start_behaviour(StartOptions::default(), AsyncServerProcess::of_async(server)).await
+    }
+
+    /// Starts a state machine and waits until its `init` has run (`gen_statem:start/3`).
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_statem<M: GenStatem>(
+        &self,
+        machine: M,
+    ) -> Result<ServerHandle<M>, ServerStartError> {
+        self.start_behaviour(StartOptions::default(), StatemProcess::new(machine)).await
+    }
+
+    /// Starts a manager of event handlers (`gen_event:start/1`). It traps exits, so that its
+    /// handlers can terminate when the node stops.
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_event_manager<B: Bus>(
+        &self,
+        manager: EventManager<B>,
+    ) -> Result<ServerHandle<EventManager<B>>, ServerStartError> {
+        let options = StartOptions::default().trap_exit();
+        self.start_behaviour(options, EventManagerProcess::new(manager)).await
+    }
+
+    /// Starts a supervisor and waits until all its children run. It has no parent and runs as long
+    /// as the node, unlike one of `supervisor:start_link/2`; use [`Process::start_link`] for a
+    /// link.
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_supervisor(
+        &self,
+        supervisor: Supervisor,
+    ) -> Result<ServerHandle<Supervisor>, ServerStartError> {
+        let options = StartOptions::default().trap_exit();
+        self.start_behaviour(options, SupervisorProcess::new(supervisor)).await
+    }
+
+    /// Starts any behaviour, such as a [`ServerProcess`], with options, and waits until its `init`
+    /// has run. It ends when the node stops. If it traps exits, its `terminate` runs first.
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_behaviour<E: Engine + 'static>(
+        &self,
+        options: StartOptions,
+        behaviour: Behaviour<E>,
+    ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
+        start((self, &self.shared.own), options, behaviour).await
+    }
+
+    /// A handle of a server on any node, by its identifier or its name. Nothing checks that the
+    /// server uses the protocol `P`.
+    pub fn server<P: Protocol>(&self, server: impl Into<ServerRef<P>>) -> ServerHandle<P> {
+        ServerHandle::new(self.clone(), server.into())
+    }
+}
+
+impl Process {
+    /// Starts a behaviour that is linked to this process, its parent (`gen_server:start_link/3`).
+    /// It ends with its parent. If it traps exits, its `terminate` runs first.
+    ///
+    /// # Errors
+    /// [`ServerStartError`]. The link reports the end of the behaviour as well.
+    pub async fn start_link<E: Engine + 'static>(
+        &self,
+        mut options: StartOptions,
+        behaviour: Behaviour<E>,
+    ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
+        options.spawn = options.spawn.linked_to(self);
+        start((self.node(), self.state()), options, behaviour).await
+    }
+
+    /// Starts a behaviour that this process monitors from its start (`gen_server:start_monitor/3`).
+    /// Returns its handle and the number of the monitor.
+    ///
+    /// # Errors
+    /// [`ServerStartError`]. The monitor sends no signal then.
+    pub async fn start_monitor<E: Engine + 'static>(
+        &self,
+        mut options: StartOptions,
+        behaviour: Behaviour<E>,
+    ) -> Result<(ServerHandle<E::Protocol>, u64), ServerStartError> {
+        let (expected, number) = ExpectedSignal::monitor(self.state(), &mut options.spawn)?;
+        let server = start((self.node(), self.state()), options, behaviour).await?;
+        expected.keep();
+        Ok((server, number))
+    }
+}
+
+async fn start<E: Engine + 'static>(
+    (node, asker): (&Node, &Arc<ProcessState>),
+    StartOptions { spawn, timeout, lane }: StartOptions,
+    behaviour: Behaviour<E>,
+) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
+    let spawned = node.spawn_actor_with(spawn, behaviour.awaiting_start()).await;
+    let process = spawned.map_err(|error| refused(node, error))?;
+    // Until the server has started.
+    let mut guard = KillOnDrop::new(node, process);
+    let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
+    let options = CallOptions { timeout, lane: Lane::default() };
+    let asked = RequestHandle::ask((node, asker), process.into(), request, options, decoded);
+    let started = match asked.await {
+        Ok(handle) => handle.answer().await,
+        Err(error) => Err(error),
+    };
+    if started == Ok(Started::Running) {
+        guard.release();
+        return Ok(node.server(ServerRef::new(process).on(lane)));
+    }
+    drop(guard);
+    // Wait for the end, since the name is free only after that.
+    node.monitor(process).await?.down().await;
+    Err(started.map_or_else(Into::into, |_| ServerStartError::Ignored))
+}
+
+fn refused(node: &Node, error: NodeError) -> ServerStartError {
+    match error {
+        NodeError::Command(CommandError::NameTaken { holder, .. }) => {
+            ServerStartError::AlreadyStarted(node.process_id(holder))
+        }
+        error => error.into(),
+    }
+}

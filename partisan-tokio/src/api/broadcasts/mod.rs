@@ -1,0 +1,188 @@
+//! Broadcasts: sending and receiving them, and the stores and cost oracles that an application
+//! provides.
+
+pub(crate) mod kept;
+
+pub use crate::driver::broadcasts::handler::{
+    BroadcastHandler, CostOracle, Exchange, HandlerError, Registration,
+};
+pub use crate::driver::broadcasts::subscription::{
+    Broadcast, Broadcasts, Overflow, ReceivedBroadcast,
+};
+
+use bytes::Bytes;
+use partisan_proto::config::StoreConfig;
+use partisan_proto::types::write_whole;
+use partisan_proto::{
+    Answer, BroadcastTree, Command, CommandError, ExchangeInfo, ExchangeSelector, HandlerId,
+    HandlerName, MessageId,
+};
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use crate::api::Node;
+use crate::api::sending::Recipient;
+use crate::driver::event_loop::Request;
+use crate::types::error::{NodeError, SendError};
+
+impl Node {
+    /// The broadcast handler with this name, if it is configured. `default` always exists.
+    #[must_use]
+    pub fn broadcast_handler(&self, name: &str) -> Option<HandlerId> {
+        let name = HandlerName::new(name).ok()?;
+        let configured = self.config().broadcast.handlers.contains_key(&name);
+        (configured || name.as_str() == DEFAULT).then(|| HandlerId::of(&name))
+    }
+
+    fn configured(&self, name: &str) -> Result<HandlerId, NodeError> {
+        self.broadcast_handler(name).ok_or_else(|| NodeError::UnknownHandler(name.into()))
+    }
+
+    /// Whether the application stores the broadcasts of a handler.
+    fn stores(&self, name: &str) -> bool {
+        let handlers = &self.config().broadcast.handlers;
+        let options = handlers.iter().find(|(other, _)| other.as_str() == name);
+        options.is_some_and(|(_, options)| options.store == StoreConfig::Application)
+    }
+
+    /// The handler with this name, if processes can subscribe to it.
+    pub(crate) fn delivered(&self, name: &str) -> Result<HandlerId, NodeError> {
+        match self.configured(name)? {
+            _ if self.stores(name) => Err(NodeError::Stored(name.to_owned())),
+            handler => Ok(handler),
+        }
+    }
+
+    /// Sends a message to all nodes of the cluster, best effort: see [`Command::Broadcast`]. It is
+    /// serialized with postcard; receivers read it with [`ReceivedBroadcast::decode`].
+    ///
+    /// This waits while no neighbor has room for the message. Use [`tokio::time::timeout`] to limit
+    /// the wait; a canceled broadcast may have been sent.
+    ///
+    /// # Errors
+    /// [`SendError`].
+    pub async fn broadcast<T: Serialize + ?Sized + Sync>(
+        &self,
+        handler: &str,
+        message: &T,
+    ) -> Result<MessageId, SendError> {
+        let payload = write_whole(message).map_err(SendError::Encode)?;
+        self.broadcast_bytes(handler, Bytes::new(), payload).await
+    }
+
+    /// Sends a payload unchanged to all nodes of the cluster. Handlers that store their messages
+    /// find them by `key`; it may be empty for others. This waits as [`Node::broadcast`] does.
+    ///
+    /// # Errors
+    /// [`SendError`].
+    pub async fn broadcast_bytes(
+        &self,
+        handler: &str,
+        key: Bytes,
+        payload: Bytes,
+    ) -> Result<MessageId, SendError> {
+        let unknown = || SendError::UnknownHandler(handler.into());
+        let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
+        self.broadcast_when_possible(partisan_proto::Broadcast { handler, key, payload }).await
+    }
+
+    /// Broadcasts a message as soon as a neighbor has room for it.
+    pub(crate) async fn broadcast_when_possible(
+        &self,
+        broadcast: partisan_proto::Broadcast,
+    ) -> Result<MessageId, SendError> {
+        loop {
+            // Subscribed before the attempt, so that a change after the attempt is noticed.
+            let mut version = self.shared.version.subscribe();
+            match self.command(Command::Broadcast(broadcast.clone())).await {
+                Ok(Answer::Broadcast(id)) => return Ok(id),
+                Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
+                Err(NodeError::Command(CommandError::QueueFull(_))) => {
+                    version.changed().await.map_err(|_| SendError::Stopped)?;
+                }
+                Err(NodeError::Command(error)) => return Err(error.into()),
+                Err(_) => return Err(SendError::Stopped),
+            }
+        }
+    }
+
+    /// Subscribes to the broadcasts for a handler. Each one is received once, beginning with the
+    /// next. There may be several subscribers.
+    ///
+    /// # Errors
+    /// [`NodeError::UnknownHandler`]; [`NodeError::Stopped`].
+    pub fn broadcasts(&self, handler: &str, overflow: Overflow) -> Result<Broadcasts, NodeError> {
+        let handler = self.configured(handler)?;
+        let flow = self.shared.mailboxes.flow();
+        let subscribed = self.shared.subscriptions.subscribe(handler, overflow, flow);
+        subscribed.ok_or(NodeError::Stopped)
+    }
+
+    /// Registers a store of the application for the messages of a handler. The node calls it in a
+    /// task of its own until the returned registration is dropped. Must be called within a tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// [`NodeError::UnknownHandler`]; [`NodeError::NotAStore`] unless the handler is configured
+    /// with `store = "application"`; [`NodeError::Registered`] while another store is registered.
+    pub fn keep_broadcasts(
+        &self,
+        handler: &str,
+        store: impl BroadcastHandler,
+    ) -> Result<Registration, NodeError> {
+        let id = self.configured(handler)?;
+        if !self.stores(handler) {
+            return Err(NodeError::NotAStore(handler.to_owned()));
+        }
+        let events = self.driver.events.clone();
+        let registered = self.shared.answerers.add_store(id, handler, store, events);
+        registered.ok_or_else(|| NodeError::Registered(handler.to_owned()))
+    }
+
+    /// Registers a cost oracle of the application. Overlays that optimize their links ask it for
+    /// the cost of each link. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// [`NodeError::Registered`] while another oracle is registered.
+    pub fn tell_costs(&self, oracle: impl CostOracle) -> Result<Registration, NodeError> {
+        let registered = self.shared.answerers.add_oracle(oracle, self.driver.events.clone());
+        registered.ok_or_else(|| NodeError::Registered("the cost oracle".to_owned()))
+    }
+
+    /// This node's part of the tree by which broadcasts of `root` travel.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn broadcast_tree(
+        &self,
+        root: impl Into<Recipient>,
+    ) -> Result<BroadcastTree, NodeError> {
+        let (reply, answer) = oneshot::channel();
+        self.ask(Request::Tree(root.into().id(), reply)).await?;
+        answer.await.map_err(|_| NodeError::Stopped)
+    }
+
+    /// The exchanges between broadcast stores that are in progress.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
+        let (reply, answer) = oneshot::channel();
+        self.ask(Request::Exchanges(reply)).await?;
+        answer.await.map_err(|_| NodeError::Stopped)
+    }
+
+    /// Cancels exchanges that are in progress. Returns how many.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn cancel_exchanges(&self, which: ExchangeSelector) -> Result<usize, NodeError> {
+        match self.command(Command::CancelExchanges(which)).await? {
+            Answer::Cancelled(count) => Ok(count),
+            _ => Err(CommandError::NotSupported("exchanges").into()),
+        }
+    }
+}
+
+/// The handler that always exists.
+const DEFAULT: &str = "default";

@@ -1,0 +1,18 @@
+//! The top floor: the types and methods that applications use. It holds no rule of the protocol.
+
+pub mod behaviour;
+pub(crate) mod broadcasts;
+pub(crate) mod calls;
+pub(crate) mod cluster;
+pub(crate) mod events;
+pub(crate) mod groups;
+pub(crate) mod leases;
+mod node;
+pub mod process;
+pub(crate) mod reliable;
+pub(crate) mod rpc;
+pub(crate) mod sending;
+pub(crate) mod streams;
+pub(crate) mod tags;
+
+pub use node::Node;

@@ -1,0 +1,564 @@
+//! The handle of a process, for the code that runs in it.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
+use partisan_proto::processes::Actor;
+use partisan_proto::types::{Failure, ReplyTo, TimerId, write_whole};
+use partisan_proto::{
+    Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Target,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::{ExpectedSignal, Input, Request};
+use crate::api::Node;
+use crate::api::calls::{CallOptions, RequestError, RequestHandle, as_bytes};
+use crate::api::sending::SendOptions;
+use crate::driver::calls::OpenCall;
+use crate::driver::messaging::mailbox::{Entry, Load};
+use crate::driver::processes::operations::{Operation, OperationSender};
+use crate::driver::processes::spawn::{ExitNotifier, IntoExitReason, SpawnOptions};
+use crate::driver::processes::state::ProcessState;
+use crate::types::error::{NodeError, SendError};
+
+/// A process: an identity on its node, and a mailbox.
+///
+/// Its code receives messages, requests and signals, and does what Erlang's processes do: it
+/// monitors and links to other processes, makes and answers calls, and sets timers. See the module
+/// [`process`](crate::process) for an overview.
+///
+/// The actions of a process take effect in their order, and before anything that follows from a
+/// message that it sends afterwards. Actions without an answer (`monitor`, `link`, `exit` and
+/// others) wait only until there is room to send them.
+///
+/// A process holds a handle of its node, and so keeps the node running. A process that blocks its
+/// thread delays others; use `tokio::task::spawn_blocking` for such work.
+#[derive(Debug)]
+pub struct Process {
+    node: Node,
+    state: Arc<ProcessState>,
+    /// Entries that were taken from the mailbox together and are not received yet.
+    taken: VecDeque<Entry>,
+    /// Inputs that [`Process::receive_match`] skipped. They are older than those in `taken`.
+    passed: VecDeque<Input>,
+    /// For a process without a task: the process ends when this handle is dropped.
+    exit_notifier: Option<Box<ExitNotifier>>,
+}
+
+impl Process {
+    pub(crate) const fn new(node: Node, state: Arc<ProcessState>) -> Self {
+        Self { node, state, taken: VecDeque::new(), passed: VecDeque::new(), exit_notifier: None }
+    }
+
+    /// Makes the process end when this handle is dropped.
+    pub(crate) fn ending_with_its_handle(mut self) -> Self {
+        let operations = self.operations().clone();
+        let notifier = ExitNotifier::new(operations, self.state.id.serial, ExitReason::Normal);
+        self.exit_notifier = Some(Box::new(notifier));
+        self
+    }
+
+    pub(crate) fn operations(&self) -> &OperationSender {
+        &self.node.shared.operations
+    }
+
+    pub(crate) const fn state(&self) -> &Arc<ProcessState> {
+        &self.state
+    }
+
+    /// The identifier of the process (`self/0`).
+    #[must_use]
+    pub fn id(&self) -> ProcessId {
+        self.state.id
+    }
+
+    /// The node of the process.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The next input. `None` once this process was ended by another one, or its node has stopped.
+    /// Cancel safe: no input is lost.
+    pub async fn receive(&mut self) -> Option<Input> {
+        if let Some(input) = self.passed.pop_front() {
+            return Some(input);
+        }
+        loop {
+            if let Some(input) = self.next_input() {
+                return Some(input);
+            }
+            if !poll_fn(|cx| self.poll_refill(cx)).await {
+                return None;
+            }
+        }
+    }
+
+    /// The next input, if it was taken from the mailbox together with earlier ones.
+    fn next_input(&mut self) -> Option<Input> {
+        while let Some(entry) = self.taken.pop_front() {
+            let input = self.input_of(entry);
+            if input.is_some() {
+                return input;
+            }
+        }
+        None
+    }
+
+    /// Whether entries that were taken from the mailbox together are left.
+    pub(crate) fn has_taken(&self) -> bool {
+        !self.taken.is_empty()
+    }
+
+    /// The next entry, if it was taken from the mailbox together with earlier ones.
+    pub(crate) fn next_taken(&mut self) -> Option<Entry> {
+        self.taken.pop_front()
+    }
+
+    /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.
+    #[inline]
+    pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        if self.has_taken() { Poll::Ready(true) } else { self.poll_refill(cx) }
+    }
+
+    /// As [`Process::poll_entry`], for an actor that takes no new work.
+    pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
+        self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)
+    }
+
+    /// The time on the protocol's clock.
+    pub(crate) fn now(&self) -> partisan_proto::Instant {
+        self.node.shared.clock()
+    }
+
+    /// Notes that this process answers its next call later, or that another process does.
+    pub(crate) fn put_off(&self, call: &ReplyTo) {
+        if let Some(call) = self.state.mailbox.finish_call(call) {
+            self.operations().open_calls().put_off(&call);
+            self.state.mailbox.put_off(&call);
+        }
+    }
+
+    /// Answers a call after all that this process did before.
+    #[inline]
+    pub(crate) fn answer(&self, call: &Arc<OpenCall>, result: Result<Bytes, Failure>) {
+        match self.node.is_behind() {
+            false => call.answer(result),
+            true => self.operations().answer(self.node.order.sender(), call, result),
+        }
+    }
+
+    /// `None` for a call whose caller knows already that this process has ended.
+    fn input_of(&self, entry: Entry) -> Option<Input> {
+        Some(match entry {
+            Entry::Message(message) => Input::Message(message),
+            Entry::Call(_, payload) => {
+                let reply_to = self.state.mailbox.next_call()?;
+                self.put_off(&reply_to);
+                let (operations, sender) = (self.operations(), self.node.order.sender());
+                Input::Request(Request::new(reply_to, payload, operations.clone(), sender.clone()))
+            }
+            Entry::Other(input) => match *input {
+                Input::Request(request) => {
+                    Input::Request(request.received_by(self.node.order.sender()))
+                }
+                input => input,
+            },
+        })
+    }
+
+    /// The next input, if one waits.
+    pub fn try_receive(&mut self) -> Option<Input> {
+        if let Some(input) = self.passed.pop_front() {
+            return Some(input);
+        }
+        if self.taken.is_empty() {
+            self.state.mailbox.take(&mut self.taken, Load::default(), None);
+        }
+        self.next_input()
+    }
+
+    /// The next input that `wanted` accepts (selective receive). Earlier inputs are kept for later.
+    /// They still count as waiting: when they fill the mailbox, it accepts no more messages, but
+    /// still accepts every signal.
+    pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
+        if let Some(place) = self.passed.iter().position(&mut wanted) {
+            return self.passed.remove(place);
+        }
+        loop {
+            while let Some(input) = self.next_input() {
+                if wanted(&input) {
+                    return Some(input);
+                }
+                self.passed.push_back(input);
+            }
+            if !poll_fn(|cx| self.poll_refill(cx)).await {
+                return None;
+            }
+        }
+    }
+
+    /// Waits for more entries and takes them. Returns `false` when no more can come.
+    #[inline]
+    fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let mut held = Load::default();
+        for payload in self.passed.iter().filter_map(Input::payload) {
+            held.add(payload.len());
+        }
+        self.state.mailbox.poll_refill(&mut self.taken, held, cx)
+    }
+
+    /// Discards what was received about this number. Returns whether its signal was still expected.
+    pub(crate) fn flush(&mut self, flushed: u64) -> bool {
+        let was = self.state.forget(flushed);
+        let about = |input: &Input| match input {
+            Input::Signal(signal) => signal.number() == Some(flushed),
+            _ => false,
+        };
+        self.passed.retain(|input| !about(input));
+        self.taken.retain(|entry| match entry {
+            Entry::Message(_) | Entry::Call(..) => true,
+            Entry::Other(input) => !about(input),
+        });
+        was
+    }
+
+    /// Sends an operation about another node, once there is room for signals to that node.
+    async fn act_towards(&self, node: NodeId, act: ProcessAct) {
+        self.node.signal_room(node).await;
+        self.act(act).await;
+    }
+
+    pub(crate) async fn act(&self, act: ProcessAct) {
+        // This fails when the node has stopped; `receive` reports that to the process.
+        let _ = self.operations().act(self.node.order.sender(), self.state.id.serial, act).await;
+    }
+
+    /// Sends an operation that is answered by a signal in the mailbox. Returns the number that the
+    /// signal will have.
+    async fn numbered(&self, payload: usize, act: impl FnOnce(u64) -> ProcessAct) -> u64 {
+        let room = self.operations().room(payload).await;
+        let number = self.state.number();
+        if self.state.expect(number).is_ok() {
+            let _ = room.act(self.node.order.sender(), self.state.id.serial, act(number));
+        }
+        number
+    }
+
+    /// Sends a message, best effort, as [`Node::send`] does.
+    ///
+    /// # Errors
+    /// As [`Node::send`]. Sending to a process that has ended is not an error.
+    pub async fn send<T: Serialize + ?Sized + Sync>(
+        &self,
+        target: impl Into<Target>,
+        message: &T,
+    ) -> Result<(), SendError> {
+        self.node.send_to(target, message, &SendOptions::default()).await
+    }
+
+    /// As [`Process::send`], with options: a channel, a key, relaying.
+    ///
+    /// # Errors
+    /// As [`Node::send`].
+    pub async fn send_on<T: Serialize + ?Sized + Sync>(
+        &self,
+        target: impl Into<Target>,
+        message: &T,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        self.node.send_to(target, message, options).await
+    }
+
+    /// Monitors a process (`monitor/2`). When it ends, this process receives
+    /// [`Signal::Down`](crate::Signal::Down) exactly once, with the number returned here.
+    pub async fn monitor(&self, target: impl Into<Target>) -> u64 {
+        self.monitor_on(target, Lane::default()).await
+    }
+
+    /// As [`Process::monitor`]. The signal keeps its order among the messages of this lane.
+    pub async fn monitor_on(&self, target: impl Into<Target>, lane: Lane) -> u64 {
+        self.monitor_with(target, MonitorOptions { lane, ..MonitorOptions::default() }).await.number
+    }
+
+    /// As [`Process::monitor`], with options (`monitor/3`). The returned alias has the number of
+    /// the monitor in any case, but other processes can send to it only if the options ask for an
+    /// alias.
+    pub async fn monitor_with(&self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
+        let (target, MonitorOptions { lane, tag, alias }) = (target.into(), options);
+        self.node.signal_room(target.node()).await;
+        let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
+        let number = self.numbered(0, watch).await;
+        if alias.is_some() {
+            self.act_is_done().await;
+        }
+        Alias { process: self.id(), number }
+    }
+
+    /// Creates another name for this process, valid until [`Process::unalias`] (`alias/0`). A
+    /// process that exceeds `processes.max_names` ends with [`ExitReason::SystemLimit`].
+    pub async fn alias(&self) -> Alias {
+        let number = self.state.number();
+        self.act(ProcessAct::Alias { number }).await;
+        self.act_is_done().await;
+        Alias { process: self.id(), number }
+    }
+
+    /// Removes an alias (`unalias/1`). Once this returns, messages to it are dropped and counted.
+    /// An alias of another process, or one that was removed before, is not an error.
+    pub async fn unalias(&self, alias: Alias) {
+        if alias.process == self.id() {
+            self.act(ProcessAct::Unalias { number: alias.number }).await;
+            self.act_is_done().await;
+        }
+    }
+
+    /// Waits until all earlier operations of this process have taken effect on its node.
+    pub(crate) async fn act_is_done(&self) {
+        // This fails when the node has stopped; `receive` reports that to the process.
+        let _ = self.operations().ask(Operation::Barrier).await;
+    }
+
+    /// Ends a monitor of a process or a node (`demonitor/2` with `flush` and `info`). No signal of
+    /// it is received after this. Returns whether the monitor was still active.
+    pub fn demonitor(&mut self, number: u64) -> bool {
+        let was = self.flush(number);
+        if was {
+            self.operations().end(self.state.id.serial, ProcessAct::Demonitor { number });
+        }
+        was
+    }
+
+    /// Monitors a node (`monitor_node/2`). This process receives
+    /// [`Signal::NodeLost`](crate::Signal::NodeLost) exactly once, when the session with the node
+    /// ends, or at once if there is none.
+    pub async fn monitor_node(&self, node: NodeId) -> u64 {
+        self.numbered(0, |number| ProcessAct::MonitorNode { number, node }).await
+    }
+
+    /// Subscribes to all nodes that connect and disconnect (`monitor_nodes/2`).
+    /// [`Signal::NodeUp`](crate::Signal::NodeUp) arrives before any message of that session,
+    /// [`Signal::NodeDown`](crate::Signal::NodeDown) after the last one.
+    pub async fn monitor_nodes(&self, filter: NodeFilter) {
+        self.act(ProcessAct::MonitorNodes(filter)).await;
+    }
+
+    /// Ends a subscription of [`Process::monitor_nodes`].
+    pub async fn demonitor_nodes(&self, filter: NodeFilter) {
+        self.act(ProcessAct::DemonitorNodes(filter)).await;
+    }
+
+    /// Subscribes to the broadcasts of a handler. They come as messages from their senders, beginning
+    /// with the next. One that finds the mailbox full is lost and counted
+    /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)).
+    ///
+    /// # Errors
+    /// [`NodeError::UnknownHandler`]; [`NodeError::Stored`] if the application stores these
+    /// broadcasts.
+    pub async fn subscribe(&self, handler: &str) -> Result<(), NodeError> {
+        let handler = self.node.delivered(handler)?;
+        self.act(ProcessAct::Subscribe(handler)).await;
+        self.act_is_done().await;
+        Ok(())
+    }
+
+    /// Ends a subscription to broadcasts.
+    pub async fn unsubscribe(&self, handler: &str) {
+        if let Ok(handler) = self.node.delivered(handler) {
+            self.act(ProcessAct::Unsubscribe(handler)).await;
+        }
+    }
+
+    /// Asks for the members of the cluster. [`Signal::Members`](crate::Signal::Members) arrives
+    /// once, with the number returned here: at once for `None`, or else when the members differ
+    /// from those of version `known`.
+    pub async fn await_members(&self, known: Option<u64>) -> u64 {
+        self.numbered(0, |number| ProcessAct::AwaitMembers { number, known }).await
+    }
+
+    /// Links this process to another one (`link/1`). When one of them ends, the other ends too,
+    /// unless the reason is [`ExitReason::Normal`] or the other traps exits.
+    pub async fn link(&self, other: ProcessId) {
+        self.act_towards(other.node, ProcessAct::Link(other)).await;
+    }
+
+    /// Removes a link (`unlink/1`). Once this returns, the link has no effect. An exit signal that
+    /// was trapped before may still be in the mailbox.
+    pub async fn unlink(&self, other: ProcessId) {
+        self.act_towards(other.node, ProcessAct::Unlink(other)).await;
+        self.act_is_done().await;
+    }
+
+    /// Sends an exit signal to a process (`exit/2`).
+    pub async fn exit(&self, target: impl Into<Target>, reason: ExitReason) {
+        let target = target.into();
+        self.act_towards(target.node(), ProcessAct::Exit { target, reason }).await;
+    }
+
+    /// Sets whether this process receives exit signals as [`Signal::Exit`](crate::Signal::Exit)
+    /// instead of ending (`process_flag(trap_exit, _)`).
+    pub async fn trap_exit(&self, on: bool) {
+        self.act(ProcessAct::TrapExit(on)).await;
+    }
+
+    /// Registers this process under a name until it ends (`register/2`). Processes and the
+    /// mailboxes of [`Node::register`] share one set of names.
+    ///
+    /// # Errors
+    /// [`CommandError::NameTaken`](crate::CommandError::NameTaken); [`NodeError::Registered`] when
+    /// a mailbox has the name.
+    pub async fn register(&self, name: ProcessName) -> Result<(), NodeError> {
+        let serial = self.state.id.serial;
+        self.operations().ask(|reply| Operation::Register(serial, name, reply)).await?
+    }
+
+    /// Sends a message after a delay (`send_after/3`). A message to this process itself arrives as
+    /// [`Signal::Timer`](crate::Signal::Timer), with the number returned here.
+    ///
+    /// # Errors
+    /// [`SendError::Encode`]; [`SendError::TooFar`] for a time beyond the range of the node's
+    /// clock.
+    pub async fn send_after<T: Serialize + ?Sized>(
+        &self,
+        after: Duration,
+        target: impl Into<Target>,
+        message: &T,
+    ) -> Result<u64, SendError> {
+        let at = Instant::now().checked_add(after).ok_or(SendError::TooFar)?;
+        self.send_at(at, target, message).await
+    }
+
+    /// As [`Process::send_after`], at a point in time instead of after a delay (`send_after/4` with
+    /// `abs`). A message for a time in the past is sent now.
+    ///
+    /// # Errors
+    /// As [`Process::send_after`].
+    pub async fn send_at<T: Serialize + ?Sized>(
+        &self,
+        at: impl Into<Instant>,
+        target: impl Into<Target>,
+        message: &T,
+    ) -> Result<u64, SendError> {
+        let (target, payload) = (target.into(), write_whole(message));
+        let payload = payload.map_err(SendError::Encode)?;
+        let at = self.node.shared.clock_at(at.into()).ok_or(SendError::TooFar)?;
+        let later = |number| ProcessAct::SendAt { number, at, target, payload };
+        Ok(self.numbered(0, later).await)
+    }
+
+    /// Cancels a delayed message (`cancel_timer/1`). Returns the time that was left, or `None` if
+    /// the message was sent already. If it was for this process, it is not received after this.
+    pub async fn cancel_timer(&mut self, number: u64) -> Option<Duration> {
+        self.flush(number);
+        self.time_left(Command::CancelTimer(self.timer(number))).await
+    }
+
+    /// The time until a delayed message is sent (`read_timer/1`).
+    pub async fn read_timer(&self, number: u64) -> Option<Duration> {
+        self.time_left(Command::ReadTimer(self.timer(number))).await
+    }
+
+    fn timer(&self, number: u64) -> TimerId {
+        TimerId { owner: self.state.id.serial, number }
+    }
+
+    async fn time_left(&self, command: Command) -> Option<Duration> {
+        match self.operations().ask(|reply| Operation::Command(command, reply)).await {
+            Ok(Ok(Answer::TimeLeft(left))) => left,
+            _ => None,
+        }
+    }
+
+    /// Makes a call and waits for the answer (`gen_server:call/3`), as [`Node::call`] does. A
+    /// process that calls itself gets an error. When the wait is canceled, the call is abandoned.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn call<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        server: impl Into<Server>,
+        request: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<R, RequestError> {
+        self.send_request(server, request, options).await?.answer().await
+    }
+
+    /// As [`Process::call`], with bytes that are not serialized.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn call_bytes(
+        &self,
+        server: impl Into<Server>,
+        request: Bytes,
+        options: impl Into<CallOptions>,
+    ) -> Result<Bytes, RequestError> {
+        self.send_request_bytes(server, request, options).await?.answer().await
+    }
+
+    /// Sends a request. The answer can be awaited later (`gen_server:send_request/2`).
+    ///
+    /// # Errors
+    /// [`RequestError`] when the request could not be sent.
+    pub async fn send_request<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        server: impl Into<Server>,
+        request: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<RequestHandle<R>, RequestError> {
+        RequestHandle::ask_typed((&self.node, &self.state), server, request, options).await
+    }
+
+    /// As [`Process::send_request`], with bytes that are not serialized.
+    ///
+    /// # Errors
+    /// [`RequestError`] when the request could not be sent.
+    pub async fn send_request_bytes(
+        &self,
+        server: impl Into<Server>,
+        request: Bytes,
+        options: impl Into<CallOptions>,
+    ) -> Result<RequestHandle<Bytes>, RequestError> {
+        let from = (&self.node, &self.state);
+        RequestHandle::ask(from, server.into(), request, options.into(), as_bytes).await
+    }
+
+    /// Spawns a process that is linked to this one from its start (`spawn_link/1`).
+    ///
+    /// # Errors
+    /// As [`Node::spawn`].
+    pub async fn spawn_link<F, Fut>(&self, run: F) -> Result<ProcessId, NodeError>
+    where
+        F: FnOnce(Self) -> Fut + Send + 'static,
+        Fut: Future<Output: IntoExitReason> + Send + 'static,
+    {
+        self.node.spawn_with(SpawnOptions::default().linked_to(self), run).await
+    }
+
+    /// Spawns a process that this one monitors from its start (`spawn_monitor/1`). Returns its
+    /// identifier and the number of the monitor.
+    ///
+    /// # Errors
+    /// As [`Node::spawn`].
+    pub async fn spawn_monitor<F, Fut>(
+        &self,
+        mut options: SpawnOptions,
+        run: F,
+    ) -> Result<(ProcessId, u64), NodeError>
+    where
+        F: FnOnce(Self) -> Fut + Send + 'static,
+        Fut: Future<Output: IntoExitReason> + Send + 'static,
+    {
+        let (expected, number) = ExpectedSignal::monitor(&self.state, &mut options)?;
+        let spawned = self.node.spawn_with(options, run).await?;
+        expected.keep();
+        Ok((spawned, number))
+    }
+}

@@ -1,0 +1,125 @@
+//! What a process receives.
+
+use bytes::Bytes;
+use partisan_proto::Signal;
+use partisan_proto::types::{Failure, ReplyTo, write_whole};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::api::calls::RequestError;
+use crate::driver::messaging::mailbox::Message;
+use crate::driver::processes::operations::OperationSender;
+use crate::driver::processes::order::Sender;
+
+/// What a process receives, in the order of arrival.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Input {
+    /// A message.
+    Message(Message),
+    /// A request. This process or another one answers it, now or later.
+    Request(Request),
+    /// A signal that the process has asked for: of a monitor, a link, a node or a timer.
+    Signal(Signal),
+}
+
+impl Input {
+    /// The payload of a message or a request.
+    #[must_use]
+    pub const fn payload(&self) -> Option<&Bytes> {
+        match self {
+            Self::Message(message) => Some(&message.payload),
+            Self::Request(request) => Some(&request.payload),
+            Self::Signal(_) => None,
+        }
+    }
+}
+
+/// A request that waits for its answer.
+///
+/// Only the first answer counts. Dropping the request does not answer it: the caller waits until
+/// this process ends or the call times out. To let another process answer, pass it
+/// [`Request::reply_to`], which can also be sent to other nodes. It answers with
+/// [`Node::reply`](crate::Node::reply).
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The destination of the answer.
+    pub reply_to: ReplyTo,
+    /// The content of the request.
+    pub payload: Bytes,
+    operations: OperationSender,
+    /// The process that received the request.
+    receiver: Sender,
+}
+
+impl Request {
+    pub(crate) const fn new(
+        reply_to: ReplyTo,
+        payload: Bytes,
+        operations: OperationSender,
+        receiver: Sender,
+    ) -> Self {
+        Self { reply_to, payload, operations, receiver }
+    }
+
+    /// Keeps the answer in order with what this process does next.
+    pub(crate) fn received_by(self, receiver: &Sender) -> Self {
+        Self { receiver: receiver.clone(), ..self }
+    }
+
+    /// Decodes a request that [`Node::call`](crate::Node::call) sent.
+    ///
+    /// # Errors
+    /// When the payload is not a valid `T` in the postcard format.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
+        partisan_proto::types::read_whole(&self.payload)
+    }
+
+    /// Sends the answer, serialized with postcard.
+    ///
+    /// # Errors
+    /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
+    /// error when the caller does not exist any more.
+    pub async fn reply<R: Serialize + ?Sized>(self, answer: &R) -> Result<(), RequestError> {
+        let payload = write_whole(answer).map_err(RequestError::Encode)?;
+        self.reply_bytes(payload).await
+    }
+
+    /// Sends the answer as bytes that are not serialized.
+    ///
+    /// # Errors
+    /// [`RequestError::Stopped`] when the node has stopped.
+    pub async fn reply_bytes(self, answer: Bytes) -> Result<(), RequestError> {
+        self.operations.reply(&self.receiver, self.reply_to, Ok(answer)).await
+    }
+
+    /// Answers that the request has failed.
+    ///
+    /// # Errors
+    /// [`RequestError::Stopped`] when the node has stopped.
+    pub async fn refuse(self, failure: Failure) -> Result<(), RequestError> {
+        self.operations.reply(&self.receiver, self.reply_to, Err(failure)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{CallOptions, LocalCluster, SpawnOptions};
+
+    /// Otherwise another thread could end the wait for the signal, and the message would overtake the answer.
+    #[tokio::test]
+    async fn the_next_message_of_a_process_waits_for_its_answer_that_waits_for_a_signal() {
+        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let node = cluster.node(0);
+        let mut server = node.attach(SpawnOptions::default()).await.unwrap();
+        let asked = node.send_request::<_, ()>(server.id(), &(), CallOptions::default());
+        let asked = asked.await.unwrap();
+        let Some(Input::Request(request)) = server.receive().await else { panic!("no request") };
+        server.monitor(server.id()).await;
+        assert!(!server.node().order.is_behind());
+        request.reply(&()).await.unwrap();
+        assert!(server.node().order.is_behind());
+        asked.answer().await.unwrap();
+    }
+}

@@ -1,0 +1,129 @@
+//! Monitoring processes and nodes from code that does not run in a process.
+
+use std::sync::Arc;
+
+use partisan_proto::interface::{Lane, NodeFilter};
+use partisan_proto::{
+    CloseReason, ExitReason, Instance, NodeSpec, ProcessAct, Serial, Signal, Target,
+};
+use tokio::sync::oneshot;
+
+use super::{Input, Process, SpawnOptions};
+use crate::api::Node;
+use crate::types::error::NodeError;
+
+/// The end of a monitored process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Down {
+    /// The process.
+    pub target: Target,
+    /// Why it ended. [`ExitReason::NoProcess`] if it did not exist; [`ExitReason::NoConnection`] if
+    /// the connection to its node was lost, or if this node has stopped.
+    pub reason: ExitReason,
+}
+
+/// Monitors a process until this is dropped.
+#[derive(Debug)]
+#[must_use = "dropping it ends the monitor"]
+pub struct Monitor {
+    node: Node,
+    target: Target,
+    number: u64,
+    told: oneshot::Receiver<Signal>,
+    down: Option<Down>,
+}
+
+impl Monitor {
+    /// Waits until the process has ended. Later calls return the same result at once. Cancel safe.
+    pub async fn down(&mut self) -> Down {
+        if self.down.is_none() {
+            let reason = match (&mut self.told).await {
+                Ok(Signal::Down { reason, .. }) => reason,
+                _ => ExitReason::NoConnection,
+            };
+            self.down = Some(Down { target: self.target.clone(), reason });
+        }
+        let lost = || Down { target: self.target.clone(), reason: ExitReason::NoConnection };
+        self.down.clone().unwrap_or_else(lost)
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        let shared = &self.node.shared;
+        if shared.own.forget(self.number) {
+            shared.operations.end(Serial::NODE, ProcessAct::Demonitor { number: self.number });
+        }
+    }
+}
+
+/// A node that connected or disconnected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeChange {
+    /// A session with the node began.
+    Up {
+        /// The node and its incarnation.
+        instance: Instance,
+        /// The node's description of itself.
+        spec: Arc<NodeSpec>,
+    },
+    /// The session with the node ended.
+    Down {
+        /// The node and its incarnation.
+        instance: Instance,
+        /// Why the session ended.
+        reason: CloseReason,
+    },
+}
+
+/// The nodes that connect and disconnect, until this is dropped. It misses no change.
+#[derive(Debug)]
+pub struct NodeMonitor(Process);
+
+impl NodeMonitor {
+    /// The next change; `None` once the node has stopped. Cancel safe: no change is lost.
+    pub async fn next(&mut self) -> Option<NodeChange> {
+        loop {
+            match self.0.receive().await? {
+                Input::Signal(Signal::NodeUp { instance, spec }) => {
+                    return Some(NodeChange::Up { instance, spec });
+                }
+                Input::Signal(Signal::NodeDown { instance, reason }) => {
+                    return Some(NodeChange::Down { instance, reason });
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Monitors a process on this node or another one (`monitor/2`).
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn monitor(&self, target: impl Into<Target>) -> Result<Monitor, NodeError> {
+        let target = target.into();
+        self.signal_room(target.node()).await;
+        let room = self.shared.operations.room(0).await;
+        let number = self.shared.own.number();
+        let told = self.shared.own.expect_here(number)?;
+        let (watched, lane) = (target.clone(), Lane::default());
+        let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
+        // From here on, dropping `monitor` ends the monitor.
+        let monitor = Monitor { node: self.clone(), target, number, told, down: None };
+        room.act(self.order.sender(), Serial::NODE, act)?;
+        Ok(monitor)
+    }
+
+    /// Monitors all nodes that connect and disconnect (`monitor_nodes/2`). This creates a process
+    /// of its own.
+    ///
+    /// # Errors
+    /// As [`Node::spawn`].
+    pub async fn monitor_nodes(&self, filter: NodeFilter) -> Result<NodeMonitor, NodeError> {
+        let watcher = self.attach(SpawnOptions::default()).await?;
+        watcher.monitor_nodes(filter).await;
+        Ok(NodeMonitor(watcher))
+    }
+}

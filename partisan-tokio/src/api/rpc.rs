@@ -1,0 +1,308 @@
+//! Functions that other nodes may call by name, and processes that they may spawn.
+//!
+//! Modeled on `partisan_rpc` and `partisan_erpc`, with the failure classes of Erlang's `erpc`.
+
+#[cfg(feature = "http")]
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::interface::Server;
+use partisan_proto::processes::behaviour::supervisor::Place;
+use partisan_proto::types::{Failure, write_whole};
+use partisan_proto::{ExitReason, NodeId, ProcessAct, ProcessId, ProcessName};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::api::Node;
+use crate::api::calls::{CallOptions, RequestError, RequestHandle};
+use crate::api::process::{IntoExitReason, Process, ProcessInfo, SpawnOptions};
+use crate::api::sending::Recipient;
+use crate::driver::rpc::SpawnRequest;
+use crate::driver::rpc::built_in::{IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, WHEREIS};
+use crate::driver::rpc::functions::{spawnable, typed};
+use crate::types::error::NodeError;
+
+/// The place of a supervised child on another node, which has registered its code with
+/// [`Node::register_spawnable`]: see
+/// [`ChildSpec::remote`](crate::api::behaviour::ChildSpec::remote).
+///
+/// If the answer to the spawn is lost, the process runs on without its supervisor. To prevent this,
+/// let the process monitor another one that is named in its argument, or use a
+/// [host](crate::api::behaviour::supervisor::Place::host).
+///
+/// # Errors
+/// [`RequestError::Encode`]; [`RequestError::Name`] if the name is not valid.
+pub fn spawn_place<T: Serialize + ?Sized>(
+    node: NodeId,
+    name: &str,
+    argument: &T,
+    options: SpawnOptions,
+) -> Result<Place, RequestError> {
+    let request = SpawnRequest::new(name, argument, options, false)?;
+    let payload = postcard::to_allocvec(&request).map_err(RequestError::Encode)?;
+    Ok(Place::function(function(node, SPAWN)?, payload.into()))
+}
+
+fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestError> {
+    Ok(Server::Function(node.into().id(), ProcessName::new(name)?))
+}
+
+impl Node {
+    /// Registers a function that other nodes and this one can call by name. Requests that run at
+    /// the same time have different tasks, so a slow one does not delay others. At most
+    /// [`DriverConfig::running_functions`](crate::DriverConfig::running_functions) run at a time.
+    ///
+    /// The caller gets the result of `run`. An `Err` arrives as [`Failure::Thrown`];
+    /// [`RequestError::thrown`] decodes it. A panic arrives as [`Failure::Exited`] with
+    /// [`ExitReason::Panicked`].
+    ///
+    /// If `run` captures a handle of the node, the node does not stop when its other handles are
+    /// dropped. Call [`Node::shutdown`] then.
+    ///
+    /// # Errors
+    /// [`NodeError::Registered`] if the name is in use; `BadName`; `ReservedName` for a name that
+    /// begins with `partisan.`; `Stopped`.
+    pub fn register_function<T, R, E, F, Fut>(&self, name: &str, run: F) -> Result<(), NodeError>
+    where
+        T: DeserializeOwned,
+        R: Serialize,
+        E: Serialize,
+        F: Fn(T) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<R, E>> + Send + 'static,
+    {
+        self.shared.functions.add(name, typed(run))
+    }
+
+    /// As [`Node::register_function`], for a function that takes and returns bytes.
+    ///
+    /// # Errors
+    /// As [`Node::register_function`].
+    pub fn register_function_bytes<F, Fut>(&self, name: &str, run: F) -> Result<(), NodeError>
+    where
+        F: Fn(Bytes) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
+    {
+        self.shared.functions.add(name, Arc::new(move |payload| Box::pin(run(payload))))
+    }
+
+    /// Removes a registered function. Calls in progress go on. Returns whether there was such a
+    /// function.
+    pub fn unregister_function(&self, name: &str) -> bool {
+        self.shared.functions.remove(name)
+    }
+
+    /// Calls a function on a node and waits for its result (`rpc:call/5`).
+    ///
+    /// # Errors
+    /// [`RequestError`], which contains the class of the failure.
+    pub async fn rpc<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<R, RequestError> {
+        self.call(function(node, name)?, argument, options).await
+    }
+
+    /// As [`Node::rpc`], with bytes that are not serialized.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn rpc_bytes(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: Bytes,
+        options: impl Into<CallOptions>,
+    ) -> Result<Bytes, RequestError> {
+        self.call_bytes(function(node, name)?, argument, options).await
+    }
+
+    /// Calls a function whose result can be awaited later (`rpc:async_call/4`).
+    /// [`RequestHandle::answer`] corresponds to `yield`, [`RequestHandle::wait`] to `nb_yield`.
+    ///
+    /// # Errors
+    /// [`RequestError`] when the request could not be sent.
+    pub async fn rpc_async<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<RequestHandle<R>, RequestError> {
+        self.send_request(function(node, name)?, argument, options).await
+    }
+
+    /// Calls a function and ignores its result (`rpc:cast/4`).
+    ///
+    /// # Errors
+    /// [`RequestError`] when the request could not be sent.
+    pub async fn rpc_cast<T: Serialize + ?Sized>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<(), RequestError> {
+        let payload = write_whole(argument).map_err(RequestError::Encode)?;
+        let server = function(node, name)?;
+        self.send_request_bytes(server, payload, options).await?.forget();
+        Ok(())
+    }
+
+    /// Calls a function on several nodes at the same time, with one timeout for all
+    /// (`rpc:multicall/5`). Returns the results in the order of `nodes`.
+    pub async fn rpc_multicall<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        name: &str,
+        argument: &T,
+        options: impl Into<CallOptions>,
+    ) -> Vec<(NodeId, Result<R, RequestError>)> {
+        let name = match ProcessName::new(name) {
+            Ok(name) => name,
+            Err(error) => {
+                return nodes.into_iter().map(|node| (node, Err(error.into()))).collect();
+            }
+        };
+        let servers = nodes.into_iter().map(|node| Server::Function(node, name.clone()));
+        self.ask_all(servers.collect(), argument, options.into()).await
+    }
+
+    /// The process that is registered under a name on another node (`whereis/1` there).
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn whereis_on(
+        &self,
+        node: impl Into<Recipient>,
+        name: &ProcessName,
+        options: impl Into<CallOptions>,
+    ) -> Result<Option<ProcessId>, RequestError> {
+        self.rpc(node, WHEREIS, name, options).await
+    }
+
+    /// All processes that run on a node (`processes/0` there).
+    ///
+    /// # Errors
+    /// [`RequestError`]; [`Failure::AnswerTooLarge`] when there are too many processes for one
+    /// answer.
+    pub async fn processes_on(
+        &self,
+        node: impl Into<Recipient>,
+        options: impl Into<CallOptions>,
+    ) -> Result<Vec<ProcessId>, RequestError> {
+        self.rpc(node, PROCESSES, &(), options).await
+    }
+
+    /// Whether a process on this node or another one is running (`is_process_alive/1`).
+    ///
+    /// # Errors
+    /// [`RequestError`] when its node cannot be asked.
+    pub async fn is_alive(&self, process: ProcessId) -> Result<bool, RequestError> {
+        self.rpc(process.node, IS_ALIVE, &process, CallOptions::default()).await
+    }
+
+    /// Information about a process on this node or another one (`process_info/1`). `None` if it is
+    /// not running.
+    ///
+    /// # Errors
+    /// [`RequestError`] when its node cannot be asked.
+    pub async fn process_info(
+        &self,
+        process: ProcessId,
+    ) -> Result<Option<ProcessInfo>, RequestError> {
+        self.rpc(process.node, PROCESS_INFO, &process, CallOptions::default()).await
+    }
+
+    /// Registers code that other nodes can spawn as a process of this node, by name and with an
+    /// argument.
+    ///
+    /// # Errors
+    /// As [`Node::register_function`].
+    pub fn register_spawnable<T, F, Fut>(&self, name: &str, run: F) -> Result<(), NodeError>
+    where
+        T: DeserializeOwned + Send + 'static,
+        F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output: IntoExitReason> + Send + 'static,
+    {
+        self.shared.functions.add_factory(name, spawnable(run))
+    }
+
+    /// Removes code registered with [`Node::register_spawnable`]. Its processes run on. Returns
+    /// whether there was such a name.
+    pub fn unregister_spawnable(&self, name: &str) -> bool {
+        self.shared.functions.remove_factory(name)
+    }
+
+    /// Spawns a process on a node, by the name under which its code is registered there
+    /// (`spawn/4`). A link in `options` is ignored; use [`Process::spawn_link_on`] for that.
+    ///
+    /// # Errors
+    /// [`RequestError`]; [`Failure::NoFunction`] when nothing is registered under that name;
+    /// [`Failure::Exited`] with the reason when the process could not start.
+    pub async fn spawn_on<T: Serialize + ?Sized>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: SpawnOptions,
+    ) -> Result<ProcessId, RequestError> {
+        let request = SpawnRequest::new(name, argument, options, false)?;
+        self.rpc(node, SPAWN, &request, CallOptions::default()).await
+    }
+}
+
+impl Process {
+    /// Spawns a process on a node, linked to this process from its start (`spawn_link/4`).
+    ///
+    /// # Errors
+    /// As [`Node::spawn_on`].
+    pub async fn spawn_link_on<T: Serialize + ?Sized>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: SpawnOptions,
+    ) -> Result<ProcessId, RequestError> {
+        let spawned = self.hold(node, name, argument, options).await?;
+        self.link(spawned).await;
+        self.release(spawned).await;
+        Ok(spawned)
+    }
+
+    /// Spawns a process on a node, monitored by this process from its start (`spawn_monitor/4`).
+    /// Returns its identifier and the number of the monitor.
+    ///
+    /// # Errors
+    /// As [`Node::spawn_on`].
+    pub async fn spawn_monitor_on<T: Serialize + ?Sized>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: SpawnOptions,
+    ) -> Result<(ProcessId, u64), RequestError> {
+        let spawned = self.hold(node, name, argument, options).await?;
+        let number = self.monitor(spawned).await;
+        self.release(spawned).await;
+        Ok((spawned, number))
+    }
+
+    /// Spawns a process that waits for permission to start: see [`HeldProcess`].
+    async fn hold<T: Serialize + ?Sized>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: SpawnOptions,
+    ) -> Result<ProcessId, RequestError> {
+        let request = SpawnRequest::new(name, argument, options, true)?;
+        self.call(function(node, SPAWN)?, &request, CallOptions::default()).await
+    }
+
+    async fn release(&self, held: ProcessId) {
+        self.act(ProcessAct::Exit { target: held.into(), reason: ExitReason::Normal }).await;
+    }
+}

@@ -1,0 +1,532 @@
+//! Sending messages: directly from the caller to the queue of a connection, without the event loop.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use partisan_proto::types::append;
+use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
+use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target};
+use serde::Serialize;
+
+use crate::api::Node;
+use crate::driver::connections::{Connection, Lane, Outgoing, Payload, PutError};
+use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::types::error::{NodeError, SendError};
+
+/// The capacity, in bytes, that the serialization buffer of a thread keeps.
+const KEEP: usize = 64 << 10;
+
+/// The receiver of a message: a node, given by its identifier or by its name. A name costs one
+/// hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recipient(NodeId);
+
+impl Recipient {
+    pub(crate) const fn id(self) -> NodeId {
+        self.0
+    }
+}
+
+impl From<NodeId> for Recipient {
+    fn from(id: NodeId) -> Self {
+        Self(id)
+    }
+}
+
+impl From<&NodeName> for Recipient {
+    fn from(name: &NodeName) -> Self {
+        Self(name.id())
+    }
+}
+
+/// How a message is sent. By default it goes to the receiver's inbox, on the default channel and
+/// without a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SendOptions {
+    channel: ChannelId,
+    key: Option<u64>,
+    relay: bool,
+    deadline: Option<Duration>,
+    header: AppHeader,
+}
+
+impl Default for SendOptions {
+    fn default() -> Self {
+        Self::from_parts(ChannelId::DEFAULT, None, false)
+    }
+}
+
+impl SendOptions {
+    /// Sends on this channel. [`Node::channel`](crate::Node::channel) finds a channel by its name.
+    #[must_use]
+    pub const fn channel(mut self, channel: ChannelId) -> Self {
+        self.channel = channel;
+        self
+    }
+
+    /// Messages with the same key arrive in the order in which they were sent, however many lanes
+    /// the channel has.
+    #[must_use]
+    pub const fn key(mut self, key: u64) -> Self {
+        self.key = Some(key);
+        self
+    }
+
+    /// Sends the message through other nodes while the receiver is not connected (`transitive` in
+    /// Partisan), hop by hop: see [`relay`](partisan_proto::messaging::relay).
+    ///
+    /// The receiver can tell by [`Message::relayed`](crate::Message::relayed). When the message
+    /// cannot travel on, and a node notices it, that node reports
+    /// [`Notification::RelayFailed`](partisan_proto::Notification::RelayFailed). Messages with the
+    /// same key keep their order only while the route stays the same.
+    #[must_use]
+    pub const fn relay(mut self) -> Self {
+        self.relay = true;
+        self
+    }
+
+    /// Limits how long sending waits for room. After that, sending fails with the reason for the
+    /// wait, as [`Node::try_send`](crate::Node::try_send) does. Without a deadline, two receivers
+    /// that send to each other while both their mailboxes are full wait forever.
+    #[must_use]
+    pub const fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = Some(deadline);
+        self
+    }
+
+    pub(crate) fn from_parts(channel: ChannelId, key: Option<u64>, relay: bool) -> Self {
+        Self { channel, key, relay, deadline: None, header: AppHeader::default() }
+    }
+
+    pub(crate) fn with_destination(mut self, destination: Destination) -> Self {
+        self.header = AppHeader { destination };
+        self
+    }
+
+    /// Sends to the mailbox or process that is registered under this name, instead of the inbox.
+    ///
+    /// # Errors
+    /// [`NodeError::BadDestination`] unless the name has 1 to 255 bytes.
+    pub fn destination(mut self, name: &str) -> Result<Self, NodeError> {
+        let destination = Destination::name(name).ok_or(NodeError::BadDestination)?;
+        self.header = AppHeader { destination };
+        Ok(self)
+    }
+}
+
+/// Why a message is not queued yet.
+enum SendBlocked {
+    /// This connection has no room.
+    Full(Arc<Connection>),
+    /// A mailbox of this node has no room.
+    MailboxFull(Arc<MailboxQueue>),
+    /// The lane is being dialed again.
+    LaneDown,
+    /// The receiver has asked its senders to pause, or earlier calls wait for the lane.
+    Held,
+    /// The message must be relayed, and only the event loop knows the next hop.
+    NotConnected(CommandError),
+    /// The channel is monotonic, and only the event loop knows the newest message.
+    Monotonic,
+    Failed(SendError),
+}
+
+impl From<CommandError> for SendBlocked {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::LaneDown(_) => Self::LaneDown,
+            CommandError::UnknownNode(_)
+            | CommandError::NotYetConnected(_)
+            | CommandError::Disconnected(_) => Self::NotConnected(error),
+            other => Self::Failed(other.into()),
+        }
+    }
+}
+
+impl Node {
+    /// Sends a message to a node of the cluster, or to this node itself. Delivery is best effort.
+    ///
+    /// This waits while the queue or the receiver's mailbox is full, and while the lane is dialed
+    /// again. [`SendOptions::deadline`] limits the wait. When this returns, the message is queued;
+    /// the sender does not learn whether it arrives. Cancel safe: when the wait is canceled,
+    /// nothing is sent.
+    ///
+    /// The message is serialized with postcard. The receiver reads it with
+    /// [`Message::decode`](crate::Message::decode).
+    ///
+    /// # Errors
+    /// [`SendError`]. `QueueFull` and `LaneDown` occur only after a deadline, since this waits
+    /// until they are over.
+    pub async fn send<T: Serialize + ?Sized + Sync>(
+        &self,
+        to: impl Into<Recipient>,
+        message: &T,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let to = to.into().id();
+        self.keep_order(options).await;
+        let attempted = self.serialized(message, |payload| {
+            let payload = Payload::Borrowed(payload);
+            match self.attempt(to, payload, options) {
+                Ok(()) => Ok(None),
+                Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+                Err(_) => Ok(Some(payload.to_bytes())),
+            }
+        });
+        match attempted?? {
+            None => Ok(()),
+            Some(payload) => self.send_when_possible(to, payload, options).await,
+        }
+    }
+
+    /// Sends a message to a process, given by its identifier or its name, as [`Node::send`] does. A
+    /// destination in `options` is replaced. When the process has ended, its node drops the
+    /// message.
+    ///
+    /// # Errors
+    /// As [`Node::send`].
+    pub async fn send_to<T: Serialize + ?Sized + Sync>(
+        &self,
+        target: impl Into<Target>,
+        message: &T,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let target = target.into();
+        let options = options.clone().with_destination(Destination::of(&target));
+        self.send(target.node(), message, &options).await
+    }
+
+    /// As [`Node::send_to`], with a payload that is sent unchanged.
+    ///
+    /// # Errors
+    /// As [`Node::send`].
+    pub async fn send_bytes_to(
+        &self,
+        target: impl Into<Target>,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let target = target.into();
+        let options = options.clone().with_destination(Destination::of(&target));
+        self.send_bytes(target.node(), payload, &options).await
+    }
+
+    /// Sends a message as [`Node::send`] does, but does not wait. It cannot relay messages, because
+    /// only the event loop knows the next hop.
+    ///
+    /// # Errors
+    /// [`SendError`]; [`SendError::is_full`] is true when there is no room.
+    pub fn try_send<T: Serialize + ?Sized>(
+        &self,
+        to: impl Into<Recipient>,
+        message: &T,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let to = to.into().id();
+        self.serialized(message, |payload| {
+            self.attempt(to, Payload::Borrowed(payload), options)
+                .map_err(|blocked| refused(to, blocked))
+        })?
+    }
+
+    /// Sends a payload unchanged, and waits as [`Node::send`] does. Long payloads are not copied.
+    ///
+    /// # Errors
+    /// As [`Node::send`].
+    pub async fn send_bytes(
+        &self,
+        to: impl Into<Recipient>,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let to = to.into().id();
+        self.keep_order(options).await;
+        match self.attempt(to, Payload::Shared(&payload), options) {
+            Ok(()) => Ok(()),
+            Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+            Err(_) => self.send_when_possible(to, payload, options).await,
+        }
+    }
+
+    /// Sends a payload if that needs no wait. Returns whether this is done: the message was sent or
+    /// refused for good.
+    pub(crate) fn send_now(&self, to: NodeId, payload: &Bytes, options: &SendOptions) -> bool {
+        match self.attempt(to, Payload::Shared(payload), options) {
+            Ok(()) => true,
+            Err(blocked) => blocked.is_final(options),
+        }
+    }
+
+    /// Whether a message for this destination could overtake what the event loop must perform first.
+    #[inline]
+    pub(crate) fn could_overtake(&self, destination: &Destination) -> bool {
+        *destination != Destination::Inbox && self.is_behind()
+    }
+
+    /// Before a message to a process, waits for what the event loop must perform first.
+    async fn keep_order(&self, options: &SendOptions) {
+        if self.could_overtake(&options.header.destination) {
+            // On the heap because this is rare: see `send_when_possible`.
+            Box::pin(self.in_order()).await;
+        }
+    }
+
+    /// Waits until the message can be sent, within the deadline if there is one.
+    ///
+    /// The future is on the heap because few messages wait: inside the futures of `send` and
+    /// `send_bytes`, it would be copied with every message.
+    fn send_when_possible<'a>(
+        &'a self,
+        to: NodeId,
+        payload: Bytes,
+        options: &'a SendOptions,
+    ) -> Pin<Box<impl Future<Output = Result<(), SendError>> + 'a>> {
+        Box::pin(async move {
+            // A monotonic channel takes each message at once. A deadline could only end the wait for
+            // the event loop, which would send the message all the same.
+            let is_monotonic =
+                to != self.id && self.config().channels.is_monotonic(options.channel);
+            let Some(deadline) = options.deadline.filter(|_| !is_monotonic) else {
+                return self.send_with_retries(to, payload, options).await;
+            };
+            let sending = self.send_with_retries(to, payload.clone(), options);
+            match tokio::time::timeout(deadline, sending).await {
+                Ok(result) => result,
+                Err(_) => self.try_send_bytes(to, &payload, options),
+            }
+        })
+    }
+
+    async fn send_with_retries(
+        &self,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        loop {
+            // Subscribed before the attempt, so that a change after the attempt is noticed.
+            let mut version = self.shared.version.subscribe();
+            match self.attempt(to, Payload::Shared(&payload), options) {
+                Ok(()) => return Ok(()),
+                Err(blocked) if blocked.is_final(options) => return Err(refused(to, blocked)),
+                Err(SendBlocked::Failed(error)) => return Err(error),
+                Err(SendBlocked::Held) => {
+                    version.changed().await.map_err(|_| SendError::Stopped)?;
+                }
+                Err(SendBlocked::LaneDown) if !options.relay => {
+                    version.changed().await.map_err(|_| SendError::Stopped)?;
+                }
+                Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
+                // Another node may have the connection that is missing here.
+                Err(SendBlocked::NotConnected(_) | SendBlocked::LaneDown) => {
+                    match self.relay(to, payload.clone(), options).await {
+                        Err(SendError::Command(CommandError::QueueFull(hop))) => {
+                            self.relieved(hop, options).await;
+                        }
+                        Err(SendError::Command(CommandError::LaneDown(_))) => {
+                            version.changed().await.map_err(|_| SendError::Stopped)?;
+                        }
+                        result => return result,
+                    }
+                }
+                Err(SendBlocked::MailboxFull(mailbox)) => mailbox.room().await,
+                Err(SendBlocked::Full(connection)) => {
+                    let bytes = frame_bytes(options, payload.len());
+                    // A closed connection disappears from the routes soon; then the next attempt
+                    // decides.
+                    if let Ok(room) = connection.queue.reserve(bytes).await {
+                        let payload = Payload::Shared(&payload);
+                        let frame = Outgoing::App { header: &options.header, payload, room };
+                        if self.driver.put(&connection, frame).is_ok() {
+                            return Ok(());
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends a payload unchanged, and does not wait.
+    ///
+    /// # Errors
+    /// As [`Node::try_send`].
+    pub fn try_send_bytes(
+        &self,
+        to: impl Into<Recipient>,
+        payload: &Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let to = to.into().id();
+        self.attempt(to, Payload::Shared(payload), options).map_err(|blocked| refused(to, blocked))
+    }
+
+    /// Lets the event loop send the message, to relay it or because its channel is monotonic.
+    async fn relay(
+        &self,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let SendOptions { channel, key, relay, header, .. } = options.clone();
+        let destination = header.destination;
+        let send = partisan_proto::Send { to, channel, key, destination, relay, payload };
+        match self.command(Command::Send(send)).await {
+            Ok(_) => Ok(()),
+            Err(NodeError::Command(error)) => Err(error.into()),
+            Err(_) => Err(SendError::Stopped),
+        }
+    }
+
+    /// Waits until the full queue to a neighbor has room.
+    pub(crate) async fn relieved(&self, hop: NodeId, options: &SendOptions) {
+        let published = self.shared.published.load_full();
+        let id = published.view.routes().lane(hop, options.channel, options.key, 0, |_| 0);
+        if let Some(connection) = id.ok().and_then(|id| published.connections.get(&id)) {
+            connection.queue.relieved().await;
+        }
+    }
+
+    /// Whether [`Node::signal_room`] would return without a wait for the peer.
+    pub(crate) async fn has_signal_room(&self, node: NodeId) -> bool {
+        self.own_calls_passed().await;
+        self.signal_room(node).now_or_never().is_some()
+    }
+
+    /// Waits until the event loop has the calls of this handle, so that a lane shows if they wait.
+    async fn own_calls_passed(&self) {
+        if self.order.is_behind() {
+            self.in_order().await;
+        }
+    }
+
+    /// Waits until there is room for signals between processes on the connections to a node.
+    pub(crate) async fn signal_room(&self, node: NodeId) {
+        if node == self.id {
+            return;
+        }
+        self.own_calls_passed().await;
+        let published = self.shared.published.load_full();
+        let routes = published.view.routes();
+        if routes.orders_signals(node) {
+            self.relieved(node, &SendOptions::default()).await;
+        }
+        let membership = routes.membership_connection(node);
+        if let Some(connection) = membership.and_then(|id| published.connections.get(&id)) {
+            connection.queue.signal_room().await;
+        }
+    }
+
+    fn attempt(
+        &self,
+        to: NodeId,
+        payload: Payload<'_>,
+        options: &SendOptions,
+    ) -> Result<(), SendBlocked> {
+        if self.shared.has_stopped() {
+            return Err(SendBlocked::Failed(SendError::Stopped));
+        }
+        if to == self.id {
+            return self.deliver_here(payload, options);
+        }
+        if self.config().channels.is_monotonic(options.channel) {
+            return Err(SendBlocked::Monotonic);
+        }
+        let published = self.shared.published.load();
+        let bytes = frame_bytes(options, payload.len());
+        // The peer's limit does not count the four bytes of the length prefix.
+        let (channel, key, frame) = (options.channel, options.key, bytes - 4);
+        let mut connection = published.lane(to, channel, key, frame)?;
+        if published.view.routes().is_held(to, &options.header.destination)
+            || connection.queue.has_calls_waiting()
+        {
+            return Err(SendBlocked::Held);
+        }
+        let put = |connection: &Arc<Connection>| {
+            let room = connection.queue.room_for(bytes);
+            self.driver.put(connection, Outgoing::App { header: &options.header, payload, room })
+        };
+        let mut result = put(connection);
+        if let Err(PutError::Full) = result
+            && let Some(other) = published.lane_besides(connection, to, channel, key, frame)
+        {
+            connection = other;
+            result = put(other);
+        }
+        result.map_err(|error| match error {
+            PutError::Full => SendBlocked::Full(Arc::clone(connection)),
+            PutError::Closed => SendBlocked::LaneDown,
+        })
+    }
+
+    fn deliver_here(&self, payload: Payload<'_>, options: &SendOptions) -> Result<(), SendBlocked> {
+        if self.config().channels.name(options.channel).is_none() {
+            return Err(CommandError::UnknownChannel(options.channel.0).into());
+        }
+        if options.channel == ChannelId::MEMBERSHIP {
+            return Err(CommandError::ReservedChannel.into());
+        }
+        let lane = Lane::local(self.id, options.channel);
+        let (destination, payload) = (&options.header.destination, payload.to_bytes());
+        let delivered = self.shared.mailboxes.deliver_local(lane, destination, payload);
+        delivered.map_err(SendBlocked::MailboxFull)
+    }
+
+    /// Serializes `message` into a buffer of this thread, and passes the bytes to `then`.
+    fn serialized<T: Serialize + ?Sized, R>(
+        &self,
+        message: &T,
+        then: impl FnOnce(&[u8]) -> R,
+    ) -> Result<R, SendError> {
+        thread_local! {
+            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+        }
+        // The buffer is taken out, so that a message whose serialization sends another one finds a
+        // new buffer.
+        let mut buffer = BUFFER.take();
+        buffer.clear();
+        let buffer = append(buffer, message).map_err(SendError::Encode)?;
+        let result = then(&buffer);
+        let mut buffer = buffer;
+        buffer.clear();
+        buffer.shrink_to(KEEP);
+        BUFFER.set(buffer);
+        Ok(result)
+    }
+}
+
+impl SendBlocked {
+    /// Whether waiting cannot help.
+    const fn is_final(&self, options: &SendOptions) -> bool {
+        match self {
+            Self::Failed(_) => true,
+            Self::NotConnected(_) => !options.relay,
+            Self::Full(_)
+            | Self::MailboxFull(_)
+            | Self::LaneDown
+            | Self::Held
+            | Self::Monotonic => false,
+        }
+    }
+}
+
+fn frame_bytes(options: &SendOptions, payload: usize) -> usize {
+    FRAME_PREFIX + options.header.encoded_len() + payload
+}
+
+fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
+    match blocked {
+        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
+            CommandError::QueueFull(to).into()
+        }
+        SendBlocked::LaneDown => CommandError::LaneDown(to).into(),
+        SendBlocked::NotConnected(error) => error.into(),
+        SendBlocked::Monotonic => {
+            CommandError::NotSupported("sending on monotonic channels without waiting").into()
+        }
+        SendBlocked::Failed(error) => error,
+    }
+}

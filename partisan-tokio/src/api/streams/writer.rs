@@ -1,0 +1,279 @@
+//! The sending end of a stream.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::interface::Lane;
+use partisan_proto::processes::streams::{OutgoingStream, Piece, Progress};
+use partisan_proto::processes::{self, Actor, ActorContext};
+use partisan_proto::types::write_whole;
+use partisan_proto::{ExitReason, Target};
+use serde::Serialize;
+use tokio::io::AsyncWrite;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::PollSender;
+
+use super::StreamError;
+use crate::api::Node;
+use crate::api::calls::CallOptions;
+use crate::driver::processes::KillOnDrop;
+use crate::types::error::NodeError;
+
+type Outcome = Result<(), StreamError>;
+
+/// The sending end of a stream of bytes: see [`Node::open_stream`].
+///
+/// Call [`StreamWriter::finish`] after the last byte. A stream whose writer is dropped before that
+/// fails for its reader.
+#[derive(Debug)]
+pub struct StreamWriter {
+    pieces: PollSender<Piece>,
+    /// The bytes that are not sent yet.
+    piece: Piece,
+    /// The last piece was sent.
+    has_ended: bool,
+    told: oneshot::Receiver<Outcome>,
+    /// How the stream ended, once that is known.
+    outcome: Option<Outcome>,
+    /// A stream without a writer is over.
+    _process: KillOnDrop,
+}
+
+impl Node {
+    /// Opens a stream of bytes to a process that accepts streams ([`Node::listen_for_streams`]), on a
+    /// connected node or on this one. The header tells the receiver what the stream is. The options
+    /// limit the wait until the stream is accepted, and choose its lane: give long streams a channel of
+    /// their own.
+    ///
+    /// A stream has no limit. The receiver slows the sender down: at most 1 MiB waits at the receiver.
+    ///
+    /// ```
+    /// use partisan_tokio::{CallOptions, LocalCluster, ProcessName};
+    /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let cluster = LocalCluster::builder(2).start().await?;
+    /// let contact = cluster.contact(0);
+    /// cluster.node(1).sync_join(contact, std::time::Duration::from_secs(10)).await?;
+    /// let (here, there) = (cluster.node(0), cluster.node(1));
+    ///
+    /// let backups = ProcessName::new("backups")?;
+    /// let mut listener = there.listen_for_streams(backups.clone()).await?;
+    /// let receiver = tokio::spawn(async move {
+    ///     let mut stream = listener.accept().await.expect("the node runs");
+    ///     let (name, mut content) = (stream.header::<String>()?, Vec::new());
+    ///     stream.read_to_end(&mut content).await?;
+    ///     stream.confirm()?;
+    ///     Ok::<_, Box<dyn std::error::Error + Send + Sync>>((name, content.len()))
+    /// });
+    ///
+    /// let to = (there.id(), backups);
+    /// let mut stream = here.open_stream(to, "monday.tar", CallOptions::default()).await?;
+    /// stream.write_all(&vec![7; 20_000_000]).await?;
+    /// stream.finish().await?;
+    /// assert_eq!(receiver.await?.unwrap(), ("monday.tar".to_owned(), 20_000_000));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub async fn open_stream<H: Serialize + ?Sized>(
+        &self,
+        to: impl Into<Target>,
+        header: &H,
+        options: impl Into<CallOptions>,
+    ) -> Result<StreamWriter, StreamError> {
+        let header = write_whole(header).map_err(StreamError::Header)?;
+        let CallOptions { timeout, lane } = options.into();
+        let (pieces, source) = mpsc::channel(1);
+        let (opened, is_open) = oneshot::channel();
+        let (tell, mut told) = oneshot::channel();
+        let opening = Opening { to: to.into(), header, lane, timeout, opened };
+        let sender = Sender {
+            opening: Some(opening),
+            opened: None,
+            stream: None,
+            source,
+            has_ended: false,
+            tell: Some(tell),
+        };
+        let process = KillOnDrop::new(self, self.spawn_actor(sender).await?);
+        if is_open.await.is_err() {
+            return Err(failure(&mut told));
+        }
+        Ok(StreamWriter {
+            pieces: PollSender::new(pieces),
+            piece: Piece::default(),
+            has_ended: false,
+            told,
+            outcome: None,
+            _process: process,
+        })
+    }
+}
+
+/// Why a process that sends has ended.
+fn failure(told: &mut oneshot::Receiver<Outcome>) -> StreamError {
+    match told.try_recv() {
+        Ok(Err(error)) => error,
+        Ok(Ok(())) | Err(_) => StreamError::Node(NodeError::Stopped),
+    }
+}
+
+impl StreamWriter {
+    /// Sends what was written, and waits until the receiver has read all of it and confirms it.
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub async fn finish(mut self) -> Result<(), StreamError> {
+        poll_fn(|cx| self.poll_finish(cx)).await
+    }
+
+    fn poll_finish(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
+        if !self.piece.is_empty() {
+            ready!(self.poll_send(cx))?;
+        }
+        if !self.has_ended {
+            ready!(self.poll_send(cx))?;
+            self.has_ended = true;
+        }
+        if self.outcome.is_none() {
+            let told = ready!(Pin::new(&mut self.told).poll(cx));
+            self.outcome = Some(told.unwrap_or(Err(StreamError::Node(NodeError::Stopped))));
+        }
+        Poll::Ready(self.outcome.clone().unwrap_or(Ok(())))
+    }
+
+    /// Hands the collected piece to the process that sends it. An empty one is the end.
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
+        if let Some(Err(error)) = &self.outcome {
+            return Poll::Ready(Err(error.clone()));
+        }
+        if self.has_ended {
+            return Poll::Ready(Err(StreamError::Ended));
+        }
+        let room = ready!(self.pieces.poll_reserve(cx));
+        let piece = std::mem::take(&mut self.piece);
+        let sent = room.and_then(|()| self.pieces.send_item(piece));
+        Poll::Ready(sent.map_err(|_| {
+            let error = failure(&mut self.told);
+            self.outcome = Some(Err(error.clone()));
+            error
+        }))
+    }
+}
+
+impl AsyncWrite for StreamWriter {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let added = self.piece.add(data);
+        if added > 0 || data.is_empty() {
+            return Poll::Ready(Ok(added));
+        }
+        ready!(self.poll_send(cx))?;
+        Poll::Ready(Ok(self.piece.add(data)))
+    }
+
+    /// Sends what was written. Does not wait until it has arrived.
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.piece.is_empty() {
+            ready!(self.poll_send(cx))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// As [`StreamWriter::finish`].
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_finish(cx).map_err(Into::into)
+    }
+}
+
+/// What the process needs to open its stream.
+#[derive(Debug)]
+struct Opening {
+    to: Target,
+    header: Bytes,
+    lane: Lane,
+    timeout: Option<Duration>,
+    opened: oneshot::Sender<()>,
+}
+
+/// The process that sends a stream.
+#[derive(Debug)]
+struct Sender {
+    opening: Option<Opening>,
+    /// Told once the stream is accepted.
+    opened: Option<oneshot::Sender<()>>,
+    stream: Option<OutgoingStream>,
+    source: mpsc::Receiver<Piece>,
+    has_ended: bool,
+    tell: Option<oneshot::Sender<Outcome>>,
+}
+
+impl Sender {
+    fn end(&mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
+        if let Some(tell) = self.tell.take() {
+            // This fails when the writer was dropped.
+            let _ = tell.send(outcome);
+        }
+        self.opened = None;
+        cx.end(ExitReason::Normal);
+    }
+}
+
+impl Actor for Sender {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        if let Some(Opening { to, header, lane, timeout, opened }) = self.opening.take() {
+            self.stream = Some(OutgoingStream::open(cx, to, &header, lane, timeout));
+            self.opened = Some(opened);
+        }
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: processes::Input) {
+        let (Some(stream), processes::Input::Signal(signal)) = (&mut self.stream, input) else {
+            return;
+        };
+        match stream.handle(cx, &signal) {
+            Some(Progress::Continues) => {
+                if let Some(opened) = self.opened.take() {
+                    let _ = opened.send(());
+                }
+            }
+            Some(Progress::Confirmed) => self.end(cx, Ok(())),
+            Some(Progress::Failed(error)) => {
+                let error = match self.opened.is_some() {
+                    true => StreamError::NotAccepted(error),
+                    false => StreamError::of_call(error),
+                };
+                self.end(cx, Err(error));
+            }
+            None => {}
+        }
+    }
+
+    fn is_waiting(&self) -> bool {
+        !self.has_ended && self.stream.as_ref().is_some_and(|stream| stream.room() > 0)
+    }
+
+    fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
+        while self.is_waiting()
+            && let Some(stream) = &mut self.stream
+            && let Poll::Ready(piece) = self.source.poll_recv(task)
+        {
+            // Without a writer, there is no end.
+            let Some(piece) = piece else { return cx.end(ExitReason::Killed) };
+            self.has_ended = piece.is_empty();
+            // There is room.
+            let _ = stream.send(cx, piece);
+        }
+    }
+}

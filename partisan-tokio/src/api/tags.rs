@@ -1,0 +1,60 @@
+//! The tags of nodes, which can change while they run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use partisan_proto::types::{Bounded, MAX_TAGS, SpecError};
+use partisan_proto::{NodeId, Tag};
+
+use crate::api::Node;
+use crate::driver::rpc::built_in::TAGS;
+
+/// The tags of one node, sorted.
+pub(crate) type Tags = Bounded<Tag, MAX_TAGS>;
+
+impl Node {
+    /// The tags of this node, sorted: those of its settings, or those of [`Node::set_tags`].
+    #[must_use]
+    pub fn tags(&self) -> Vec<Tag> {
+        self.shared.tags.lock().to_vec()
+    }
+
+    /// Changes the tags of this node for as long as it runs. Other nodes see them by
+    /// [`Node::member_tags`].
+    ///
+    /// [`NodeSpec::tags`](partisan_proto::NodeSpec::tags) keeps the tags with which the node started.
+    /// They go on to decide which nodes are servers and clients of the client-server manager, and for
+    /// which nodes HyParView reserves places.
+    ///
+    /// # Errors
+    /// [`SpecError::TooManyTags`].
+    pub fn set_tags(&self, tags: impl IntoIterator<Item = Tag>) -> Result<(), SpecError> {
+        let mut tags: Vec<Tag> = tags.into_iter().collect();
+        tags.sort_unstable();
+        tags.dedup();
+        if tags.len() > MAX_TAGS {
+            return Err(SpecError::TooManyTags { limit: MAX_TAGS });
+        }
+        *self.shared.tags.lock() = Bounded::from_first(tags);
+        Ok(())
+    }
+
+    /// The present tags of all members, this node included. Asks the connected ones, all at the same
+    /// time. A node that is not connected or does not answer within `deadline` has the tags with which
+    /// it started, and so has a node of an older version.
+    pub async fn member_tags(&self, deadline: Duration) -> BTreeMap<NodeId, Vec<Tag>> {
+        let view = self.view();
+        let members = view.members.iter();
+        let mut tags: BTreeMap<_, _> =
+            members.map(|member| (member.spec.id(), member.spec.tags().to_vec())).collect();
+        let connected = tags.keys().copied().filter(|id| *id != self.id && view.is_connected(*id));
+        let connected: Vec<NodeId> = connected.collect();
+        for (node, answer) in self.rpc_multicall::<_, Tags>(connected, TAGS, &(), deadline).await {
+            if let Ok(answer) = answer {
+                tags.insert(node, answer.to_vec());
+            }
+        }
+        tags.insert(self.id, self.tags());
+        tags
+    }
+}

@@ -1,0 +1,457 @@
+//! Streams of broadcasts.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream};
+use partisan_proto::wire::{BroadcastMessage, ReceiverId};
+use partisan_proto::{HandlerId, MessageId, NodeId};
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+
+use crate::config::driver::DriverConfig;
+use crate::driver::connections::Lane;
+use crate::driver::messaging::mailbox::{Backpressure, FlowControl};
+use crate::types::id_hasher::BuildFixedHasher;
+use crate::types::sync::Mutex;
+
+/// What happens to broadcasts that a subscriber does not receive in time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Overflow {
+    /// The oldest are dropped, and the subscriber is told how many. No other subscriber or node has
+    /// to wait.
+    #[default]
+    DropOldest,
+    /// Nothing is dropped in this queue. While it is full, neighbors are asked to announce the
+    /// broadcasts of this handler instead of sending them, and the node fetches them later.
+    ///
+    /// Neighbors keep broadcasts only for a limited time
+    /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). A subscriber that pauses
+    /// for longer misses some
+    /// ([`Notification::BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed)).
+    ///
+    /// Neighbors of an earlier version do not understand the request. The node stops reading their
+    /// connections instead, until there is room.
+    Wait,
+}
+
+/// What a subscriber receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Broadcast {
+    /// A message.
+    Message(ReceivedBroadcast),
+    /// This many messages were dropped before the next one.
+    Missed(u64),
+}
+
+/// A broadcast that another node or this one has sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReceivedBroadcast(Arc<BroadcastMessage>);
+
+impl ReceivedBroadcast {
+    /// The identifier of the message.
+    #[must_use]
+    pub fn id(&self) -> MessageId {
+        self.0.id
+    }
+
+    /// The node that sent it. The nodes that forwarded the message vouch for this.
+    #[must_use]
+    pub fn from(&self) -> NodeId {
+        self.0.id.origin.node
+    }
+
+    /// How many hops the message has traveled; 0 at its origin.
+    #[must_use]
+    pub fn hops(&self) -> u8 {
+        self.0.hops
+    }
+
+    /// The key under which its handler stores the message.
+    #[must_use]
+    pub fn key(&self) -> &Bytes {
+        &self.0.key
+    }
+
+    /// The content. It shares memory with messages that arrived together with it, so copy what you
+    /// keep for long.
+    #[must_use]
+    pub fn payload(&self) -> &Bytes {
+        &self.0.payload
+    }
+
+    /// Decodes a message that [`Node::broadcast`](crate::Node::broadcast) sent.
+    ///
+    /// # Errors
+    /// When the payload is not a valid `T` in the postcard format.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
+        partisan_proto::types::read_whole(&self.0.payload)
+    }
+}
+
+/// The broadcasts for a handler since the subscription. Dropping this ends the subscription.
+#[derive(Debug)]
+pub struct Broadcasts {
+    queue: Arc<Queue>,
+    registry: Arc<Subscriptions>,
+}
+
+impl Broadcasts {
+    /// The next message or gap. `None` once the node has stopped and everything is received. Cancel
+    /// safe: nothing is lost.
+    pub async fn recv(&mut self) -> Option<Broadcast> {
+        loop {
+            let mut readable = std::pin::pin!(self.queue.readable.notified());
+            readable.as_mut().enable();
+            match self.queue.take() {
+                Taken::Some(broadcast) => {
+                    tokio::task::coop::consume_budget().await;
+                    return Some(broadcast);
+                }
+                Taken::Closed => return None,
+                Taken::Nothing => readable.await,
+            }
+        }
+    }
+
+    /// The next message. Gaps before it are skipped.
+    pub async fn next(&mut self) -> Option<ReceivedBroadcast> {
+        loop {
+            if let Broadcast::Message(message) = self.recv().await? {
+                return Some(message);
+            }
+        }
+    }
+
+    /// The broadcasts as a [`Stream`]. It ends when [`Broadcasts::recv`] returns `None`.
+    pub fn into_stream(self) -> impl Stream<Item = Broadcast> + Send {
+        stream::unfold(self, async |mut broadcasts| {
+            let broadcast = broadcasts.recv().await?;
+            Some((broadcast, broadcasts))
+        })
+    }
+
+    /// The next message or gap, if one waits.
+    pub fn try_recv(&mut self) -> Option<Broadcast> {
+        match self.queue.take() {
+            Taken::Some(broadcast) => Some(broadcast),
+            Taken::Nothing | Taken::Closed => None,
+        }
+    }
+}
+
+impl Drop for Broadcasts {
+    fn drop(&mut self) {
+        self.registry.unsubscribe(&self.queue);
+    }
+}
+
+enum Taken {
+    Some(Broadcast),
+    Nothing,
+    Closed,
+}
+
+#[derive(Debug)]
+struct Queue {
+    handler: HandlerId,
+    overflow: Overflow,
+    most_messages: usize,
+    most_bytes: usize,
+    flow: Arc<FlowControl>,
+    state: Mutex<State>,
+    readable: Notify,
+    room: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    messages: VecDeque<Arc<BroadcastMessage>>,
+    bytes: usize,
+    missed: u64,
+    pressure: Backpressure,
+    closed: bool,
+}
+
+impl State {
+    fn pop(&mut self) -> Option<Arc<BroadcastMessage>> {
+        let message = self.messages.pop_front()?;
+        self.bytes -= message.payload.len();
+        Some(message)
+    }
+}
+
+impl Queue {
+    fn has_room(&self, state: &State) -> bool {
+        state.closed || (state.messages.len() < self.most_messages && state.bytes < self.most_bytes)
+    }
+
+    fn push(&self, message: &Arc<BroadcastMessage>) {
+        let mut state = self.state.lock();
+        if state.closed {
+            return;
+        }
+        if self.overflow == Overflow::DropOldest {
+            while !self.has_room(&state) && state.pop().is_some() {
+                state.missed += 1;
+            }
+        }
+        state.bytes += message.payload.len();
+        state.messages.push_back(Arc::clone(message));
+        self.weigh(&mut state);
+        drop(state);
+        self.readable.notify_one();
+    }
+
+    fn take(&self) -> Taken {
+        let mut state = self.state.lock();
+        if state.missed > 0 {
+            return Taken::Some(Broadcast::Missed(std::mem::take(&mut state.missed)));
+        }
+        let Some(message) = state.pop() else {
+            return if state.closed { Taken::Closed } else { Taken::Nothing };
+        };
+        let room = self.has_room(&state);
+        self.weigh(&mut state);
+        if room {
+            state.pressure.relieve(&self.flow);
+        }
+        drop(state);
+        if room && self.overflow == Overflow::Wait {
+            self.room.notify_waiters();
+        }
+        Taken::Some(Broadcast::Message(ReceivedBroadcast(message)))
+    }
+
+    /// Adds the bytes beyond this queue's limit to the total of all mailboxes.
+    fn weigh(&self, state: &mut State) {
+        let excess = state.bytes.saturating_sub(self.most_bytes);
+        state.pressure.set_excess(&self.flow, excess);
+    }
+
+    /// Whether a broadcast of this neighbor is accepted, because there is room or in excess of the
+    /// limit. In the second case the neighbor is asked to stop sending.
+    fn admits(&self, lane: Lane) -> bool {
+        let mut state = self.state.lock();
+        if self.has_room(&state) {
+            return true;
+        }
+        let Some(session) = lane.session.filter(|_| self.flow.has_room()) else {
+            return false;
+        };
+        let receiver = ReceiverId::of_handler(self.handler);
+        state.pressure.ask(&self.flow, (lane.peer, session), receiver);
+        true
+    }
+
+    async fn room(&self) {
+        loop {
+            let mut room = std::pin::pin!(self.room.notified());
+            room.as_mut().enable();
+            if self.has_room(&self.state.lock()) {
+                return;
+            }
+            room.await;
+        }
+    }
+
+    fn close(&self) {
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.pressure.relieve(&self.flow);
+        drop(state);
+        self.readable.notify_one();
+        self.room.notify_waiters();
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.state.lock().pressure.set_excess(&self.flow, 0);
+    }
+}
+
+type Queues = HashMap<HandlerId, Vec<Arc<Queue>>, BuildFixedHasher>;
+
+/// The subscribers of each handler.
+#[derive(Debug)]
+pub(crate) struct Subscriptions {
+    most_messages: usize,
+    most_bytes: usize,
+    /// `None` once the node has stopped.
+    queues: Mutex<Option<Queues>>,
+    /// Broadcasts that no subscriber or not every subscribed process received.
+    pub(crate) unreceived: AtomicU64,
+}
+
+impl Subscriptions {
+    pub(crate) fn new(config: &DriverConfig) -> Self {
+        Self {
+            most_messages: config.mailbox_messages,
+            most_bytes: config.mailbox_bytes,
+            queues: Mutex::new(Some(Queues::default())),
+            unreceived: AtomicU64::new(0),
+        }
+    }
+
+    /// `None` when the node has stopped.
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        handler: HandlerId,
+        overflow: Overflow,
+        flow: &Arc<FlowControl>,
+    ) -> Option<Broadcasts> {
+        let queue = Arc::new(Queue {
+            handler,
+            overflow,
+            most_messages: self.most_messages,
+            most_bytes: self.most_bytes,
+            flow: Arc::clone(flow),
+            state: Mutex::default(),
+            readable: Notify::new(),
+            room: Notify::new(),
+        });
+        let mut queues = self.queues.lock();
+        queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
+        Some(Broadcasts { queue, registry: Arc::clone(self) })
+    }
+
+    fn unsubscribe(&self, queue: &Arc<Queue>) {
+        if let Some(queues) = self.queues.lock().as_mut()
+            && let Some(of_handler) = queues.get_mut(&queue.handler)
+        {
+            of_handler.retain(|other| !Arc::ptr_eq(other, queue));
+        }
+        // Connections may be waiting for room that this queue will never have.
+        queue.close();
+    }
+
+    fn of(&self, handler: HandlerId) -> Vec<Arc<Queue>> {
+        let queues = self.queues.lock();
+        queues.as_ref().and_then(|queues| queues.get(&handler)).cloned().unwrap_or_default()
+    }
+
+    /// Gives a message to all subscribers. Returns whether there is one.
+    pub(crate) fn deliver(&self, message: &Arc<BroadcastMessage>) -> bool {
+        let queues = self.of(message.handler);
+        queues.iter().for_each(|queue| queue.push(message));
+        !queues.is_empty()
+    }
+
+    /// Waits until all subscribers with [`Overflow::Wait`] have room for a message of this handler.
+    /// Does not wait if the neighbor that sends it can be asked to stop sending.
+    pub(crate) async fn room(&self, lane: Lane, handler: HandlerId) {
+        for queue in self.of(handler) {
+            if queue.overflow == Overflow::Wait && !queue.admits(lane) {
+                queue.room().await;
+            }
+        }
+    }
+
+    /// Accepts no more messages. Queued ones can still be received.
+    pub(crate) fn close(&self) {
+        let queues = self.queues.lock().take();
+        queues.iter().flat_map(HashMap::values).flatten().for_each(|queue| queue.close());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use partisan_proto::{Incarnation, Instance};
+
+    fn subscriptions(messages: usize) -> Arc<Subscriptions> {
+        let config = DriverConfig { mailbox_messages: messages, ..DriverConfig::default() };
+        Arc::new(Subscriptions::new(&config))
+    }
+
+    fn handler() -> HandlerId {
+        HandlerId::from_u64(1)
+    }
+
+    /// The lane of a neighbor that cannot be asked to pause.
+    fn lane() -> Lane {
+        Lane::local(NodeId::from_u64(1), partisan_proto::ChannelId::DEFAULT)
+    }
+
+    fn message(sequence: u64) -> Arc<BroadcastMessage> {
+        let origin = Instance { node: NodeId::from_u64(7), incarnation: Incarnation(1) };
+        Arc::new(BroadcastMessage {
+            id: MessageId { origin, sequence },
+            hops: 1,
+            own: false,
+            stored: false,
+            handler: handler(),
+            key: Bytes::new(),
+            payload: Bytes::from_static(b"x"),
+        })
+    }
+
+    fn number(broadcast: Option<Broadcast>) -> u64 {
+        match broadcast {
+            Some(Broadcast::Message(message)) => message.id().sequence,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_slow_subscriber_misses_the_oldest_messages_and_is_told() {
+        let all = subscriptions(2);
+        let mut slow = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
+        (1..=5).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        assert_eq!(slow.try_recv(), Some(Broadcast::Missed(3)));
+        assert_eq!(number(slow.try_recv()), 4);
+        assert_eq!(number(slow.try_recv()), 5);
+        assert_eq!(slow.try_recv(), None);
+    }
+
+    #[tokio::test]
+    async fn a_full_subscriber_that_must_miss_nothing_makes_senders_wait() {
+        let all = subscriptions(2);
+        let mut careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        (1..=3).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        let waiting = {
+            let all = Arc::clone(&all);
+            tokio::spawn(async move { all.room(lane(), handler()).await })
+        };
+        tokio::task::yield_now().await;
+        assert!(!waiting.is_finished());
+        assert_eq!(number(careful.recv().await), 1);
+        tokio::task::yield_now().await;
+        assert!(!waiting.is_finished(), "the message beyond the limit still waits");
+        assert_eq!(number(careful.recv().await), 2);
+        waiting.await.unwrap();
+        assert_eq!(number(careful.recv().await), 3);
+    }
+
+    #[tokio::test]
+    async fn dropping_a_full_subscriber_ends_the_wait_for_it() {
+        let all = subscriptions(1);
+        let careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        all.deliver(&message(1));
+        let waiting = {
+            let all = Arc::clone(&all);
+            tokio::spawn(async move { all.room(lane(), handler()).await })
+        };
+        tokio::task::yield_now().await;
+        drop(careful);
+        waiting.await.unwrap();
+        assert!(!all.deliver(&message(2)));
+    }
+
+    #[tokio::test]
+    async fn every_subscriber_gets_every_message_before_its_end() {
+        let all = subscriptions(10);
+        let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
+        let mut other = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        all.deliver(&message(1));
+        all.close();
+        for subscriber in [&mut one, &mut other] {
+            assert_eq!(subscriber.next().await.unwrap().id().sequence, 1);
+            assert_eq!(subscriber.next().await, None);
+        }
+        assert!(all.subscribe(handler(), Overflow::Wait, &Arc::default()).is_none());
+    }
+}

@@ -1,0 +1,258 @@
+//! One connection: the state that its task, the event loop and the senders share.
+
+mod batch;
+mod certified;
+mod compress;
+mod queue;
+mod read_buffer;
+mod reader;
+mod reliable;
+mod serve;
+mod writer;
+
+pub(crate) use batch::Payload;
+pub(crate) use queue::{Congestion, Outgoing, PutError, QueuePermit};
+pub(crate) use reliable::MAX_IN_RUNS;
+pub(crate) use serve::{Driver, serve};
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+
+use crate::config::driver::DriverConfig;
+use crate::telemetry::Amount;
+use crate::types::sync::Mutex;
+use crate::types::watch;
+use queue::Queue;
+
+/// What the task of a connection has to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Read and write.
+    Running,
+    /// Write what is queued, wait for the peer to close its side, then end.
+    Flushing,
+    /// End at once, or ended already.
+    Dropping,
+}
+
+/// Whether messages of a connection may be delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// Not yet: the handshake is in progress.
+    Handshaking,
+    /// Yes.
+    Open,
+    /// Never again.
+    Closed,
+}
+
+/// The peer and the channel that an established connection serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lane {
+    pub(crate) peer: NodeId,
+    pub(crate) channel: ChannelId,
+    /// The session, if the peer understands flow control: then a full mailbox can ask it to pause.
+    pub(crate) session: Option<Epoch>,
+}
+
+/// What was agreed with the peer for a lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    /// The longest frame that the peer accepts, in bytes without the length prefix.
+    pub(crate) max_frame: u32,
+    /// Whether frames to the peer are compressed.
+    pub(crate) compressed: bool,
+}
+
+impl Lane {
+    /// The lane of a message whose sender cannot be asked to pause, or that came by no connection.
+    pub(crate) const fn local(peer: NodeId, channel: ChannelId) -> Self {
+        Self { peer, channel, session: None }
+    }
+
+    /// Whether this is a membership connection, which carries no application messages.
+    pub(crate) fn is_anchor(self) -> bool {
+        self.channel == ChannelId::MEMBERSHIP
+    }
+}
+
+/// One connection. Its task, the event loop and the senders share it.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) id: ConnectionId,
+    pub(crate) queue: Queue,
+    pub(crate) sent: Amount,
+    pub(crate) received: Amount,
+    /// Locked while messages are delivered. So no message is delivered after [`Connection::end`]
+    /// has returned, and an old connection cannot deliver after the new one that replaces it.
+    gate: Mutex<Gate>,
+    lane: OnceLock<(Lane, Terms)>,
+    phase: watch::Sender<Phase>,
+    /// An injected partition separates this node from the peer.
+    cut: AtomicBool,
+    /// The connection has turned to TLS.
+    encrypted: AtomicBool,
+    /// How many frames the core has handled.
+    handled: AtomicU64,
+    progress: Notify,
+    /// The permit that counts this connection among the accepted ones whose handshake is
+    /// unfinished.
+    pending: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        id: ConnectionId,
+        config: &DriverConfig,
+        pending: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        Self {
+            id,
+            queue: Queue::new(
+                config.lane_queue_bytes,
+                config.control_queue_frames,
+                config.signal_queue_bytes,
+            ),
+            sent: Amount::default(),
+            received: Amount::default(),
+            gate: Mutex::new(Gate::Handshaking),
+            lane: OnceLock::new(),
+            phase: watch::Sender::new(Phase::Running),
+            cut: AtomicBool::new(false),
+            encrypted: AtomicBool::new(false),
+            handled: AtomicU64::new(0),
+            progress: Notify::new(),
+            pending: Mutex::new(pending),
+        }
+    }
+
+    /// The core has established this connection. From now on it may send on it.
+    pub(crate) fn assign(&self, lane: Lane, terms: Terms) {
+        // Only the event loop calls this, each time with the same values.
+        let _ = self.lane.set((lane, terms));
+    }
+
+    /// From now on messages of this connection may be delivered.
+    pub(crate) fn open(&self) {
+        let mut gate = self.gate.lock();
+        if *gate == Gate::Handshaking {
+            *gate = Gate::Open;
+        }
+        drop(gate);
+        self.pending.lock().take();
+        self.progress.notify_waiters();
+    }
+
+    /// The peer and channel, once the connection is established.
+    pub(crate) fn lane(&self) -> Option<Lane> {
+        self.lane.get().map(|(lane, _)| *lane)
+    }
+
+    /// The longest frame that the peer accepts, in bytes without the length prefix.
+    pub(crate) fn max_frame(&self) -> usize {
+        self.lane.get().map_or(0, |(_, terms)| terms.max_frame as usize)
+    }
+
+    /// Whether an injected partition separates this node from the peer.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.cut.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_cut(&self, cut: bool) {
+        self.cut.store(cut, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.encrypted.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection may wait for the peer to close its side. Refused strangers that stay
+    /// must leave half of the `backlog` to new connections.
+    fn can_linger(&self, backlog: usize) -> bool {
+        let pending = self.pending.lock();
+        pending.as_ref().is_none_or(|permit| permit.semaphore().available_permits() >= backlog / 2)
+    }
+
+    /// Waits until the handshake is over, in whichever way.
+    async fn until_shaken(&self) {
+        loop {
+            let progress = self.progress.notified();
+            if *self.gate.lock() != Gate::Handshaking {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    /// Waits until the connection ends.
+    pub(crate) async fn ended(&self) {
+        // This cannot fail: `self` holds the sender.
+        _ = self.phase().wait_for(|phase| *phase != Phase::Running).await;
+    }
+
+    /// Runs `deliver` if messages may be delivered. The gate cannot close while it runs.
+    pub(crate) fn while_open<T>(&self, deliver: impl FnOnce(Lane) -> T) -> Result<T, Gate> {
+        let gate = self.gate.lock();
+        match (*gate, self.lane()) {
+            (Gate::Open, Some(lane)) => Ok(deliver(lane)),
+            (gate, _) => Err(gate),
+        }
+    }
+
+    /// Ends the connection. No message of it is delivered after this method has returned.
+    pub(crate) fn end(&self, flush: bool) {
+        *self.gate.lock() = Gate::Closed;
+        self.queue.close();
+        let next = if flush { Phase::Flushing } else { Phase::Dropping };
+        self.phase.send_if_modified(|phase| {
+            let ends = *phase == Phase::Running;
+            if ends {
+                *phase = next;
+            }
+            ends
+        });
+        self.progress.notify_waiters();
+    }
+
+    /// The task of the connection has ended.
+    pub(crate) fn finished(&self) {
+        self.end(false);
+        self.pending.lock().take();
+    }
+
+    /// What the task of this connection has to do now.
+    pub(crate) fn present_phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// The core has handled more frames, and all resulting actions are performed.
+    pub(crate) fn frames_handled(&self, count: u64) {
+        self.handled.fetch_add(count, Ordering::Release);
+        self.progress.notify_waiters();
+    }
+
+    /// Whether the core has handled `count` frames.
+    fn has_handled(&self, count: u64) -> bool {
+        self.handled.load(Ordering::Acquire) >= count
+    }
+
+    /// Waits until the core has handled `count` frames, or until the gate has changed.
+    async fn until_handled(&self, count: u64) {
+        let gate = *self.gate.lock();
+        loop {
+            let mut progress = std::pin::pin!(self.progress.notified());
+            progress.as_mut().enable();
+            if self.has_handled(count) || *self.gate.lock() != gate {
+                return;
+            }
+            progress.await;
+        }
+    }
+}

@@ -1,0 +1,502 @@
+//! The frames that wait to be written on one connection.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use partisan_proto::wire::{AppHeader, ControlMessage, Frame};
+use tokio::sync::{Notify, Semaphore};
+
+use super::batch::{Batch, Payload};
+use crate::types::sync::Mutex;
+
+/// A frame to be sent.
+#[derive(Debug)]
+pub(crate) enum Outgoing<'a> {
+    /// An application message.
+    App { header: &'a AppHeader, payload: Payload<'a>, room: QueuePermit },
+    /// A frame of the core, or of a call.
+    Frame(&'a Frame, QueuePermit),
+    /// An encoded application message.
+    Encoded(&'a Bytes, QueuePermit),
+}
+
+impl Outgoing<'_> {
+    /// Reserves the room for the frame, if that is not done yet.
+    pub(crate) fn reserve(&mut self, queue: &Queue) -> Result<(), PutError> {
+        let (Self::App { room, .. } | Self::Frame(_, room) | Self::Encoded(_, room)) = self;
+        *room = QueuePermit::Reserved(queue.state.lock().take_room(room, &queue.room)?);
+        Ok(())
+    }
+
+    /// Releases the reserved room of a frame that is not queued, or not in this form.
+    pub(crate) fn release(self, queue: &Queue) {
+        if let QueuePermit::Reserved(room) = self.into_room() {
+            queue.written(0, room);
+        }
+    }
+
+    pub(crate) fn into_room(self) -> QueuePermit {
+        match self {
+            Self::App { room, .. } | Self::Frame(_, room) | Self::Encoded(_, room) => room,
+        }
+    }
+}
+
+/// The room for one application frame, in bytes. It is released when the frame is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum QueuePermit {
+    /// Reserved before the frame is queued.
+    Reserved(u32),
+    /// Taken when the frame is queued, if there is as much.
+    Wanted(u32),
+}
+
+impl QueuePermit {
+    /// For frames that need no room.
+    pub(crate) const NONE: Self = Self::Reserved(0);
+}
+
+/// Why a frame was not queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PutError {
+    /// There is no room.
+    Full,
+    /// The connection is closed or being closed.
+    Closed,
+}
+
+/// What the core has to be told about this queue after a frame was added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Congestion {
+    /// Nothing.
+    Unchanged,
+    /// The queue is almost full.
+    Congested,
+}
+
+/// Two bounded queues: control frames, which are written first, and application frames. The writer
+/// takes everything that waits at once.
+///
+/// Several threads change this with every message. On most machines the layout puts all that a short
+/// message changes into one cache line: the first fields of the queue, of its state and of the batch.
+/// Otherwise senders on two cores hinder each other.
+#[derive(Debug)]
+#[repr(C, align(64))]
+pub(crate) struct Queue {
+    /// The bytes of application frames that are queued or being written. It changes only while the
+    /// state is locked.
+    load: AtomicUsize,
+    /// Requests wait in the core for room here. Other senders must not overtake them.
+    has_calls_waiting: AtomicBool,
+    state: Mutex<State>,
+    /// Wakes the writer.
+    ready: Notify,
+    /// Where senders wait for room. Each permit is one byte. They get room in the order in which they
+    /// asked, and canceling the wait is safe. What they leave is in the state.
+    room: Semaphore,
+    /// Wakes the tasks that wait until the core has been told that there is room.
+    relief: Notify,
+    limit: usize,
+    control_limit: usize,
+    signal_limit: usize,
+    /// Wakes the tasks that wait for room for signals.
+    signals_written: Notify,
+}
+
+#[derive(Debug, Default)]
+#[repr(C)]
+struct State {
+    /// The free bytes for application frames: 0 while a sender waits for some.
+    room: u32,
+    /// The writer found nothing to write and waits.
+    idle: bool,
+    closed: bool,
+    /// The core was told that the queue is almost full.
+    congested: bool,
+    app: Batch,
+    control: Batch,
+    control_frames: usize,
+    /// The bytes of signals between processes among the control frames.
+    signals: usize,
+}
+
+impl State {
+    /// Takes room for a frame. Returns how much, in bytes.
+    fn take_room(&mut self, room: &QueuePermit, waited_for: &Semaphore) -> Result<u32, PutError> {
+        let need = match *room {
+            QueuePermit::Reserved(room) => return Ok(room),
+            QueuePermit::Wanted(need) => need,
+        };
+        if self.closed {
+            return Err(PutError::Closed);
+        }
+        if need > self.room {
+            self.keep_rest(waited_for);
+        }
+        self.room = self.room.checked_sub(need).ok_or(PutError::Full)?;
+        Ok(need)
+    }
+
+    /// Takes back what waiting senders leave, and what canceled ones have returned.
+    fn keep_rest(&mut self, waited_for: &Semaphore) {
+        self.room += permits(waited_for.forget_permits(usize::MAX));
+    }
+}
+
+impl Queue {
+    pub(crate) fn new(limit: usize, control_limit: usize, signal_limit: usize) -> Self {
+        Self {
+            load: AtomicUsize::new(0),
+            has_calls_waiting: AtomicBool::new(false),
+            state: Mutex::new(State { room: permits(limit), ..State::default() }),
+            ready: Notify::new(),
+            room: Semaphore::new(0),
+            relief: Notify::new(),
+            limit,
+            control_limit,
+            signal_limit,
+            signals_written: Notify::new(),
+        }
+    }
+
+    /// The bytes of application frames that are not written yet.
+    pub(crate) fn load(&self) -> usize {
+        self.load.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn has_calls_waiting(&self) -> bool {
+        self.has_calls_waiting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_calls_waiting(&self, are_waiting: bool) {
+        self.has_calls_waiting.store(are_waiting, Ordering::Release);
+        self.relief.notify_waiters();
+    }
+
+    /// The room that a frame needs. A frame longer than the whole queue needs all of it.
+    fn need(&self, frame: usize) -> u32 {
+        permits(frame.min(self.limit))
+    }
+
+    /// The room for a frame of this many bytes, to be taken when the frame is queued.
+    pub(crate) fn room_for(&self, frame: usize) -> QueuePermit {
+        QueuePermit::Wanted(self.need(frame))
+    }
+
+    /// Waits for room, in the order of the requests. Fails when the connection closes.
+    pub(crate) async fn reserve(&self, frame: usize) -> Result<QueuePermit, PutError> {
+        let need = self.need(frame);
+        let mut acquiring = std::pin::pin!(self.room.acquire_many(need));
+        let permit = poll_fn(|context| {
+            // Locked, so that no room is released before this sender is in the line.
+            let mut state = self.state.lock();
+            self.room.add_permits(std::mem::take(&mut state.room) as usize);
+            let acquired = acquiring.as_mut().poll(context);
+            state.keep_rest(&self.room);
+            acquired
+        });
+        permit.await.map_err(|_| PutError::Closed)?.forget();
+        Ok(QueuePermit::Reserved(need))
+    }
+
+    /// Queues a frame. Every frame that leaves the node passes here.
+    ///
+    /// Frames with payloads that the core sends need no reservation: the core is told `Congested`
+    /// before the queue is full. It may exceed the limit by what it sends in the turn in which it
+    /// is told.
+    pub(crate) fn put(&self, frame: &Outgoing<'_>) -> Result<Congestion, PutError> {
+        let mut state = self.state.lock();
+        if state.closed {
+            return Err(PutError::Closed);
+        }
+        match frame {
+            Outgoing::App { header, payload, room } => {
+                state.app.permits += state.take_room(room, &self.room)?;
+                self.put_app(&mut state, |batch| batch.put_app(header, *payload));
+            }
+            Outgoing::Encoded(encoded, room) => {
+                state.app.permits += state.take_room(room, &self.room)?;
+                self.put_app(&mut state, |batch| batch.put_encoded(encoded));
+            }
+            Outgoing::Frame(frame, room) if frame.has_payload() => {
+                state.app.permits += state.take_room(room, &self.room)?;
+                self.put_app(&mut state, |batch| batch.put_frame(frame));
+            }
+            Outgoing::Frame(frame @ Frame::Control(ControlMessage::Process(_)), _) => {
+                if state.signals >= self.signal_limit {
+                    return Err(PutError::Full);
+                }
+                let before = state.control.bytes();
+                state.control.put_frame(frame);
+                state.signals += state.control.bytes() - before;
+            }
+            Outgoing::Frame(frame, _) => {
+                if state.control_frames >= self.control_limit {
+                    return Err(PutError::Full);
+                }
+                state.control_frames += 1;
+                state.control.put_frame(frame);
+            }
+        }
+        let wake = state.idle;
+        state.idle = false;
+        let pressure = self.pressure(&mut state);
+        drop(state);
+        if wake {
+            self.ready.notify_one();
+        }
+        Ok(pressure)
+    }
+
+    fn put_app(&self, state: &mut State, put: impl FnOnce(&mut Batch)) {
+        let before = state.app.bytes();
+        put(&mut state.app);
+        let added = state.app.bytes() - before;
+        self.load.store(self.load() + added, Ordering::Relaxed);
+    }
+
+    fn pressure(&self, state: &mut State) -> Congestion {
+        let full = self.load() >= self.limit - self.limit / 8;
+        if !full || state.congested {
+            return Congestion::Unchanged;
+        }
+        state.congested = true;
+        Congestion::Congested
+    }
+
+    /// The core could not be told that the queue is almost full. The next frame tries again.
+    pub(crate) fn retry_congestion_notice(&self) {
+        self.state.lock().congested = false;
+        self.relief.notify_waiters();
+    }
+
+    /// Whether the core must be told that there is room again.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.load() <= self.limit / 2 && self.state.lock().congested
+    }
+
+    /// Runs `tell` if the core must be told that there is room again.
+    pub(crate) fn drained(&self, tell: impl FnOnce()) {
+        let mut state = self.state.lock();
+        if state.congested && self.load() <= self.limit / 2 {
+            state.congested = false;
+            tell();
+            drop(state);
+            self.relief.notify_waiters();
+        }
+    }
+
+    /// Waits until the core was told that there is room, or until the connection closes.
+    pub(crate) async fn relieved(&self) {
+        loop {
+            let mut relief = std::pin::pin!(self.relief.notified());
+            relief.as_mut().enable();
+            {
+                let state = self.state.lock();
+                if !(state.congested || self.has_calls_waiting()) || state.closed {
+                    return;
+                }
+            }
+            relief.await;
+        }
+    }
+
+    /// Moves everything to the writer's batches, which must be empty. Returns `false` if nothing
+    /// waits.
+    pub(crate) fn take(&self, control: &mut Batch, app: &mut Batch) -> bool {
+        let mut state = self.state.lock();
+        if state.control.is_empty() && state.app.is_empty() {
+            state.idle = true;
+            return false;
+        }
+        std::mem::swap(&mut state.control, control);
+        std::mem::swap(&mut state.app, app);
+        state.control_frames = 0;
+        let signals = std::mem::take(&mut state.signals);
+        drop(state);
+        if signals >= self.signal_limit / 2 {
+            self.signals_written.notify_waiters();
+        }
+        true
+    }
+
+    /// Waits until there is room for signals between processes, or until the connection closes.
+    /// Processes use only half of the limit. The other half is for signals that the core sends on
+    /// their behalf, which cannot wait.
+    pub(crate) async fn signal_room(&self) {
+        loop {
+            let mut written = std::pin::pin!(self.signals_written.notified());
+            written.as_mut().enable();
+            {
+                let state = self.state.lock();
+                if state.signals < self.signal_limit / 2 || state.closed {
+                    return;
+                }
+            }
+            written.await;
+        }
+    }
+
+    /// Waits until [`Queue::take`] may have something again.
+    pub(crate) async fn ready(&self) {
+        self.ready.notified().await;
+    }
+
+    /// How many bytes the writer writes before it releases their room.
+    pub(crate) const fn portion(&self) -> usize {
+        self.limit / 4
+    }
+
+    /// Records that `bytes` of application frames are written, and releases `permits` of room.
+    pub(crate) fn written(&self, bytes: usize, permits: u32) {
+        // This wakes senders, so the state is not locked yet.
+        self.room.add_permits(permits as usize);
+        let mut state = self.state.lock();
+        self.load.store(self.load() - bytes, Ordering::Relaxed);
+        state.keep_rest(&self.room);
+    }
+
+    /// Accepts no more frames, and makes waiting senders fail. Queued frames can still be written.
+    pub(crate) fn close(&self) {
+        self.state.lock().closed = true;
+        self.room.close();
+        self.relief.notify_waiters();
+        self.signals_written.notify_waiters();
+    }
+}
+
+/// One permit for each byte. The settings limit a queue to 1 GiB.
+fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use partisan_proto::types::{MonitorId, Serial};
+    use partisan_proto::wire::ProcessMessage;
+    use std::future::Future;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    fn put(queue: &Queue, payload: &Bytes) -> Result<Congestion, PutError> {
+        let header = AppHeader::default();
+        let room = queue.room_for(payload.len() + 6);
+        let payload = Payload::Shared(payload);
+        queue.put(&Outgoing::App { header: &header, payload, room })
+    }
+
+    fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
+        future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_full_queue_refuses_frames_until_some_are_written() {
+        let queue = Queue::new(1024, 16, 100);
+        let message = Bytes::from(vec![0; 250]);
+        for _ in 0..4 {
+            put(&queue, &message).unwrap();
+        }
+        assert_eq!(queue.load(), 1024);
+        assert_eq!(put(&queue, &message), Err(PutError::Full));
+        let (mut control, mut app) = (Batch::default(), Batch::default());
+        assert!(queue.take(&mut control, &mut app));
+        assert_eq!(put(&queue, &message), Err(PutError::Full), "not written yet");
+        queue.written(256, 256);
+        put(&queue, &message).unwrap();
+        assert_eq!(put(&queue, &message), Err(PutError::Full));
+    }
+
+    #[test]
+    fn a_frame_longer_than_the_queue_is_queued_alone() {
+        let queue = Queue::new(1024, 16, 100);
+        put(&queue, &Bytes::from(vec![0; 5000])).unwrap();
+        assert_eq!(put(&queue, &Bytes::from_static(b"x")), Err(PutError::Full));
+    }
+
+    #[test]
+    fn waiting_senders_get_room_in_order_and_may_cancel_safely() {
+        let queue = Queue::new(1024, 16, 100);
+        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        let mut first = pin!(queue.reserve(900));
+        let mut third = pin!(queue.reserve(100));
+        assert!(poll(first.as_mut()).is_pending());
+        {
+            let mut second = pin!(queue.reserve(500));
+            assert!(poll(second.as_mut()).is_pending());
+        }
+        assert!(poll(third.as_mut()).is_pending());
+        assert_eq!(put(&queue, &Bytes::new()), Err(PutError::Full));
+        queue.written(1024, 1024);
+        assert!(poll(third.as_mut()).is_ready() && poll(first.as_mut()).is_ready());
+        assert_eq!(put(&queue, &Bytes::from(vec![0; 19])), Err(PutError::Full));
+        put(&queue, &Bytes::from(vec![0; 18])).unwrap();
+    }
+
+    #[test]
+    fn closing_fails_waiting_and_later_senders() {
+        let queue = Queue::new(1024, 16, 100);
+        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        let mut waiting = pin!(queue.reserve(10));
+        assert!(poll(waiting.as_mut()).is_pending());
+        queue.close();
+        assert!(matches!(poll(waiting.as_mut()), Poll::Ready(Err(PutError::Closed))));
+        assert_eq!(put(&queue, &Bytes::new()), Err(PutError::Closed));
+        let (mut control, mut app) = (Batch::default(), Batch::default());
+        assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
+    }
+
+    #[test]
+    fn control_frames_have_their_own_queue_and_limit() {
+        let queue = Queue::new(1024, 16, 100);
+        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        let ping = Frame::Control(ControlMessage::Ping { id: 1 });
+        for _ in 0..16 {
+            queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        }
+        assert_eq!(queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)), Err(PutError::Full));
+        let (mut control, mut app) = (Batch::default(), Batch::default());
+        assert!(queue.take(&mut control, &mut app));
+        assert!(!control.is_empty() && !app.is_empty());
+        queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+    }
+
+    #[test]
+    fn signals_have_their_own_limit_and_processes_wait_at_half_of_it() {
+        let queue = Queue::new(1024, 16, 100);
+        let monitor = MonitorId { owner: Serial(1), number: 1 };
+        let seen = ProcessMessage::DownSeen { monitor };
+        let seen = Frame::Control(ControlMessage::Process(seen.into()));
+        let mut count = 0;
+        while queue.put(&Outgoing::Frame(&seen, QueuePermit::NONE)).is_ok() {
+            count += 1;
+            assert_eq!(poll(pin!(queue.signal_room())).is_ready(), 2 * count * 9 < 100);
+        }
+        assert_eq!(count, 12, "of nine bytes each");
+        let mut waiting = pin!(queue.signal_room());
+        assert!(poll(waiting.as_mut()).is_pending());
+        let ping = Frame::Control(ControlMessage::Ping { id: 1 });
+        queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        assert!(queue.take(&mut Batch::default(), &mut Batch::default()));
+        assert!(poll(waiting.as_mut()).is_ready());
+        queue.put(&Outgoing::Frame(&seen, QueuePermit::NONE)).unwrap();
+    }
+
+    #[test]
+    fn congestion_is_reported_once_and_ends_at_half_of_the_limit() {
+        let queue = Queue::new(1000, 16, 100);
+        let message = Bytes::from(vec![0; 94]);
+        let told = (0..10).filter(|_| put(&queue, &message) == Ok(Congestion::Congested));
+        assert_eq!(told.count(), 1);
+        queue.written(400, 400);
+        queue.drained(|| panic!("not yet"));
+        queue.written(100, 100);
+        assert!(queue.has_drained());
+        let mut told = 0;
+        queue.drained(|| told += 1);
+        queue.drained(|| told += 1);
+        assert_eq!(told, 1);
+    }
+}

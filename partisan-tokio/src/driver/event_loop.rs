@@ -1,0 +1,521 @@
+//! The event loop of a node. It owns the protocol core, passes events to it and performs its
+//! actions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::interface::TlsBinding;
+use partisan_proto::wire::{Frame, ReliableRun};
+use partisan_proto::{
+    Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
+    ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
+    Response, Ticket, Views,
+};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+
+use crate::api::Node;
+use crate::driver::connections::{Connection, Driver};
+use crate::driver::loop_events::Handled;
+use crate::driver::message_tickets::{Asker, MessageTickets};
+use crate::driver::processes::{Held, Order, Processes, QueuedOperation};
+use crate::driver::reliable::Begun;
+use crate::driver::shared::Shared;
+use crate::io::network::stream::Stream;
+use crate::io::tls::secret::NewSecrets;
+use crate::telemetry::Status;
+use crate::types::id_hasher::BuildIdHasher;
+use crate::types::scheduling::pass;
+use crate::types::watch;
+
+/// How many events are handled in one turn at most.
+const EVENTS_A_TURN: usize = 256;
+/// How many actions of processes one wait returns at most. Each turn then handles all that are
+/// there.
+const OPERATIONS_A_TURN: usize = 256;
+/// How many requests are handled in one turn at most.
+const REQUESTS_A_TURN: usize = 128;
+
+/// How long after its start a node keeps senders waiting for an inbox that the application has not
+/// opened. After that, messages that find it full are dropped.
+const INBOX_PATIENCE: Duration = Duration::from_secs(60);
+
+/// The events that the tasks of a node send to its event loop.
+#[derive(Debug)]
+pub(crate) enum LoopEvent {
+    Accepted {
+        stream: Stream,
+        place: OwnedSemaphorePermit,
+    },
+    Dialled {
+        connection: ConnectionId,
+        result: Result<Stream, OpenError>,
+    },
+    /// A connection has turned to TLS.
+    Secured {
+        connection: ConnectionId,
+        binding: TlsBinding,
+    },
+    Frame {
+        connection: Arc<Connection>,
+        frame: Frame,
+        /// Reserved room for the payload, held until the core has handled the frame and all its
+        /// actions are performed.
+        room: Option<OwnedSemaphorePermit>,
+    },
+    /// Acknowledged messages, and their room as for a frame.
+    Reliable {
+        connection: Arc<Connection>,
+        run: Box<ReliableRun>,
+        room: [OwnedSemaphorePermit; 2],
+    },
+    Closed {
+        connection: ConnectionId,
+        reason: CloseReason,
+    },
+    Answered {
+        id: QuestionId,
+        response: Response,
+    },
+    /// Bytes arrived that the core does not see. They show that the peer is alive.
+    Heard(ConnectionId),
+    Congested(ConnectionId),
+    Drained(ConnectionId),
+}
+
+pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
+
+/// The requests that handles send to the event loop.
+#[derive(Debug)]
+pub(crate) enum Request {
+    Command(Command, Reply),
+    Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
+    Views(oneshot::Sender<Views>),
+    Joins(oneshot::Sender<Vec<JoinInfo>>),
+    Tree(NodeId, oneshot::Sender<BroadcastTree>),
+    Exchanges(oneshot::Sender<Vec<ExchangeInfo>>),
+    Calls(oneshot::Sender<(usize, usize)>),
+    /// What only the core knows about itself and these peers.
+    Status(Vec<NodeId>, oneshot::Sender<Status>),
+    Secrets(NewSecrets, oneshot::Sender<Result<(), ConfigError>>),
+    /// Drop everything at once, as a crash would.
+    Abort,
+}
+
+/// The channel for the state to store, and the task that stores it.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) latest: watch::Sender<Bytes>,
+    pub(crate) task: JoinHandle<()>,
+    /// Held while a file is being written, even after the task has ended.
+    pub(crate) writing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// What the event loop handles in one turn, in this order.
+#[derive(Default)]
+struct Work {
+    flow: Vec<Event>,
+    operations: Vec<QueuedOperation>,
+    events: Vec<LoopEvent>,
+    messages: Vec<Begun>,
+    requests: Vec<Request>,
+}
+
+/// The event loop of a node.
+pub(crate) struct EventLoop {
+    pub(crate) core: partisan_proto::Node,
+    pub(crate) out: Outbox,
+    /// The time for everything that happens in one turn. Reading the clock for each event would take a
+    /// noticeable part of its time.
+    now: Instant,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) connections: BTreeMap<ConnectionId, Arc<Connection>>,
+    /// Connections that the core has not established yet.
+    pub(crate) handshaking: BTreeSet<ConnectionId>,
+    pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
+    pub(crate) accepted: u64,
+    /// The open commands that send a message. They do not change the members.
+    pub(crate) message_tickets: MessageTickets<Asker>,
+    /// The other open commands of handles.
+    pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
+    pub(crate) next_ticket: u64,
+    /// The tasks of connections. Stopping waits for them.
+    pub(crate) tasks: JoinSet<()>,
+    /// The tasks of listeners and dials. Stopping aborts them.
+    pub(crate) helpers: JoinSet<()>,
+    pub(crate) processes: Processes,
+    /// Flow control messages of mailboxes to peers.
+    flow: mpsc::UnboundedReceiver<Event>,
+    /// Used to create new handles while at least one handle exists.
+    requests: mpsc::WeakSender<Request>,
+    pub(crate) store: Option<Store>,
+    /// The incarnation and the version of the routes that were last published.
+    pub(crate) instance: Instance,
+    pub(crate) routes_version: u64,
+    /// The routes have changed, so connections may have become lanes.
+    pub(crate) gates_moved: bool,
+    pub(crate) members_moved: bool,
+    /// Events that resulted from performing actions.
+    pub(crate) feedback: Vec<Event>,
+    /// What the operations and the payloads of this turn hold until it ends.
+    pub(crate) held: Vec<Held>,
+    /// The connections for which requests wait in the core.
+    lanes_with_calls: Vec<Arc<Connection>>,
+}
+
+impl EventLoop {
+    pub(crate) fn new(
+        mut core: partisan_proto::Node,
+        out: Outbox,
+        shared: Arc<Shared>,
+        driver: Arc<Driver>,
+        helpers: JoinSet<()>,
+        store: Option<Store>,
+        requests: mpsc::WeakSender<Request>,
+    ) -> Self {
+        core.set_receivers(shared.mailboxes.clone());
+        let flow = shared.mailboxes.flow().listen();
+        Self {
+            instance: core.instance(),
+            core,
+            out,
+            flow,
+            shared,
+            driver,
+            connections: BTreeMap::new(),
+            handshaking: BTreeSet::new(),
+            dials: HashMap::new(),
+            accepted: 0,
+            message_tickets: MessageTickets::new(),
+            tickets: HashMap::default(),
+            now: Instant::ZERO,
+            next_ticket: 0,
+            tasks: JoinSet::new(),
+            helpers,
+            processes: Processes::default(),
+            requests,
+            store,
+            routes_version: 0,
+            gates_moved: false,
+            members_moved: true,
+            feedback: Vec::new(),
+            held: Vec::new(),
+            lanes_with_calls: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn run(
+        mut self,
+        mut events: mpsc::Receiver<LoopEvent>,
+        mut requests: mpsc::Receiver<Request>,
+        mut operations: mpsc::UnboundedReceiver<QueuedOperation>,
+    ) {
+        let mut work = Work::default();
+        let mut handles = true;
+        self.now = self.shared.clock();
+        self.spawn_own();
+        self.watch_mailboxes();
+        self.settle();
+        loop {
+            let wake_at = self.wake_at();
+            // The order is fixed, so that a simulation can be repeated. What happens rarely comes first;
+            // whatever is waiting in the last four is handled in every turn.
+            tokio::select! {
+                biased;
+                _ = self.processes.reap(), if self.processes.has_tasks() => {}
+                Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => {
+                    report_panic(ended);
+                }
+                Some(ended) = self.helpers.join_next(), if !self.helpers.is_empty() => {
+                    report_panic(ended);
+                }
+                _ = self.flow.recv_many(&mut work.flow, EVENTS_A_TURN) => {}
+                () = sleep_until(wake_at) => {}
+                count = requests.recv_many(&mut work.requests, REQUESTS_A_TURN), if handles => if count == 0 {
+                    // The last handle is gone, so no caller could stop the node any more.
+                    handles = false;
+                    work.requests.push(Request::Command(Command::Stop, oneshot::channel().0));
+                },
+                count = poll_fn(|cx| self.shared.intake.poll_waiting(cx)) => {
+                    if count == 1 && !self.message_tickets.is_empty() {
+                        // There may be many senders.
+                        pass().await;
+                    }
+                }
+                _ = operations.recv_many(&mut work.operations, OPERATIONS_A_TURN) => {}
+                _ = events.recv_many(&mut work.events, EVENTS_A_TURN) => {}
+            }
+            top_up(&mut events, &mut work.events, EVENTS_A_TURN);
+            top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
+            // Taken after the requests and handled before them, which keeps the order of each task.
+            self.shared.intake.take(&mut work.messages);
+            // Taken last and handled first, without a limit: what a process did before it sent a
+            // message must be done before anything that may follow from that message.
+            while let Ok(next) = operations.try_recv() {
+                work.operations.push(next);
+            }
+            self.now = self.shared.clock();
+            if self.turn(&mut work) {
+                drop(operations);
+                return self.end_at_once(events).await;
+            }
+            if self.core.is_stopping() {
+                requests.close();
+                self.shared.intake.close();
+                // Processes may wait for the result of what they sent to this loop, which does not
+                // receive any more.
+                drop(operations);
+                return self.end(events).await;
+            }
+        }
+    }
+
+    /// Ends the wait of senders for an inbox that the application never opens, and of callers for answers
+    /// that come too late.
+    fn watch_mailboxes(&mut self) {
+        let mailboxes = Arc::clone(&self.shared.mailboxes);
+        self.helpers.spawn(async move {
+            tokio::time::sleep(INBOX_PATIENCE).await;
+            mailboxes.abandon_inbox();
+        });
+        let flow = Arc::clone(self.shared.mailboxes.flow());
+        self.helpers.spawn(async move { flow.time_limits.keep().await });
+        let calls = Arc::clone(self.shared.operations.open_calls());
+        self.helpers.spawn(async move { calls.keep_time().await });
+    }
+
+    /// A new handle of this node, or `None` when there is no other handle left.
+    pub(crate) fn handle(&self) -> Option<Node> {
+        Some(Node {
+            id: self.driver.me,
+            shared: Arc::clone(&self.shared),
+            requests: self.requests.upgrade()?,
+            driver: Arc::clone(&self.driver),
+            order: Order::default(),
+        })
+    }
+
+    fn wake_at(&self) -> Option<tokio::time::Instant> {
+        let core = self.out.wake_at.map(|(at, _)| at);
+        let at = core.into_iter().chain(self.processes.stops_at()).min()?;
+        self.shared.started.checked_add(at.since(Instant::ZERO))
+    }
+
+    /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.
+    fn turn(&mut self, work: &mut Work) -> bool {
+        let mut handled = Handled::default();
+        for event in work.flow.drain(..) {
+            self.feed(event);
+        }
+        for operation in work.operations.drain(..) {
+            self.on_operation(operation);
+        }
+        for event in work.events.drain(..) {
+            self.take_event(event, &mut handled);
+        }
+        for (send, outcome) in work.messages.drain(..) {
+            self.send_message(Command::SendReliable(Box::new(send)), Asker::Delivery(outcome));
+        }
+        for request in work.requests.drain(..) {
+            if self.take_request(request) {
+                return true;
+            }
+        }
+        if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
+            self.feed(Event::Wake);
+        }
+        self.settle();
+        self.continue_stop();
+        self.mark_waiting_calls();
+        self.processes.pass_barriers();
+        self.held.clear();
+        handled.tell();
+        false
+    }
+
+    /// Shows the senders for which connections requests wait, so that no message overtakes them.
+    fn mark_waiting_calls(&mut self) {
+        let marked = self.lanes_with_calls.iter().map(|lane| lane.id);
+        if self.core.lanes_with_waiting_calls().eq(marked) {
+            return;
+        }
+        let lanes = self.core.lanes_with_waiting_calls();
+        let lanes: Vec<_> = lanes.filter_map(|id| self.connections.get(&id).cloned()).collect();
+        lanes.iter().for_each(|lane| lane.queue.set_calls_waiting(true));
+        for lane in std::mem::replace(&mut self.lanes_with_calls, lanes) {
+            if !self.lanes_with_calls.iter().any(|other| other.id == lane.id) {
+                lane.queue.set_calls_waiting(false);
+                self.shared.version.send_modify(|version| *version += 1);
+            }
+        }
+    }
+
+    /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
+    /// fail, since the caller may have given up waiting.
+    fn take_request(&mut self, request: Request) -> bool {
+        match request {
+            Request::Abort => return true,
+            Request::Command(Command::Stop, reply) => self.stop(reply),
+            Request::Command(command, reply) => self.command(command, reply),
+            Request::Calls(reply) => drop(reply.send(self.calls())),
+            Request::Status(peers, reply) => {
+                let (calls, readiness) = (self.calls(), self.shared.readiness.lock());
+                drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
+            }
+            Request::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
+            Request::Views(reply) => drop(reply.send(self.core.views())),
+            Request::Joins(reply) => drop(reply.send(self.core.joins())),
+            Request::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),
+            Request::Exchanges(reply) => drop(reply.send(self.core.exchanges())),
+            Request::Secrets(new, reply) => {
+                drop(reply.send(new.apply(&mut self.core, &self.driver)));
+            }
+        }
+        false
+    }
+
+    /// Performs all actions, and publishes the counters.
+    pub(crate) fn settle(&mut self) {
+        self.perform_all();
+        self.shared.mailboxes.end_reprieve();
+        *self.shared.protocol_counters.lock() = self.core.counters();
+    }
+
+    /// Performs all actions, and those that follow from performing them.
+    fn perform_all(&mut self) {
+        loop {
+            self.members_moved |= self.out.actions.iter().any(|action| self.moves_members(action));
+            // Routes first: a receiver of an action must find the connections that it refers to.
+            self.publish();
+            self.perform();
+            // Gates last: subscribers learn that a node is up before its first message is
+            // delivered.
+            self.establish();
+            if self.feedback.is_empty() {
+                return;
+            }
+            for event in std::mem::take(&mut self.feedback) {
+                self.feed(event);
+            }
+        }
+    }
+
+    pub(crate) fn feed(&mut self, event: Event) {
+        self.core.handle(self.now, event, &mut self.out);
+    }
+
+    pub(crate) fn ticket(&mut self) -> Ticket {
+        self.next_ticket += 1;
+        Ticket(self.next_ticket)
+    }
+
+    pub(crate) fn command(&mut self, command: Command, reply: Reply) {
+        if let Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_) = command {
+            return self.send_message(command, Asker::Command(reply));
+        }
+        let ticket = self.ticket();
+        self.tickets.insert(ticket, reply);
+        self.feed(Event::Command { ticket, command });
+    }
+
+    fn send_message(&mut self, command: Command, asker: Asker) {
+        let ticket = self.message_tickets.insert(asker);
+        self.feed(Event::Command { ticket, command });
+        // The core learns of a full lane before the next message, whose frame gets the memory of this
+        // one.
+        self.perform_all();
+    }
+
+    /// Ends in good order: connections flush their queues within their deadline, and the last state
+    /// is stored.
+    async fn end(mut self, events: mpsc::Receiver<LoopEvent>) {
+        // Tasks must not wait for a loop that does not receive any more.
+        drop(events);
+        self.helpers.shutdown().await;
+        self.processes.close();
+        for connection in self.connections.values() {
+            connection.end(true);
+        }
+        self.shared.operations.open_calls().close();
+        let tasks = &mut self.tasks;
+        let all = async { while tasks.join_next().await.is_some() {} };
+        let grace = self.driver.config.shutdown_grace;
+        if tokio::time::timeout(grace, all).await.is_err() {
+            tracing::warn!("connections were dropped: not flushed within the shutdown grace");
+        }
+        self.tasks.shutdown().await;
+        tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
+        if let Some(Store { latest, task, .. }) = self.store.take() {
+            drop(latest);
+            report_panic(task.await);
+        }
+    }
+
+    async fn end_at_once(mut self, events: mpsc::Receiver<LoopEvent>) {
+        drop(events);
+        if let Some(Store { task, writing, .. }) = self.store.take() {
+            task.abort();
+            // After this the task begins no further write, whether it was canceled or had ended.
+            let _ = task.await;
+            // A write that goes on could overwrite the state of the node's next incarnation.
+            drop(writing.lock().await);
+        }
+        self.helpers.shutdown().await;
+        self.tasks.shutdown().await;
+        self.processes.close();
+        let grace = self.driver.config.shutdown_grace;
+        tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
+    }
+}
+
+/// Runs however the loop ends: by a stop, by the end of the runtime or by a panic. All waiting
+/// tasks learn of it.
+impl Drop for EventLoop {
+    fn drop(&mut self) {
+        for connection in self.connections.values() {
+            connection.end(false);
+        }
+        self.shared.operations.open_calls().close();
+        self.publish_disconnected();
+        self.processes.close();
+        self.shared.intake.close();
+        self.shared.functions.close();
+        self.shared.interception.close();
+        self.shared.mailboxes.close();
+        self.shared.subscriptions.close();
+        self.shared.events.lock().take();
+        self.shared.is_over.store(true, Ordering::Release);
+        self.shared.stopped.send_replace(true);
+        self.shared.version.send_modify(|version| *version += 1);
+        self.message_tickets.clear();
+        self.tickets.clear();
+    }
+}
+
+fn top_up<T>(from: &mut mpsc::Receiver<T>, into: &mut Vec<T>, most: usize) {
+    while into.len() < most
+        && let Ok(next) = from.try_recv()
+    {
+        into.push(next);
+    }
+}
+
+fn report_panic(ended: Result<(), tokio::task::JoinError>) {
+    if let Err(error) = ended
+        && error.is_panic()
+    {
+        tracing::error!(%error, "a task of the driver panicked; please report this");
+    }
+}
+
+async fn sleep_until(at: Option<tokio::time::Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,159 @@
+//! Passes the events of connections and other tasks to the core.
+
+use std::sync::Arc;
+
+use partisan_proto::wire::{Decoded, Frame, Frames};
+use partisan_proto::{CloseReason, ConnectionId, Event};
+use tokio::sync::OwnedSemaphorePermit;
+use tracing::Instrument;
+
+use super::event_loop::{EventLoop, LoopEvent};
+use super::start::random_seed;
+use crate::driver::calls::is_direct;
+use crate::driver::connections::{Connection, serve};
+use crate::driver::processes::Held;
+use crate::io::network::stream::Stream;
+
+impl EventLoop {
+    pub(super) fn take_event(&mut self, event: LoopEvent, handled: &mut Handled) {
+        match event {
+            LoopEvent::Accepted { stream, place } => {
+                let connection = ConnectionId::accepted(self.accepted);
+                self.accepted += 1;
+                let source = match &stream {
+                    Stream::Tcp(stream) => stream.peer_addr().ok().map(|address| address.ip()),
+                    Stream::Simulated(_) => None,
+                };
+                self.open(connection, stream, Some(place));
+                self.reseed();
+                self.feed(match source {
+                    Some(source) => Event::AcceptedFrom { connection, source },
+                    None => Event::Accepted { connection },
+                });
+            }
+            LoopEvent::Dialled { connection, result } => {
+                // The core has closed this connection in the meantime.
+                if self.dials.remove(&connection).is_none() {
+                    return;
+                }
+                match result {
+                    Ok(stream) => {
+                        self.open(connection, stream, None);
+                        self.reseed();
+                        self.feed(Event::Opened { connection });
+                    }
+                    Err(error) => self.feed(Event::OpenFailed { connection, error }),
+                }
+            }
+            LoopEvent::Secured { connection, binding } => {
+                self.feed(Event::Secured { connection, binding });
+            }
+            LoopEvent::Frame { connection, frame, room } => {
+                self.held.extend(room.map(Held::room));
+                let id = connection.id;
+                handled.add(connection, 1);
+                if self.connections.contains_key(&id) {
+                    self.take_frame(id, frame);
+                }
+            }
+            LoopEvent::Reliable { connection, run, room } => {
+                self.held.extend(room.map(Held::room));
+                let id = connection.id;
+                handled.add(connection, run.count);
+                if self.connections.contains_key(&id) {
+                    self.take_run(id, run.frames);
+                }
+            }
+            LoopEvent::Closed { connection, reason } => {
+                if self.forget(connection).is_some() {
+                    self.shared.operations.open_calls().lost(connection);
+                    self.feed(Event::Closed { connection, reason });
+                }
+            }
+            LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
+            LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
+            LoopEvent::Congested(connection) => self.feed(Event::Congested { connection }),
+            LoopEvent::Drained(connection) => {
+                self.feed(Event::Drained { connection });
+                // Broadcasts wait for room on any lane.
+                self.shared.version.send_modify(|version| *version += 1);
+            }
+        }
+    }
+
+    /// Passes a frame to the core. Frames of calls that the core does not know come here when they could have
+    /// overtaken a signal.
+    fn take_frame(&mut self, connection: ConnectionId, frame: Frame) {
+        let lane = self.connections.get(&connection).and_then(|connection| connection.lane());
+        match (frame, lane) {
+            (Frame::Signal(message), Some(lane)) if self.driver.abandoned(lane.peer, &message) => {
+                self.feed(Event::Heard { connection });
+            }
+            (Frame::Reply { header, payload }, Some(_)) if is_direct(header.request) => {
+                // The signals that came before it arrive first.
+                self.settle();
+                self.driver.answered(connection, *header, payload);
+                self.feed(Event::Heard { connection });
+            }
+            (frame, _) => self.feed(Event::Received { connection, frame }),
+        }
+    }
+
+    /// Passes acknowledged messages to the core. A malformed one closes the connection.
+    fn take_run(&mut self, connection: ConnectionId, frames: Frames) {
+        for decoded in frames {
+            match decoded {
+                Ok(Decoded::Frame(frame)) => self.feed(Event::Received { connection, frame }),
+                Ok(Decoded::Skipped | Decoded::Incomplete(_)) => {}
+                Err(error) => {
+                    let reason = CloseReason::Malformed(error);
+                    self.close(connection, reason, false);
+                    self.feed(Event::Closed { connection, reason });
+                }
+            }
+        }
+    }
+
+    /// Gives the core fresh randomness before each new connection. A virtual machine that is
+    /// restored from a snapshot would otherwise repeat its random numbers. The restore breaks its
+    /// connections, so it always opens new ones.
+    fn reseed(&mut self) {
+        match random_seed(&self.driver.config) {
+            Ok(seed) => self.feed(Event::Reseeded { seed }),
+            Err(error) => tracing::error!(%error, "the operating system gave no random numbers"),
+        }
+    }
+
+    fn open(&mut self, id: ConnectionId, stream: Stream, place: Option<OwnedSemaphorePermit>) {
+        let connection = Arc::new(Connection::new(id, &self.driver.config, place));
+        self.connections.insert(id, Arc::clone(&connection));
+        self.handshaking.insert(id);
+        let task = serve(connection, stream, Arc::clone(&self.driver));
+        self.tasks.spawn(task.in_current_span());
+    }
+
+    pub(crate) fn forget(&mut self, id: ConnectionId) -> Option<Arc<Connection>> {
+        self.handshaking.remove(&id);
+        self.connections.remove(&id)
+    }
+}
+
+/// How many frames of which connections the core has handled in one turn.
+#[derive(Debug, Default)]
+pub(super) struct Handled(Vec<(Arc<Connection>, usize)>);
+
+impl Handled {
+    fn add(&mut self, connection: Arc<Connection>, frames: usize) {
+        match self.0.last_mut() {
+            Some((last, count)) if Arc::ptr_eq(last, &connection) => *count += frames,
+            _ => self.0.push((connection, frames)),
+        }
+    }
+
+    /// Tells the connections, once all actions of the turn are performed.
+    pub(super) fn tell(self) {
+        for (connection, frames) in self.0 {
+            connection.frames_handled(frames as u64);
+        }
+    }
+}

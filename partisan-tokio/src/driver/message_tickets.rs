@@ -1,0 +1,74 @@
+//! The open commands that send a message.
+
+use partisan_proto::{Answer, CommandError, Ticket};
+use slab::Slab;
+
+use super::event_loop::Reply;
+use crate::driver::reliable::OutcomeSender;
+use crate::types::error::SendError;
+
+/// The lowest ticket of a message. The other tickets are counted from 1, and never get this far.
+const FIRST: u64 = 1 << 63;
+
+/// Who waits for the answer to each message.
+///
+/// Tens of thousands may wait, and in a hash table each of them would cause two cache misses. So a
+/// ticket is a place in a list. It is used again after its answer.
+#[derive(Debug)]
+pub(crate) struct MessageTickets<T>(Slab<T>);
+
+impl<T> MessageTickets<T> {
+    pub(crate) const fn new() -> Self {
+        Self(Slab::new())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn insert(&mut self, waiting: T) -> Ticket {
+        Ticket(FIRST + self.0.insert(waiting) as u64)
+    }
+
+    /// `None` for the tickets of other commands.
+    pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<T> {
+        self.0.try_remove(usize::try_from(ticket.0.checked_sub(FIRST)?).ok()?)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Where the answer to a command goes.
+#[derive(Debug)]
+pub(crate) enum Asker {
+    Command(Reply),
+    Delivery(OutcomeSender),
+}
+
+impl Asker {
+    pub(crate) fn answer(self, result: Result<Answer, CommandError>) {
+        match self {
+            // The caller may have given up waiting.
+            Self::Command(reply) => drop(reply.send(result)),
+            Self::Delivery(outcome) => outcome.send(result.map(drop).map_err(SendError::from)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_finds_only_its_own_message() {
+        let mut open = MessageTickets::new();
+        let [first, second] = ["first", "second"].map(|name| open.insert(name));
+        assert_eq!(open.remove(Ticket(1)), None, "the ticket of another command");
+        assert_eq!([open.remove(first), open.remove(first)], [Some("first"), None]);
+        let third = open.insert("third");
+        assert_eq!([open.remove(third), open.remove(second)], [Some("third"), Some("second")]);
+        assert!(open.is_empty());
+    }
+}

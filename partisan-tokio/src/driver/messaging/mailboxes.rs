@@ -1,0 +1,521 @@
+//! All mailboxes of a node.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use partisan_proto::messaging::delivery::Receivers;
+use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
+use partisan_proto::{CommandError, Incarnation, ProcessName, Serial, Target};
+
+use crate::api::calls::RequestError;
+use crate::config::driver::DriverConfig;
+use crate::driver::connections::Lane;
+use crate::driver::messaging::mailbox::{CallCounts, FlowControl, Mailbox, MailboxQueue};
+use crate::types::error::NodeError;
+use crate::types::id_hasher::{BuildFixedHasher, BuildIdHasher};
+use crate::types::sync::{Mutex, RwLock};
+
+/// A message that has arrived and is not delivered yet.
+#[derive(Debug)]
+pub(crate) struct Arrived {
+    pub(crate) destination: Destination,
+    pub(crate) payload: Bytes,
+}
+
+/// What waits in all mailboxes of one kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Waiting {
+    pub(crate) mailboxes: usize,
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Waiting {
+    fn of<'a>(queues: impl Iterator<Item = &'a Arc<MailboxQueue>>) -> Self {
+        queues.fold(Self::default(), |sum, queue| {
+            let (messages, bytes) = queue.waiting();
+            Self {
+                mailboxes: sum.mailboxes + 1,
+                messages: sum.messages + messages,
+                bytes: sum.bytes + bytes,
+            }
+        })
+    }
+}
+
+/// Whether the application uses the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InboxUse {
+    /// It may still open it, so senders wait for room.
+    Awaited,
+    /// It has opened it at some time since the start.
+    Opened,
+    /// It has not opened it in time, so messages that find no room are dropped.
+    Abandoned,
+    /// As `Abandoned`, but the core has acknowledged messages that are not delivered yet. Until they
+    /// are, none is dropped.
+    Reprieved,
+}
+
+/// All mailboxes of a node, including those of its processes.
+#[derive(Debug)]
+pub(crate) struct Mailboxes {
+    most_messages: usize,
+    most_bytes: usize,
+    /// The incarnation in which the node was started.
+    birth: Incarnation,
+    inbox: Arc<MailboxQueue>,
+    inbox_taken: AtomicBool,
+    inbox_use: Mutex<InboxUse>,
+    /// Names refer to mailboxes, or to processes, whose queues have an owner.
+    named: RwLock<HashMap<Box<str>, Arc<MailboxQueue>, BuildFixedHasher>>,
+    processes: RwLock<HashMap<u64, Arc<MailboxQueue>, BuildIdHasher>>,
+    closed: AtomicBool,
+    flow: Arc<FlowControl>,
+    /// What became of the calls to processes that have ended.
+    past_calls: Mutex<CallCounts>,
+    /// Messages for a name that is not registered, or for a process that has ended.
+    pub(crate) undeliverable: AtomicU64,
+}
+
+impl Mailboxes {
+    pub(crate) fn new(config: &DriverConfig, birth: Incarnation) -> Self {
+        let (most_messages, most_bytes) = (config.mailbox_messages, config.mailbox_bytes);
+        let flow = Arc::new(FlowControl::new(config.overflow_bytes));
+        let most = (most_messages, most_bytes);
+        Self {
+            most_messages,
+            most_bytes,
+            birth,
+            inbox: Arc::new(MailboxQueue::new(None, most, Arc::clone(&flow))),
+            inbox_taken: AtomicBool::new(false),
+            inbox_use: Mutex::new(InboxUse::Awaited),
+            named: RwLock::default(),
+            processes: RwLock::default(),
+            closed: AtomicBool::new(false),
+            flow,
+            past_calls: Mutex::default(),
+            undeliverable: AtomicU64::new(0),
+        }
+    }
+
+    /// The incarnation in which the node was started. It is part of the identifiers of its
+    /// processes.
+    pub(crate) const fn birth(&self) -> Incarnation {
+        self.birth
+    }
+
+    /// How many messages and bytes a mailbox holds at most.
+    pub(crate) const fn most(&self) -> (usize, usize) {
+        (self.most_messages, self.most_bytes)
+    }
+
+    /// The flow control that all mailboxes of the node share.
+    pub(crate) const fn flow(&self) -> &Arc<FlowControl> {
+        &self.flow
+    }
+
+    /// Called some time after the start. If the application has not opened the inbox, senders stop
+    /// waiting for it.
+    pub(crate) fn abandon_inbox(&self) {
+        let mut inbox_use = self.inbox_use.lock();
+        if *inbox_use == InboxUse::Awaited {
+            *inbox_use = InboxUse::Abandoned;
+            self.inbox.abandon();
+        }
+    }
+
+    /// Called when the event loop has delivered all messages that the core has acknowledged.
+    pub(crate) fn end_reprieve(&self) {
+        let mut inbox_use = self.inbox_use.lock();
+        if *inbox_use == InboxUse::Reprieved {
+            *inbox_use = InboxUse::Abandoned;
+            self.inbox.abandon();
+        }
+    }
+
+    /// How many messages were dropped because the inbox was never opened.
+    pub(crate) fn unopened(&self) -> u64 {
+        self.inbox.dropped()
+    }
+
+    /// Opens the node's inbox, which has one receiver at a time.
+    pub(crate) fn inbox(self: &Arc<Self>) -> Result<Mailbox, NodeError> {
+        if self.inbox_taken.swap(true, Ordering::AcqRel) {
+            return Err(NodeError::InboxTaken);
+        }
+        *self.inbox_use.lock() = InboxUse::Opened;
+        self.inbox.adopt();
+        let queue = Arc::clone(&self.inbox);
+        Ok(Mailbox::new(queue, None, Arc::downgrade(self)))
+    }
+
+    /// Creates a mailbox for the destination `name`.
+    pub(crate) fn register(self: &Arc<Self>, name: &str) -> Result<Mailbox, NodeError> {
+        Destination::name(name).ok_or(NodeError::BadDestination)?;
+        let queue = Arc::new(MailboxQueue::new(None, self.most(), Arc::clone(&self.flow)));
+        self.name(name, &queue)?;
+        Ok(Mailbox::new(queue, Some(name.into()), Arc::downgrade(self)))
+    }
+
+    /// Registers a name for a queue.
+    pub(crate) fn name(&self, name: &str, queue: &Arc<MailboxQueue>) -> Result<(), NodeError> {
+        if name.starts_with(ProcessName::RESERVED) {
+            return Err(NodeError::ReservedName(name.to_owned()));
+        }
+        let mut named = self.named.write();
+        if self.closed.load(Ordering::Acquire) {
+            return Err(NodeError::Stopped);
+        }
+        if let Some(other) = named.get(name) {
+            return Err(taken(name, other));
+        }
+        named.insert(name.into(), Arc::clone(queue));
+        Ok(())
+    }
+
+    /// Registers an alias for a queue. Aliases are unique, so it cannot be in use.
+    pub(crate) fn alias(&self, alias: &ProcessName, queue: &Arc<MailboxQueue>) {
+        self.named.write().insert(alias.as_str().into(), Arc::clone(queue));
+    }
+
+    /// Removes a name, if it refers to this queue.
+    pub(crate) fn unname(&self, name: &str, queue: &MailboxQueue) {
+        let mut named = self.named.write();
+        if named.get(name).is_some_and(|found| std::ptr::eq(&raw const **found, queue)) {
+            named.remove(name);
+        }
+    }
+
+    pub(crate) fn unregister(&self, queue: &MailboxQueue, name: Option<&str>) {
+        let Some(name) = name else {
+            return self.inbox_taken.store(false, Ordering::Release);
+        };
+        self.unname(name, queue);
+        // Connections may be waiting for room that this queue will never have.
+        queue.close(&RequestError::Stopped);
+    }
+
+    /// The process that is registered under a name.
+    pub(crate) fn whereis(&self, name: &str) -> Option<Serial> {
+        self.named.read().get(name)?.owner
+    }
+
+    /// All names that are registered for processes, sorted.
+    pub(crate) fn registered(&self) -> Vec<(Box<str>, Serial)> {
+        let named = self.named.read();
+        let registered = named.iter().filter(|(name, _)| !name.starts_with(ProcessName::RESERVED));
+        let mut found: Vec<(Box<str>, Serial)> =
+            registered.filter_map(|(name, queue)| Some((name.clone(), queue.owner?))).collect();
+        drop(named);
+        found.sort();
+        found
+    }
+
+    /// Adds the mailbox of a new process.
+    pub(crate) fn add_process(&self, process: Serial, queue: &Arc<MailboxQueue>) {
+        self.processes.write().insert(process.0, Arc::clone(queue));
+    }
+
+    /// Removes the mailbox of a process that has ended. Messages do not reach it any more.
+    pub(crate) fn remove_process(&self, process: Serial) {
+        let queue = self.processes.write().remove(&process.0);
+        if let Some(queue) = queue {
+            self.past_calls.lock().add(queue.calls().1);
+        }
+    }
+
+    /// The mailbox of a process of this node.
+    pub(crate) fn of_process(&self, target: &Target) -> Option<Arc<MailboxQueue>> {
+        let queue = match target {
+            Target::Process(process) => self.numbered(process.birth, process.serial),
+            Target::Name(_, name) => self.named(name.as_str()),
+        };
+        queue.filter(|queue| queue.owner.is_some())
+    }
+
+    /// The mailbox of the process at this address, for a call of another node.
+    pub(crate) fn server(&self, address: &ServerAt) -> Option<Arc<MailboxQueue>> {
+        let queue = match address {
+            ServerAt::Process(process) => self.numbered(process.birth, process.serial),
+            ServerAt::Name(name) => self.named(name.as_str()),
+            ServerAt::Function(_) => None,
+        };
+        queue.filter(|queue| queue.owner.is_some())
+    }
+
+    /// How many calls between processes of this node wait for an answer, and what became of all calls to its
+    /// processes.
+    pub(crate) fn calls(&self) -> (usize, CallCounts) {
+        let (mut waiting, mut counts) = (0, *self.past_calls.lock());
+        for queue in self.processes.read().values() {
+            let (open, more) = queue.calls();
+            waiting += open;
+            counts.add(more);
+        }
+        (waiting, counts)
+    }
+
+    /// All processes, sorted by their serial numbers.
+    pub(crate) fn processes(&self) -> Vec<Serial> {
+        let mut all: Vec<Serial> = self.processes.read().keys().copied().map(Serial).collect();
+        all.sort_unstable();
+        all
+    }
+
+    /// What waits in the inbox, in all mailboxes with names, and in those of all processes.
+    pub(crate) fn waiting(&self) -> [(&'static str, Waiting); 3] {
+        let named = |queue: &&Arc<MailboxQueue>| queue.owner.is_none();
+        [
+            ("inbox", Waiting::of([&self.inbox].into_iter())),
+            ("named", Waiting::of(self.named.read().values().filter(named))),
+            ("process", Waiting::of(self.processes.read().values())),
+        ]
+    }
+
+    /// The mailbox of the process with this number, if it belongs to this incarnation of the node.
+    fn numbered(&self, birth: Incarnation, process: Serial) -> Option<Arc<MailboxQueue>> {
+        if birth != self.birth {
+            return None;
+        }
+        self.processes.read().get(&process.0).cloned()
+    }
+
+    fn named(&self, name: &str) -> Option<Arc<MailboxQueue>> {
+        self.named.read().get(name).cloned()
+    }
+
+    fn find(&self, destination: &Destination) -> Option<Arc<MailboxQueue>> {
+        match destination {
+            Destination::Inbox => Some(Arc::clone(&self.inbox)),
+            Destination::Process(ProcessAt { birth, serial }) => self.numbered(*birth, *serial),
+            Destination::Name(_) => self.named(destination.as_name()?),
+        }
+    }
+
+    /// Delivers the messages in `arrived` in order. Fails with the mailbox to wait for if one is
+    /// full.
+    pub(crate) fn deliver(
+        &self,
+        lane: Lane,
+        arrived: &mut VecDeque<Arrived>,
+    ) -> Result<(), Arc<MailboxQueue>> {
+        while let Some(next) = arrived.front() {
+            match self.find(&next.destination) {
+                Some(mailbox) => {
+                    if !mailbox.push_run(lane, arrived) {
+                        return Err(mailbox);
+                    }
+                }
+                None => {
+                    arrived.pop_front();
+                    self.undeliverable.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers a message of this node without waiting. Fails with the mailbox to wait for if it is full.
+    pub(crate) fn deliver_local(
+        &self,
+        lane: Lane,
+        destination: &Destination,
+        payload: Bytes,
+    ) -> Result<(), Arc<MailboxQueue>> {
+        let Some(mailbox) = self.find(destination) else {
+            self.undeliverable.fetch_add(1, Ordering::Relaxed);
+            return Ok(());
+        };
+        mailbox.push_local(lane, payload).map_err(|_| mailbox)
+    }
+
+    /// Delivers a message whose connection has waited for room, even if there is none now. Returns
+    /// `false` if the destination does not exist.
+    pub(crate) fn deliver_waited(&self, lane: Lane, relayed: bool, arrived: Arrived) -> bool {
+        let mailbox = self.find(&arrived.destination);
+        if let Some(mailbox) = &mailbox {
+            mailbox.push_waited(lane, relayed, arrived.payload);
+        } else {
+            self.undeliverable.fetch_add(1, Ordering::Relaxed);
+        }
+        mailbox.is_some()
+    }
+
+    /// Waits until the mailbox of a destination has room, if it exists. A peer that understands
+    /// flow control is asked to pause instead.
+    pub(crate) async fn room(&self, lane: Lane, destination: &Destination) {
+        if let Some(mailbox) = self.find(destination)
+            && !mailbox.admits(lane, destination)
+        {
+            mailbox.room().await;
+        }
+    }
+
+    /// Accepts no more messages.
+    pub(crate) fn close(&self) {
+        let mut named = self.named.write();
+        self.closed.store(true, Ordering::Release);
+        self.inbox.close(&RequestError::Stopped);
+        for mailbox in named.values() {
+            mailbox.close(&RequestError::Stopped);
+        }
+        named.retain(|_, queue| queue.owner.is_none());
+        drop(named);
+        for (_, queue) in self.processes.write().drain() {
+            queue.close(&RequestError::Stopped);
+        }
+    }
+}
+
+impl Receivers for Mailboxes {
+    fn accepts(&self, destination: &Destination) -> bool {
+        if *destination != Destination::Inbox {
+            return self.find(destination).is_some();
+        }
+        let mut inbox_use = self.inbox_use.lock();
+        if matches!(*inbox_use, InboxUse::Awaited | InboxUse::Opened) {
+            return true;
+        }
+        let (messages, bytes) = self.inbox.waiting();
+        let has_room = messages < self.most_messages && bytes < self.most_bytes;
+        if has_room {
+            *inbox_use = InboxUse::Reprieved;
+            self.inbox.adopt();
+        }
+        has_room
+    }
+}
+
+/// Why a name cannot be registered.
+fn taken(name: &str, holder: &MailboxQueue) -> NodeError {
+    match (holder.owner, ProcessName::new(name)) {
+        (Some(holder), Ok(name)) => CommandError::NameTaken { name, holder }.into(),
+        _ => NodeError::Registered(name.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use partisan_proto::{ChannelId, Epoch, NodeId};
+
+    fn mailboxes(messages: usize, bytes: usize) -> Arc<Mailboxes> {
+        let config = DriverConfig {
+            mailbox_messages: messages,
+            mailbox_bytes: bytes,
+            ..DriverConfig::default()
+        };
+        Arc::new(Mailboxes::new(&config, Incarnation(1)))
+    }
+
+    fn lane() -> Lane {
+        Lane::local(NodeId::from_u64(1), ChannelId::DEFAULT)
+    }
+
+    fn arrived(texts: &[(&str, &'static str)]) -> VecDeque<Arrived> {
+        let one = |(name, text): &(&str, &'static str)| Arrived {
+            destination: Destination::name(name).unwrap_or_default(),
+            payload: Bytes::from_static(text.as_bytes()),
+        };
+        texts.iter().map(one).collect()
+    }
+
+    fn received(mailbox: &mut Mailbox) -> Vec<Bytes> {
+        std::iter::from_fn(|| mailbox.try_recv()).map(|message| message.payload).collect()
+    }
+
+    #[test]
+    fn messages_find_their_mailboxes_in_order() {
+        let all = mailboxes(10, 1000);
+        let (mut inbox, mut named) = (all.inbox().unwrap(), all.register("n").unwrap());
+        let mut batch = arrived(&[("", "1"), ("n", "2"), ("x", "3"), ("n", "4"), ("", "5")]);
+        all.deliver(lane(), &mut batch).unwrap();
+        assert_eq!(received(&mut inbox), ["1", "5"]);
+        assert_eq!(received(&mut named), ["2", "4"]);
+        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn a_full_mailbox_leaves_the_rest_of_the_batch() {
+        for all in [mailboxes(2, 1000), mailboxes(1000, 2)] {
+            let mut inbox = all.inbox().unwrap();
+            let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
+            assert!(all.deliver(lane(), &mut batch).is_err());
+            assert_eq!(batch.len(), 1);
+            assert_eq!(received(&mut inbox), ["1", "2"]);
+            all.deliver(lane(), &mut batch).unwrap();
+            assert_eq!(received(&mut inbox), ["3"]);
+        }
+    }
+
+    #[test]
+    fn a_mailbox_accepts_more_than_its_limit_only_while_its_receiver_pauses() {
+        let all = mailboxes(2, 1000);
+        let mut inbox = all.inbox().unwrap();
+        let lane = Lane { session: Some(Epoch(1)), ..lane() };
+        let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
+        let full = all.deliver(lane, &mut batch).unwrap_err();
+        assert_eq!(batch.len(), 1);
+
+        full.pause();
+        all.deliver(lane, &mut batch).unwrap();
+        all.deliver(lane, &mut arrived(&[("", "4"), ("", "5")])).unwrap();
+        assert_eq!(received(&mut inbox), ["1", "2", "3", "4", "5"]);
+
+        let mut batch = arrived(&[("", "6"), ("", "7"), ("", "8")]);
+        assert!(all.deliver(lane, &mut batch).is_err());
+        assert_eq!(received(&mut inbox), ["6", "7"]);
+    }
+
+    #[test]
+    fn names_are_unique_until_their_mailbox_is_dropped() {
+        let all = mailboxes(10, 1000);
+        let one = all.register("n").unwrap();
+        assert_eq!(all.register("n").unwrap_err(), NodeError::Registered("n".into()));
+        drop(one);
+        all.register("n").unwrap();
+        assert_eq!(all.register("").unwrap_err(), NodeError::BadDestination);
+        let inbox = all.inbox().unwrap();
+        assert_eq!(all.inbox().unwrap_err(), NodeError::InboxTaken);
+        drop(inbox);
+        all.inbox().unwrap();
+    }
+
+    #[test]
+    fn messages_that_a_dropped_inbox_had_taken_go_to_the_next_one() {
+        let all = mailboxes(10, 1000);
+        let mut inbox = all.inbox().unwrap();
+        all.deliver(lane(), &mut arrived(&[("", "1"), ("", "2")])).unwrap();
+        assert_eq!(inbox.try_recv().unwrap().payload, "1");
+        drop(inbox);
+        assert_eq!(received(&mut all.inbox().unwrap()), ["2"]);
+    }
+
+    #[tokio::test]
+    async fn dropping_a_full_named_mailbox_ends_the_wait_for_it() {
+        let all = mailboxes(1, 1000);
+        let named = all.register("n").unwrap();
+        let mut batch = arrived(&[("n", "1"), ("n", "2")]);
+        let full = all.deliver(lane(), &mut batch).unwrap_err();
+        let waiting = tokio::spawn(async move { full.room().await });
+        tokio::task::yield_now().await;
+        drop(named);
+        waiting.await.unwrap();
+        all.deliver(lane(), &mut batch).unwrap();
+        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn a_closed_mailbox_ends_after_its_last_message() {
+        let all = mailboxes(10, 1000);
+        let mut inbox = all.inbox().unwrap();
+        all.deliver(lane(), &mut arrived(&[("", "1")])).unwrap();
+        all.close();
+        assert_eq!(inbox.recv().await.unwrap().payload, "1");
+        assert_eq!(inbox.recv().await, None);
+        assert_eq!(all.register("late").unwrap_err(), NodeError::Stopped);
+    }
+}

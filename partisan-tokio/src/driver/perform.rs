@@ -1,0 +1,167 @@
+//! Performs the actions of the protocol core, in order.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use partisan_proto::wire::{BroadcastMessage, Frame};
+use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
+use tracing::Instrument;
+
+use crate::api::events::NodeEvent;
+use crate::driver::connections::{Congestion, Lane, Outgoing, PutError, QueuePermit};
+use crate::driver::event_loop::{EventLoop, LoopEvent};
+use crate::driver::message_tickets::Asker;
+use crate::driver::messaging::mailboxes::Arrived;
+use crate::driver::shared::Shared;
+use crate::io::network::dialler::{dial, dial_simulated};
+use crate::io::network::stream::Stream;
+
+/// The target of log events about the cluster.
+const CLUSTER: &str = "partisan::cluster";
+
+impl EventLoop {
+    /// Performs all actions of the outbox. Events that result from them are left in `feedback`.
+    pub(crate) fn perform(&mut self) {
+        let mut actions = std::mem::take(&mut self.out.actions);
+        for action in actions.drain(..) {
+            self.perform_one(action);
+        }
+        self.out.actions = actions;
+    }
+
+    pub(super) fn perform_one(&mut self, action: Action) {
+        match action {
+            Action::Open { connection, addresses, timeout } => {
+                let events = self.driver.events.clone();
+                let tcp_timeout = self.driver.config.tcp_timeout;
+                let simulated = self.driver.config.network.clone().zip(Some(self.driver.me));
+                let dialing = async move {
+                    let result = match simulated {
+                        None => dial(addresses, timeout, tcp_timeout).await.map(Stream::Tcp),
+                        Some(from) => {
+                            dial_simulated(from, addresses, timeout).await.map(Stream::Simulated)
+                        }
+                    };
+                    // This fails when the event loop has ended; then no task needs the result.
+                    let _ = events.send(LoopEvent::Dialled { connection, result }).await;
+                };
+                self.dials.insert(connection, self.helpers.spawn(dialing.in_current_span()));
+            }
+            Action::Send { connection, frame } => self.send(connection, &frame),
+            Action::Close { connection, reason, flush } => self.close(connection, reason, flush),
+            Action::Deliver(delivery) => self.deliver(delivery),
+            Action::DeliverBroadcast(message) => self.deliver_broadcast(&message),
+            Action::Reply { ticket, result } => {
+                let of_message = self.message_tickets.remove(ticket);
+                match of_message.or_else(|| self.tickets.remove(&ticket).map(Asker::Command)) {
+                    Some(asker) => asker.answer(result),
+                    None => self.answered(ticket, result),
+                }
+            }
+            Action::Signal { process, signal } => self.signal(process, signal),
+            Action::Serve(request) => self.serve(request),
+            Action::End { process, reason } => self.on_process_ended(process, &reason),
+            Action::Persist(bytes) => {
+                if let Some(store) = &self.store {
+                    store.latest.send_replace(bytes);
+                }
+            }
+            Action::Ask { id, question } => {
+                self.feedback.extend(self.shared.answerers.ask(id, question));
+            }
+            Action::Notify(notification) => {
+                self.log(&notification);
+                self.shared.readiness.lock().on_notification(&self.core, &notification);
+                if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
+                    self.shared.answerers.exchange_over(handler, exchange);
+                }
+                self.shared.tell(NodeEvent::Notification(notification));
+            }
+        }
+    }
+
+    fn send(&mut self, id: ConnectionId, frame: &Frame) {
+        let Some(connection) = self.connections.get(&id) else {
+            return;
+        };
+        let outgoing = Outgoing::Frame(frame, QueuePermit::NONE);
+        match self.driver.interception.outgoing(connection, outgoing, &self.driver.events) {
+            Ok(Congestion::Unchanged) | Err(PutError::Closed) => {}
+            Ok(Congestion::Congested) => self.feedback.push(Event::Congested { connection: id }),
+            Err(PutError::Full) => {
+                let reason = CloseReason::Stalled;
+                self.shared.counters.stalled.fetch_add(1, Ordering::Relaxed);
+                self.close(id, reason, false);
+                let connection = id;
+                self.feedback.push(Event::Closed { connection, reason });
+            }
+        }
+    }
+
+    pub(super) fn close(&mut self, id: ConnectionId, reason: CloseReason, flush: bool) {
+        if let Some(dial) = self.dials.remove(&id) {
+            dial.abort();
+        }
+        if let Some(connection) = self.forget(id) {
+            tracing::debug!(connection = ?id, %reason, "closed");
+            connection.end(flush);
+            // After the end, so that no call is sent there any more.
+            self.shared.operations.open_calls().lost(id);
+        }
+    }
+
+    /// Delivers a message that came through the core and not directly from a connection. This must
+    /// not wait for room in the mailbox: the connection that brought the message has waited for it.
+    fn deliver(&self, delivery: Delivery) {
+        let Delivery { from, channel, relayed, destination, payload } = delivery;
+        let lane = Lane::local(from, channel);
+        let arrived = Arrived { destination, payload };
+        self.shared.mailboxes.deliver_waited(lane, relayed, arrived);
+    }
+
+    /// Gives a broadcast to the streams and processes that subscribed to it. It waits for none of
+    /// them: a process whose mailbox is full misses it.
+    fn deliver_broadcast(&self, message: &Arc<BroadcastMessage>) {
+        let Shared { subscriptions, mailboxes, .. } = &*self.shared;
+        let mut nobody = !subscriptions.deliver(message);
+        let mut missed = 0;
+        for delivery in self.core.broadcast_deliveries(message) {
+            let Delivery { from, channel, destination, payload, .. } = delivery;
+            let lane = Lane::local(from, channel);
+            nobody = false;
+            missed += u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
+        }
+        subscriptions.unreceived.fetch_add(missed + u64::from(nobody), Ordering::Relaxed);
+    }
+
+    /// Logs a notification, and learns the names in it. Failed dials of members repeat, so they are
+    /// logged only at a level that is off by default.
+    fn log(&self, notification: &Notification) {
+        if let Notification::MemberJoined { spec, .. } | Notification::NodeUp { spec, .. } =
+            notification
+        {
+            self.shared.names.learn(spec.name());
+        }
+        let told = self.shared.describe(notification);
+        match notification {
+            Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
+                tracing::error!(target: CLUSTER, "{told}")
+            }
+            Notification::ContactDialFailed { .. } if !notification.is_repetition() => {
+                tracing::warn!(target: CLUSTER, "{told}");
+            }
+            Notification::Removed { .. }
+            | Notification::BroadcastsMissed { .. }
+            | Notification::EncryptionFailed { .. }
+            | Notification::TooManyPending { .. }
+            | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{told}"),
+            Notification::MemberJoined { .. }
+            | Notification::MemberLeft { .. }
+            | Notification::MemberForgotten { .. }
+            | Notification::NodeUp { .. }
+            | Notification::NodeDown { .. }
+            | Notification::PeerTrusted { .. } => tracing::info!(target: CLUSTER, "{told}"),
+            _ => tracing::debug!(target: CLUSTER, "{told}"),
+        }
+    }
+}

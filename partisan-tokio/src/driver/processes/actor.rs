@@ -1,0 +1,306 @@
+//! Runs actors, which are state machines without input or output of their own, as processes.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::mem;
+use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use partisan_proto::processes::host::{Due, Output, Place};
+use partisan_proto::processes::{self, Actor, ActorContext, Effect, MAX_PANICS};
+use partisan_proto::types::ReplyTo;
+use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
+use tokio::time::Sleep;
+
+use super::effects::{Performer, log_report, wait_for_room};
+use super::spawn::{Task, panic_text, task};
+use crate::api::Node;
+use crate::api::process::{Input, Process, SpawnOptions};
+use crate::driver::messaging::mailbox::Entry;
+use crate::types::error::{NodeError, SendError};
+
+impl Node {
+    /// Spawns a process that runs `actor`. The same actor runs unchanged in the simulator.
+    ///
+    /// # Errors
+    /// As [`Node::spawn`].
+    pub async fn spawn_actor(&self, actor: impl Actor + 'static) -> Result<ProcessId, NodeError> {
+        self.spawn_actor_with(SpawnOptions::default(), actor).await
+    }
+
+    /// As [`Node::spawn_actor`], with options.
+    ///
+    /// # Errors
+    /// As [`Node::spawn_with`].
+    pub async fn spawn_actor_with(
+        &self,
+        options: SpawnOptions,
+        actor: impl Actor + 'static,
+    ) -> Result<ProcessId, NodeError> {
+        let name = options.begin.name.clone();
+        let task_of = |process| actor_task(process, Box::new(actor), name.as_ref());
+        self.spawn_task(options, task_of).await
+    }
+}
+
+thread_local! {
+    /// An empty list for the effects of the next step, so that an actor that waits needs none.
+    static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
+}
+
+/// An actor, and all that its task keeps for it.
+struct Runner {
+    process: Process,
+    actor: Box<dyn Actor>,
+    numbers: u64,
+    effects: Vec<Effect>,
+    output: Output,
+    /// `None` while the output is idle.
+    waits: Option<Box<Waits>>,
+}
+
+/// What the task awaits for the output of its actor.
+#[derive(Default)]
+struct Waits {
+    /// One future for the first effect of each line.
+    heads: FuturesUnordered<BoxFuture<'static, (Place, Result<(), SendError>)>>,
+    timer: Option<(Instant, Pin<Box<Sleep>>)>,
+}
+
+/// Why the task of an actor goes on.
+enum Wake {
+    /// The process has taken an entry from its mailbox, unless it has ended.
+    Entry,
+    /// The actor has run a step.
+    Stepped,
+    /// This effect has waited, and its destination has room now.
+    Room(Effect),
+    End(ExitReason),
+}
+
+/// The task of an actor that starts under this name.
+pub(crate) fn actor_task(
+    process: Process,
+    actor: Box<dyn Actor>,
+    name: Option<&ProcessName>,
+) -> Task {
+    process.state().set_actor();
+    let about = (process.id(), process.operations().clone());
+    let output = Output::new(process.id(), name);
+    let effects = Vec::new();
+    let mut runner = Runner { process, actor, numbers: 0, effects, output, waits: None };
+    // Passes the actor one input after the other, and performs its effects after each.
+    let code = async move {
+        runner.step(|actor, cx| actor.start(cx));
+        let mut call = None;
+        loop {
+            match runner.perform(call.take()) {
+                ControlFlow::Continue(None) => {}
+                ControlFlow::Continue(Some(later)) => {
+                    if let ControlFlow::Break(reason) = later.await {
+                        return reason;
+                    }
+                }
+                ControlFlow::Break(reason) => return reason,
+            }
+            match poll_fn(|task| runner.poll(task)).await {
+                Wake::Entry if runner.must_end() => {}
+                Wake::Entry => {
+                    let Some((input, direct)) = next_input(&mut runner.process) else {
+                        return ExitReason::Shutdown;
+                    };
+                    call = direct;
+                    runner.handle(input);
+                }
+                Wake::Stepped => {}
+                Wake::Room(effect) => runner.performer(None).perform_head(effect).await,
+                Wake::End(reason) => return reason,
+            }
+        }
+    };
+    task(about, Box::pin(code))
+}
+
+impl Runner {
+    fn performer(&mut self, call: Option<ReplyTo>) -> Performer<'_> {
+        let stops_its_children = self.actor.stops_its_children();
+        Performer { process: &mut self.process, output: &mut self.output, call, stops_its_children }
+    }
+
+    /// Performs the effects of the last step, which has handled `call`. Returns the future of those
+    /// that must wait for the event loop.
+    #[inline]
+    fn perform(
+        &mut self,
+        call: Option<ReplyTo>,
+    ) -> ControlFlow<ExitReason, Option<BoxFuture<'_, ControlFlow<ExitReason>>>> {
+        if call.is_none() && self.effects.is_empty() {
+            return ControlFlow::Continue(None);
+        }
+        let Self { process, actor, effects, output, .. } = self;
+        let stops_its_children = actor.stops_its_children();
+        Performer { process, output, call, stops_its_children }.perform_all(effects)
+    }
+
+    /// Whether the node stops and has asked this actor, which does not trap exits, to end.
+    #[inline]
+    fn must_end(&self) -> bool {
+        self.process.state().must_end()
+    }
+
+    #[inline]
+    fn handle(&mut self, input: processes::Input) {
+        self.output.on_step(Some(&input));
+        self.step(|actor, cx| actor.handle(cx, input));
+    }
+
+    /// Waits until there is something to do.
+    #[inline]
+    fn poll(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
+        if (!self.output.is_idle() || self.waits.is_some())
+            && let Some(wake) = self.poll_output(task)
+        {
+            return Poll::Ready(wake);
+        }
+        if self.output.is_ending() {
+            return Poll::Pending;
+        }
+        if self.must_end() {
+            return self.poll_last_step(task);
+        }
+        if self.actor.is_waiting() {
+            self.output.on_step(None);
+            self.step(|actor, cx| actor.resume(cx, task));
+            if !self.effects.is_empty() || !self.actor.is_waiting() {
+                return Poll::Ready(Wake::Stepped);
+            }
+        }
+        let polled = match self.output.is_congested() || self.actor.is_full() {
+            true => self.process.poll_urgent(&*self.actor, task),
+            false => self.process.poll_entry(task),
+        };
+        match polled {
+            Poll::Ready(true) if self.effects.capacity() == 0 => self.effects = SPARE.take(),
+            Poll::Ready(true) => {}
+            Poll::Ready(false) => return Poll::Ready(Wake::End(ExitReason::Shutdown)),
+            // Its memory is not needed while the actor waits.
+            Poll::Pending if self.effects.capacity() > 0 => SPARE.set(mem::take(&mut self.effects)),
+            Poll::Pending => {}
+        }
+        polled.map(|_| Wake::Entry)
+    }
+
+    /// Lets the actor finish what is ready, such as the confirmation of a stream, and ends it.
+    fn poll_last_step(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
+        // Without a budget, tokio's channels would say that nothing is ready.
+        if !tokio::task::coop::has_budget_remaining() {
+            task.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        if self.actor.is_waiting() {
+            self.step(|actor, cx| actor.resume(cx, task));
+        }
+        self.effects.push(Effect::End(ExitReason::Shutdown));
+        Poll::Ready(Wake::Stepped)
+    }
+
+    /// Does what is due for the output. Returns `None` if the task must wait for more.
+    fn poll_output(&mut self, task: &mut Context<'_>) -> Option<Wake> {
+        loop {
+            let (waits, now) = (self.waits.get_or_insert_default(), self.process.now());
+            match self.output.poll(now) {
+                Some(Due::Head(place)) => {
+                    if let Some(effect) = self.output.get(place) {
+                        let room = wait_for_room(self.process.node().clone(), effect);
+                        waits.heads.push(Box::pin(async move { (place, room.await) }));
+                    }
+                    continue;
+                }
+                Some(Due::Report(report)) => {
+                    log_report(&self.process, &report);
+                    continue;
+                }
+                Some(Due::Signal(signal)) => {
+                    self.handle(processes::Input::Signal(signal));
+                    return Some(Wake::Stepped);
+                }
+                Some(Due::End(reason)) => return Some(Wake::End(reason)),
+                None if self.output.is_idle() => return self.waits.take().and(None),
+                None => {}
+            }
+            if let Poll::Ready(Some((place, result))) = waits.heads.poll_next_unpin(task) {
+                if let Err(SendError::Command(error)) = result {
+                    self.output.on_failed(error);
+                }
+                match self.output.take(now, place) {
+                    None | Some(Effect::Send(_) | Effect::Broadcast(_)) => continue,
+                    Some(effect) => return Some(Wake::Room(effect)),
+                }
+            }
+            let at = self.output.wake_at()?;
+            if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
+                waits.timer = Some((at, Box::pin(tokio::time::sleep(at.since(now)))));
+            }
+            drop(waits.timer.take_if(|(_, timer)| timer.as_mut().poll(task).is_ready())?);
+        }
+    }
+
+    /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
+    /// again.
+    #[inline]
+    fn step(&mut self, run: impl FnOnce(&mut dyn Actor, &mut ActorContext<'_>)) {
+        let Self { process, actor, numbers, effects, .. } = self;
+        let (shared, me) = (&process.node().shared, process.id());
+        let mut serials = || shared.serial();
+        let mut cx = ActorContext::new(shared.clock(), me, numbers, &mut serials, effects);
+        let mut outcome = catch_unwind(AssertUnwindSafe(|| run(&mut **actor, &mut cx)));
+        for panics in 0.. {
+            let Err(panic) = outcome else { return };
+            let text = panic_text(&*panic);
+            tracing::error!(process = %me, panic = text, "an actor panicked");
+            let reason = ExitReason::panicked(&text);
+            if panics == MAX_PANICS {
+                return cx.end(reason);
+            }
+            outcome = catch_unwind(AssertUnwindSafe(|| actor.panicked(&mut cx, reason)));
+        }
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        if let Some(report) = self.output.lost() {
+            log_report(&self.process, &report);
+        }
+    }
+}
+
+/// The next input of those that the process has taken. Also returns where the answer goes if the input is a
+/// call that the core does not know. `None` if there is no input, or if the process has ended.
+fn next_input(process: &mut Process) -> Option<(processes::Input, Option<ReplyTo>)> {
+    let input = match process.next_taken()? {
+        Entry::Call(_, payload) => {
+            let reply_to = process.state().mailbox.next_call()?;
+            return Some((processes::Input::Request { reply_to, payload }, Some(reply_to)));
+        }
+        Entry::Message(message) => Input::Message(message),
+        Entry::Other(input) => *input,
+    };
+    let input = match input {
+        Input::Message(message) => processes::Input::Message {
+            from: message.from,
+            channel: message.channel,
+            payload: message.payload,
+        },
+        Input::Request(request) => {
+            processes::Input::Request { reply_to: request.reply_to, payload: request.payload }
+        }
+        Input::Signal(signal) => processes::Input::Signal(signal),
+    };
+    Some((input, None))
+}

@@ -1,0 +1,16 @@
+//! The tasks of processes and actors, and what the event loop does for them.
+
+pub(crate) mod actor;
+pub(crate) mod effects;
+pub(crate) mod operations;
+pub(crate) mod order;
+pub(crate) mod registry;
+pub(crate) mod spawn;
+pub(crate) mod state;
+pub(crate) mod stopping;
+
+pub(crate) use operations::{Held, Operation, OperationSender, QueuedOperation, Stopped};
+pub(crate) use order::{Order, Sender};
+pub(crate) use registry::{Processes, end_tasks};
+pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic, reason_of, run_to_exit};
+pub(crate) use state::{Gone, ProcessState};

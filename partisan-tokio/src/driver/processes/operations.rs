@@ -1,0 +1,251 @@
+//! The operations of processes, and of handles that call and monitor them, in one order for the
+//! event loop.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::config::CallConfig;
+use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::{
+    Answer, Command, CommandError, ConnectionId, ProcessAct, ProcessName, Serial,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use super::order::{Sender, UnderWay};
+use super::spawn::Spawn;
+use crate::api::calls::RequestError;
+use crate::driver::calls::{OpenCall, OpenCalls};
+use crate::types::error::NodeError;
+
+/// How many bytes one operation counts in addition to its payload.
+const OPERATION_BYTES: usize = 256;
+
+/// An operation that a process performs or requests.
+#[derive(Debug)]
+pub(crate) enum Operation {
+    Act(Serial, Box<ProcessAct>),
+    /// A command that must keep its order among the other operations.
+    Command(Command, oneshot::Sender<Result<Answer, CommandError>>),
+    Spawn(Box<Spawn>),
+    Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
+    Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
+    /// Answers a call that the core does not know.
+    Answer(Arc<OpenCall>, Result<Bytes, Failure>),
+    /// Answered when all operations before it are done.
+    Barrier(oneshot::Sender<()>),
+}
+
+/// An operation, and what is held until it and all resulting actions are done.
+#[derive(Debug)]
+pub(crate) struct QueuedOperation {
+    pub(crate) operation: Operation,
+    pub(crate) held: Held,
+}
+
+/// What an operation holds until it is done.
+#[derive(Debug, Default)]
+pub(crate) struct Held {
+    _room: Option<OwnedSemaphorePermit>,
+    /// Present if its sender must wait for it before it sends anything straight.
+    _under_way: Option<UnderWay>,
+}
+
+impl Held {
+    /// Room for a payload.
+    pub(crate) const fn room(room: OwnedSemaphorePermit) -> Self {
+        Self { _room: Some(room), _under_way: None }
+    }
+}
+
+/// Sends operations to the event loop.
+///
+/// The queue has no limit of its own. Instead, each operation must reserve room first, from the
+/// same room as the payloads that arrive. The exceptions are operations that end something (a
+/// process, a call, a monitor): there cannot be more of them than of what they end.
+#[derive(Clone, Debug)]
+pub(crate) struct OperationSender(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    told: mpsc::UnboundedSender<QueuedOperation>,
+    room: Arc<Semaphore>,
+    most: usize,
+    open_calls: Arc<OpenCalls>,
+    /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
+    /// application may set a monitor with one handle and send with another, so all handles wait for them.
+    signals: Sender,
+}
+
+impl OperationSender {
+    pub(crate) fn new(
+        told: mpsc::UnboundedSender<QueuedOperation>,
+        room: Arc<Semaphore>,
+        most: usize,
+        calls: CallConfig,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            told,
+            room,
+            most,
+            open_calls: Arc::new(OpenCalls::new(calls)),
+            signals: Sender::default(),
+        }))
+    }
+
+    fn bytes(&self, payload: usize) -> u32 {
+        let bytes = payload.saturating_add(OPERATION_BYTES).min(self.0.most);
+        u32::try_from(bytes).unwrap_or(u32::MAX)
+    }
+
+    /// Waits for room for an operation with a payload of this many bytes.
+    pub(crate) async fn room(&self, payload: usize) -> LoopPermit<'_> {
+        // This cannot fail, since the semaphore is never closed.
+        let permit = Arc::clone(&self.0.room).acquire_many_owned(self.bytes(payload)).await.ok();
+        LoopPermit { operations: self, permit }
+    }
+
+    /// As [`OperationSender::room`], if there is room now.
+    pub(crate) fn try_room(&self, payload: usize) -> Option<LoopPermit<'_>> {
+        let permit = Arc::clone(&self.0.room).try_acquire_many_owned(self.bytes(payload)).ok()?;
+        Some(LoopPermit { operations: self, permit: Some(permit) })
+    }
+
+    /// Sends an operation that ends something, and so needs no room.
+    pub(crate) fn end(&self, process: Serial, act: ProcessAct) {
+        let operation = Operation::Act(process, Box::new(act));
+        // This fails when the event loop has ended; then there is nothing left to end.
+        let _ = self.0.told.send(QueuedOperation { operation, held: Held::default() });
+    }
+
+    /// Sends what a process does, in order with what the sender does next.
+    pub(crate) async fn act(
+        &self,
+        sender: &Sender,
+        process: Serial,
+        act: ProcessAct,
+    ) -> Result<(), Stopped> {
+        let payload = match &act {
+            ProcessAct::Exit { reason, .. } => reason.payload_len(),
+            _ => 0,
+        };
+        self.room(payload).await.act(sender, process, act)
+    }
+
+    /// Whether a monitor, a link or an exit signal of this node is under way.
+    pub(crate) fn has_signals(&self) -> bool {
+        self.0.signals.is_behind()
+    }
+
+    /// The open calls that the core does not know and that are found by their addresses.
+    pub(crate) fn open_calls(&self) -> &Arc<OpenCalls> {
+        &self.0.open_calls
+    }
+
+    /// Answers a call that the core does not know, after all that the sender did before.
+    pub(crate) fn answer(
+        &self,
+        sender: &Sender,
+        call: &Arc<OpenCall>,
+        result: Result<Bytes, Failure>,
+    ) {
+        if !sender.is_behind() && !self.has_signals() {
+            return call.answer(result);
+        }
+        let held = Held { _room: None, _under_way: Some(sender.begin()) };
+        let operation = Operation::Answer(Arc::clone(call), result);
+        // This fails when the event loop has ended, which ends all calls.
+        let _ = self.0.told.send(QueuedOperation { operation, held });
+    }
+
+    /// Answers a request, in order with what the sender does next.
+    pub(crate) async fn reply(
+        &self,
+        sender: &Sender,
+        reply_to: ReplyTo,
+        result: Result<Bytes, Failure>,
+    ) -> Result<(), RequestError> {
+        if let Some(call) = self.0.open_calls.find(&reply_to) {
+            self.answer(sender, &call, result);
+            return Ok(());
+        }
+        // On the heap, so that the futures of most answers do not copy it.
+        let room = Box::pin(self.room(result.as_ref().map_or(0, Bytes::len))).await;
+        let act = ProcessAct::Reply { reply_to, result };
+        room.act(sender, Serial::NODE, act).map_err(|Stopped| RequestError::Stopped)
+    }
+
+    /// Lets the event loop answer a request that came by this connection, since the connection has no room.
+    pub(crate) fn reply_back(
+        &self,
+        connection: ConnectionId,
+        reply_to: ReplyTo,
+        result: Result<Bytes, Failure>,
+    ) {
+        // What the server does next must not overtake the answer.
+        let under_way = Some(self.0.signals.begin());
+        let act = Box::new(ProcessAct::ReplyBack { connection, reply_to, result });
+        let held = Held { _room: None, _under_way: under_way };
+        let operation = Operation::Act(Serial::NODE, act);
+        // This fails when the event loop has ended; then the connection has closed.
+        let _ = self.0.told.send(QueuedOperation { operation, held });
+    }
+
+    /// Sends an operation and waits for its answer.
+    pub(crate) async fn ask<T>(
+        &self,
+        operation: impl FnOnce(oneshot::Sender<T>) -> Operation,
+    ) -> Result<T, Stopped> {
+        let (reply, answer) = oneshot::channel();
+        self.room(0).await.tell(operation(reply))?;
+        answer.await.map_err(|_| Stopped)
+    }
+}
+
+/// The node has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stopped;
+
+impl From<Stopped> for NodeError {
+    fn from(Stopped: Stopped) -> Self {
+        Self::Stopped
+    }
+}
+
+/// Reserved room for one operation. Sending with reserved room does not wait, so it cannot be
+/// canceled half way.
+#[derive(Debug)]
+pub(crate) struct LoopPermit<'a> {
+    operations: &'a OperationSender,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl LoopPermit<'_> {
+    pub(crate) fn tell(self, operation: Operation) -> Result<(), Stopped> {
+        self.send(operation, None)
+    }
+
+    /// Sends what a process does, in order with what the sender does next.
+    pub(crate) fn act(
+        self,
+        sender: &Sender,
+        process: Serial,
+        act: ProcessAct,
+    ) -> Result<(), Stopped> {
+        let under_way = match &act {
+            ProcessAct::Monitor { .. }
+            | ProcessAct::Link(_)
+            | ProcessAct::Unlink(_)
+            | ProcessAct::Exit { .. } => Some(self.operations.0.signals.begin()),
+            ProcessAct::Call { .. } | ProcessAct::Reply { .. } => Some(sender.begin()),
+            // Nobody but the process itself notices the others.
+            _ => None,
+        };
+        self.send(Operation::Act(process, Box::new(act)), under_way)
+    }
+
+    fn send(self, operation: Operation, under_way: Option<UnderWay>) -> Result<(), Stopped> {
+        let held = Held { _room: self.permit, _under_way: under_way };
+        let told = QueuedOperation { operation, held };
+        self.operations.0.told.send(told).map_err(|_| Stopped)
+    }
+}

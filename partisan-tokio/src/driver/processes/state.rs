@@ -1,0 +1,201 @@
+//! The state that the code of a process and the event loop share.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use partisan_proto::types::{CallError, Failure};
+use partisan_proto::{CommandError, ExitReason, ProcessId, Serial, Signal};
+use tokio::sync::oneshot;
+
+use crate::api::calls::RequestError;
+use crate::driver::messaging::mailbox::{Entry, FlowControl, MailboxQueue};
+use crate::types::error::NodeError;
+use crate::types::id_hasher::BuildIdHasher;
+use crate::types::sync::Mutex;
+
+/// The state that the code of a process and the event loop share: its identity, its mailbox, and
+/// the signals that it expects.
+///
+/// A signal whose number is not expected is dropped. So `demonitor`, `cancel_timer` and canceling a
+/// call take effect at once.
+#[derive(Debug)]
+pub(crate) struct ProcessState {
+    pub(crate) id: ProcessId,
+    pub(crate) mailbox: Arc<MailboxQueue>,
+    numbers: AtomicU64,
+    /// The same as an error in `expected`, but cheap enough to read for every call.
+    is_gone: AtomicBool,
+    is_actor: AtomicBool,
+    /// The node stops and has asked this actor, which does not trap exits, to end.
+    must_end: AtomicBool,
+    /// The number of the supervisor that has spawned the process, or that of the node.
+    supervisor: AtomicU64,
+    expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
+}
+
+/// Why a process receives no more signals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gone {
+    /// It has ended.
+    Ended(Serial),
+    /// Its node has stopped.
+    Stopped,
+}
+
+impl From<Gone> for NodeError {
+    fn from(gone: Gone) -> Self {
+        match gone {
+            Gone::Ended(process) => CommandError::NoSuchProcess(process).into(),
+            Gone::Stopped => Self::Stopped,
+        }
+    }
+}
+
+impl From<Gone> for RequestError {
+    fn from(gone: Gone) -> Self {
+        match gone {
+            Gone::Ended(_) => Self::Ended,
+            Gone::Stopped => Self::Stopped,
+        }
+    }
+}
+
+/// Where an expected signal goes.
+#[derive(Debug)]
+enum Expected {
+    InMailbox,
+    Here(oneshot::Sender<Signal>),
+}
+
+impl ProcessState {
+    /// Creates a process whose mailbox receives nothing from other nodes, and so needs no flow
+    /// control.
+    pub(crate) fn new(id: ProcessId, messages: usize, bytes: usize) -> Self {
+        Self::controlled(id, (messages, bytes), Arc::default())
+    }
+
+    pub(crate) fn controlled(id: ProcessId, most: (usize, usize), flow: Arc<FlowControl>) -> Self {
+        Self {
+            id,
+            mailbox: Arc::new(MailboxQueue::new(Some(id.serial), most, flow)),
+            numbers: AtomicU64::new(0),
+            is_gone: AtomicBool::new(false),
+            is_actor: AtomicBool::new(false),
+            must_end: AtomicBool::new(false),
+            supervisor: AtomicU64::new(Serial::NODE.0),
+            expected: Mutex::new(Ok(HashMap::default())),
+        }
+    }
+
+    pub(crate) fn set_actor(&self) {
+        self.is_actor.store(true, Ordering::Relaxed);
+    }
+
+    /// Asks an actor to end once its output has left. Returns `false` if the process is none.
+    pub(crate) fn end_if_actor(&self) -> bool {
+        self.must_end.store(true, Ordering::Release);
+        self.is_actor.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn must_end(&self) -> bool {
+        self.must_end.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_supervisor(&self, supervisor: Serial) {
+        self.supervisor.store(supervisor.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn supervisor(&self) -> Option<Serial> {
+        Some(Serial(self.supervisor.load(Ordering::Relaxed))).filter(|one| *one != Serial::NODE)
+    }
+
+    /// A number that this process has not used before.
+    pub(crate) fn number(&self) -> u64 {
+        self.numbers.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn add(&self, number: u64, expected: Expected) -> Result<(), Gone> {
+        self.expected.lock().as_mut().map_err(|gone| *gone)?.insert(number, expected);
+        Ok(())
+    }
+
+    /// Why this process receives no more signals. `None` while it receives them.
+    pub(crate) fn gone(&self) -> Option<Gone> {
+        self.expected.lock().as_ref().err().copied()
+    }
+
+    /// Whether this process has ended or its node has stopped.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.is_gone.load(Ordering::Acquire)
+    }
+
+    /// Expects the signal with this number in the mailbox.
+    pub(crate) fn expect(&self, number: u64) -> Result<(), Gone> {
+        self.add(number, Expected::InMailbox)
+    }
+
+    /// Expects the signal with this number at the returned receiver, which fails when the process
+    /// ends.
+    pub(crate) fn expect_here(&self, number: u64) -> Result<oneshot::Receiver<Signal>, Gone> {
+        let (tell, told) = oneshot::channel();
+        self.add(number, Expected::Here(tell))?;
+        Ok(told)
+    }
+
+    /// Stops expecting the signal with this number, and removes it from the mailbox. Returns
+    /// whether it was still expected.
+    pub(crate) fn forget(&self, number: u64) -> bool {
+        let mut expected = self.expected.lock();
+        let was = expected.as_mut().is_ok_and(|expected| expected.remove(&number).is_some());
+        drop(expected);
+        self.mailbox.retain(|entry| !is_about(entry, number));
+        was
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        // Locked until the signal is in the mailbox, so that `forget` finds it there.
+        let mut expected = self.expected.lock();
+        let Ok(known) = expected.as_mut() else { return };
+        match signal.number().map(|number| known.remove(&number)) {
+            None | Some(Some(Expected::InMailbox)) => self.mailbox.push_signal(signal),
+            // The receiver may have been dropped.
+            Some(Some(Expected::Here(tell))) => drop(tell.send(signal)),
+            Some(None) => {}
+        }
+    }
+
+    /// Ends the process: its waits for signals, and the calls that it has not answered. The first reason is
+    /// kept.
+    pub(crate) fn end(&self, reason: ExitReason) {
+        let failed = CallError::Failed(Failure::Exited(reason));
+        self.close(Gone::Ended(self.id.serial), &failed.into());
+    }
+
+    /// Ends all waits, because the node has stopped.
+    pub(crate) fn stop(&self) {
+        self.close(Gone::Stopped, &RequestError::Stopped);
+    }
+
+    fn close(&self, gone: Gone, error: &RequestError) {
+        self.mailbox.close(error);
+        let mut expected = self.expected.lock();
+        self.is_gone.store(true, Ordering::Release);
+        if expected.is_ok() {
+            let waiting = std::mem::replace(&mut *expected, Err(gone));
+            drop(expected);
+            drop(waiting);
+        }
+    }
+}
+
+fn is_about(entry: &Entry, wanted: u64) -> bool {
+    match entry {
+        Entry::Message(_) | Entry::Call(..) => false,
+        Entry::Other(input) => match &**input {
+            crate::Input::Signal(signal) => signal.number() == Some(wanted),
+            _ => false,
+        },
+    }
+}

@@ -1,0 +1,195 @@
+//! What a node offers to other nodes by name: functions to call, and processes to spawn.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
+use partisan_proto::{ExitReason, NodeId, ProcessName};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+
+use super::runners::{Job, Runners};
+use crate::api::process::{IntoExitReason, Process};
+use crate::driver::processes::{OperationSender, reason_of};
+use crate::io::simulated::SimulatedNetwork;
+use crate::types::error::NodeError;
+use crate::types::sync::Mutex;
+
+type ByName<T> = HashMap<ProcessName, T, RandomState>;
+
+/// A running function, which returns its answer.
+pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
+pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
+
+/// The code of a process that other nodes may spawn.
+pub(crate) type Code =
+    Box<dyn FnOnce(Process) -> Pin<Box<dyn Future<Output = ExitReason> + Send>> + Send>;
+type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + Send + Sync>;
+
+/// What a node offers to other nodes by name.
+pub(crate) struct Functions {
+    functions: Mutex<ByName<Function>>,
+    factories: Mutex<ByName<Factory>>,
+    /// One permit for each function that may run. Closed when the node has stopped.
+    places: Arc<Semaphore>,
+    runners: Runners,
+}
+
+impl fmt::Debug for Functions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Functions").field("places", &self.places).finish_non_exhaustive()
+    }
+}
+
+impl Functions {
+    pub(crate) fn new(places: usize) -> Self {
+        Self {
+            functions: Mutex::default(),
+            factories: Mutex::default(),
+            places: Arc::new(Semaphore::new(places)),
+            runners: Runners::default(),
+        }
+    }
+
+    /// Lets the functions pause with the simulated machine of their node.
+    pub(crate) fn simulate(&self, network: &SimulatedNetwork, node: NodeId) {
+        self.runners.machine.get_or_init(|| (network.clone(), node));
+    }
+
+    pub(crate) fn add(&self, name: &str, function: Function) -> Result<(), NodeError> {
+        self.offer(&self.functions, name, function)
+    }
+
+    pub(crate) fn add_factory(&self, name: &str, factory: Factory) -> Result<(), NodeError> {
+        self.offer(&self.factories, name, factory)
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> bool {
+        remove(&self.functions, name)
+    }
+
+    pub(crate) fn remove_factory(&self, name: &str) -> bool {
+        remove(&self.factories, name)
+    }
+
+    /// The code of a process, if it is registered and the argument can be decoded.
+    pub(crate) fn code(&self, name: &ProcessName, argument: &[u8]) -> Result<Code, Failure> {
+        let factory = self.factories.lock().get(name).cloned();
+        factory.ok_or(Failure::NoFunction)?(argument).map_err(|_| Failure::NotUnderstood)
+    }
+
+    /// Runs a function in another task, which answers the request, if the function exists and not too
+    /// many are running.
+    pub(crate) fn run(
+        &self,
+        name: &ProcessName,
+        payload: Bytes,
+        reply_to: ReplyTo,
+        operations: OperationSender,
+    ) -> Result<(), Failure> {
+        let function = self.functions.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
+        let place =
+            Arc::clone(&self.places).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
+        self.runners.run(Job {
+            name: name.clone(),
+            function,
+            payload,
+            reply_to,
+            operations,
+            place,
+        });
+        Ok(())
+    }
+
+    /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.
+    pub(crate) async fn end_tasks(&self, grace: Duration) {
+        self.runners.end_tasks(grace).await;
+    }
+
+    /// Removes all functions, and drops what they hold.
+    pub(crate) fn close(&self) {
+        self.places.close();
+        self.runners.close();
+        let functions = std::mem::take(&mut *self.functions.lock());
+        let factories = std::mem::take(&mut *self.factories.lock());
+        // Dropped after the lock is released, since this may run code of the application.
+        drop((functions, factories));
+    }
+
+    fn offer<T>(&self, to: &Mutex<ByName<T>>, name: &str, entry: T) -> Result<(), NodeError> {
+        let key = ProcessName::new(name).map_err(NodeError::BadName)?;
+        if key.is_reserved() {
+            return Err(NodeError::ReservedName(name.to_owned()));
+        }
+        let mut entries = to.lock();
+        if self.places.is_closed() {
+            return Err(NodeError::Stopped);
+        }
+        if entries.contains_key(&key) {
+            return Err(NodeError::Registered(name.to_owned()));
+        }
+        entries.insert(key, entry);
+        Ok(())
+    }
+}
+
+fn remove<T>(from: &Mutex<ByName<T>>, name: &str) -> bool {
+    let removed = ProcessName::new(name).ok().and_then(|key| from.lock().remove(&key));
+    removed.is_some()
+}
+
+/// Wraps a typed function: decodes its argument and serializes its result.
+pub(crate) fn typed<T, R, E, F, Fut>(run: F) -> Function
+where
+    T: DeserializeOwned,
+    R: Serialize,
+    E: Serialize,
+    F: Fn(T) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<R, E>> + Send + 'static,
+{
+    Arc::new(move |payload| match partisan_proto::types::read_whole(&payload) {
+        Err(_) => Box::pin(std::future::ready(Err(Failure::NotUnderstood))),
+        Ok(argument) => {
+            let running = run(argument);
+            Box::pin(async move {
+                match running.await {
+                    Ok(result) => write_whole(&result).map_err(not_serialized),
+                    Err(error) => Err(thrown(&error)),
+                }
+            })
+        }
+    })
+}
+
+/// Wraps the typed code of a process: decodes its argument.
+pub(crate) fn spawnable<T, F, Fut>(run: F) -> Factory
+where
+    T: DeserializeOwned + Send + 'static,
+    F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output: IntoExitReason> + Send + 'static,
+{
+    Arc::new(move |argument| {
+        let argument: T = partisan_proto::types::read_whole(argument)?;
+        let run = run.clone();
+        Ok(Box::new(move |process| {
+            Box::pin(async move { run(process, argument).await.into_exit_reason() })
+        }))
+    })
+}
+
+fn thrown(error: &impl Serialize) -> Failure {
+    let bytes = write_whole(error);
+    let reason = bytes.ok().and_then(|bytes| ReasonBytes::new(&bytes));
+    let too_long = || format!("it returned an error of more than {MAX_REASON} bytes");
+    reason.map_or_else(|| Failure::Exited(reason_of(&too_long())), Failure::Thrown)
+}
+
+fn not_serialized(error: postcard::Error) -> Failure {
+    Failure::Exited(reason_of(&format!("the result cannot be sent: {}", NotWritten(&error))))
+}

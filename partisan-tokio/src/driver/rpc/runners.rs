@@ -1,0 +1,163 @@
+//! The tasks that run functions for callers.
+//!
+//! A task runs one function at a time, so a function that waits delays no other. When the
+//! function has ended, its task waits for the next one: a new task would take a fifth of the
+//! instructions of a short call.
+
+use std::mem;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::{ExitReason, NodeId, ProcessName};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use super::functions::Function;
+use crate::driver::processes::{OperationSender, Sender, catch_panic, end_tasks};
+use crate::io::simulated::{SimulatedNetwork, TaskKind, pausable};
+use crate::types::sync::Mutex;
+
+/// How many tasks wait for a function at most. The others end.
+const MAX_IDLE: usize = 64;
+
+/// One call of a function.
+pub(crate) struct Job {
+    pub(crate) name: ProcessName,
+    pub(crate) function: Function,
+    pub(crate) payload: Bytes,
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) operations: OperationSender,
+    /// Counts the function as running until it has answered.
+    pub(crate) place: OwnedSemaphorePermit,
+}
+
+/// The tasks that wait. The last one has waited for the shortest time.
+type Idle = Mutex<Vec<oneshot::Sender<Job>>>;
+
+#[derive(Default)]
+pub(crate) struct Runners {
+    idle: Arc<Idle>,
+    tasks: Mutex<JoinSet<()>>,
+    /// The simulated machine with which the tasks pause.
+    pub(crate) machine: OnceLock<(SimulatedNetwork, NodeId)>,
+}
+
+impl Runners {
+    /// Gives a job to a task that waits, or else to a new one.
+    pub(crate) fn run(&self, job: Job) {
+        let idle = self.idle.lock().pop();
+        let job = match idle {
+            Some(task) => task.send(job).err(),
+            None => Some(job),
+        };
+        if let Some(job) = job {
+            let mut tasks = self.tasks.lock();
+            while tasks.try_join_next().is_some() {}
+            let task = run_jobs(job, Arc::clone(&self.idle)).in_current_span();
+            match self.machine.get() {
+                Some((network, node)) => {
+                    tasks.spawn(pausable(Some(network), *node, TaskKind::Node, task))
+                }
+                None => tasks.spawn(task),
+            };
+        }
+    }
+
+    /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.
+    pub(crate) async fn end_tasks(&self, grace: Duration) {
+        let tasks = mem::take(&mut *self.tasks.lock());
+        end_tasks(tasks, grace).await;
+    }
+
+    /// Ends the tasks that wait.
+    pub(crate) fn close(&self) {
+        self.idle.lock().clear();
+    }
+}
+
+async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
+    loop {
+        job.run().await;
+        let (sender, next) = oneshot::channel();
+        {
+            let mut idle = idle.lock();
+            if idle.len() == MAX_IDLE {
+                return;
+            }
+            idle.push(sender);
+        }
+        let Ok(next) = next.await else { return };
+        job = next;
+    }
+}
+
+impl Job {
+    async fn run(self) {
+        let Self { name, function, payload, reply_to, operations, place } = self;
+        let result = catch_panic(async move { function(payload).await }).await;
+        let result = result.unwrap_or_else(|text| {
+            tracing::error!(function = %name, panic = text, "a function panicked");
+            Err(Failure::Exited(ExitReason::panicked(&text)))
+        });
+        // This fails when the node has stopped.
+        let _ = operations.reply(&Sender::default(), reply_to, result).await;
+        drop(place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::runtime::Handle;
+    use tokio::sync::Barrier;
+
+    use super::*;
+    use crate::LocalCluster;
+
+    const DEADLINE: Duration = Duration::from_secs(20);
+
+    #[tokio::test]
+    async fn a_task_runs_one_function_after_the_other_even_if_one_panics() {
+        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let node = cluster.node(0);
+        let task = async |panics: bool| {
+            assert!(!panics, "as it was asked to");
+            Ok::<_, ()>(tokio::task::id().to_string())
+        };
+        node.register_function("task", task).unwrap();
+        let call = async |panics| node.rpc::<_, String>(node.id(), "task", &panics, DEADLINE).await;
+        let first = call(false).await.unwrap();
+        call(true).await.unwrap_err();
+        assert_eq!(call(false).await.unwrap(), first);
+    }
+
+    #[tokio::test]
+    async fn only_a_few_tasks_stay_after_a_burst_and_none_after_the_node() {
+        const BURST: usize = 3 * MAX_IDLE;
+        let alive = || Handle::current().metrics().num_alive_tasks();
+        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let node = cluster.node(0);
+        let all = Arc::new(Barrier::new(BURST));
+        let meet = move |()| {
+            let all = Arc::clone(&all);
+            async move { Ok::<_, ()>(all.wait().await.is_leader()) }
+        };
+        node.register_function("meet", meet).unwrap();
+        node.views().await.unwrap();
+        let before = alive();
+        let mut asked = Vec::new();
+        for _ in 0..BURST {
+            asked.push(node.rpc_async::<_, bool>(node.id(), "meet", &(), DEADLINE).await.unwrap());
+        }
+        for request in asked {
+            request.answer().await.unwrap();
+        }
+        assert_eq!(alive(), before + MAX_IDLE);
+        node.shutdown().await;
+        assert!(alive() < before);
+    }
+}

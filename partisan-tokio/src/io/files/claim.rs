@@ -1,0 +1,174 @@
+//! The exclusive use of a stored membership: by one running node, and by the manager that wrote it.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::io::files::disk::Disk;
+use crate::types::error::StartError;
+
+/// How long to wait for another node that is just stopping and still holds the lock.
+const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(20);
+/// Where a stored membership has its checksum. The note beside it names the manager that wrote the
+/// membership with this checksum.
+const CHECKSUM: Range<usize> = 10..42;
+
+/// The exclusive right to use a stored membership, until the claim is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Claim {
+    /// The file stays locked while it is open. The operating system releases the lock when the
+    /// process ends in any way. Empty while the file cannot be made.
+    lock: OnceLock<File>,
+    /// The manager of this node; `None` when the application provides its own.
+    manager: Option<&'static str>,
+    /// Where the membership is stored.
+    pub(crate) disk: Disk,
+}
+
+impl Claim {
+    /// Claims the membership stored in `file`, for a node with this manager.
+    ///
+    /// # Errors
+    /// [`StartError::StateInUse`] when another running node holds it.
+    pub(crate) async fn new(
+        disk: Disk,
+        file: &Path,
+        manager: Option<&'static str>,
+    ) -> Result<Self, StartError> {
+        if disk.is_simulated() {
+            // No other program uses this disk.
+            return Ok(Self { lock: OnceLock::new(), manager, disk });
+        }
+        if let Some(directory) = file.parent() {
+            // An error is ignored here: reading the membership reports it.
+            let _ = fs::create_dir_all(directory);
+        }
+        let path = file.with_extension("lock");
+        let end = Instant::now() + PATIENCE;
+        loop {
+            match try_lock(&path) {
+                Ok(Some(lock)) => return Ok(Self { lock: lock.into(), manager, disk }),
+                Ok(None) if Instant::now() >= end => {
+                    let process = fs::read_to_string(&path).ok();
+                    let process = process.and_then(|text| text.trim().parse().ok());
+                    return Err(StartError::StateInUse { path, process });
+                }
+                Ok(None) => tokio::time::sleep(PAUSE).await,
+                // Storing the membership reports a directory that is not writable.
+                Err(error) => {
+                    let path = path.display();
+                    tracing::warn!(%error, %path, "cannot lock; trying again before each write");
+                    return Ok(Self { lock: OnceLock::new(), manager, disk });
+                }
+            }
+        }
+    }
+
+    /// Takes the lock before a write, if the start could not, for example on a full disk.
+    ///
+    /// # Errors
+    /// When another node has taken the lock meanwhile.
+    pub(crate) fn renew(&self, file: &Path) -> io::Result<()> {
+        if self.disk.is_simulated() || self.lock.get().is_some() {
+            return Ok(());
+        }
+        match try_lock(&file.with_extension("lock")) {
+            Ok(Some(lock)) => drop(self.lock.set(lock)),
+            Ok(None) => return Err(io::Error::other("another node of this name has locked it")),
+            // Some file systems have no locks. The write reports every other cause.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Writes the name of the manager that wrote this membership into a file beside it.
+    pub(crate) fn sign(&self, file: &Path, bytes: &[u8]) {
+        let (Some(manager), Some(checksum)) = (self.manager, bytes.get(CHECKSUM)) else {
+            return;
+        };
+        let text = format!("{manager} {}\n", hexadecimal(checksum));
+        if let Err(error) = self.disk.write_now(&file.with_extension("manager"), text.as_bytes()) {
+            tracing::debug!(%error, "the manager of the stored membership is not noted");
+        }
+    }
+
+    /// The name of the manager that wrote this membership, if that is known to be another manager
+    /// than this node's. Without a note, or with the note of an earlier membership, the writer is
+    /// unknown, and the membership counts as this node's.
+    pub(crate) fn other_writer(&self, file: &Path, bytes: &[u8]) -> Option<String> {
+        let (mine, checksum) = (self.manager?, bytes.get(CHECKSUM)?);
+        let note = self.disk.read_now(&file.with_extension("manager")).ok()?;
+        let note = String::from_utf8(note).ok()?;
+        let (writer, noted) = note.trim().split_once(' ')?;
+        (noted == hexadecimal(checksum) && writer != mine).then(|| writer.to_owned())
+    }
+}
+
+fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Locks a file and writes the identifier of this process into it. `None` while another process
+/// holds the lock.
+fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    let Some(mut file) = open_locked(path)? else {
+        return Ok(None);
+    };
+    // The identifier only improves an error message. The lock holds without it, as on a full disk.
+    let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+    Ok(Some(file))
+}
+
+#[cfg(unix)]
+fn open_locked(path: &Path) -> io::Result<Option<File>> {
+    use rustix::fs::{FlockOperation, flock};
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(Some(file)),
+        Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(windows)]
+fn open_locked(path: &Path) -> io::Result<Option<File>> {
+    use std::os::windows::fs::OpenOptionsExt;
+    /// The error code when another process has opened the file without sharing it.
+    const SHARING_VIOLATION: i32 = 32;
+    let mut options = OpenOptions::new();
+    match options.write(true).create(true).truncate(false).share_mode(0).open(path) {
+        Ok(file) => Ok(Some(file)),
+        Err(error) if error.raw_os_error() == Some(SHARING_VIOLATION) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(not(any(unix, windows)))]
+fn open_locked(path: &Path) -> io::Result<Option<File>> {
+    OpenOptions::new().write(true).create(true).truncate(false).open(path).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn of_two_nodes_that_started_without_the_lock_only_one_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("membership.state");
+        let obstacle = file.with_extension("lock");
+        fs::create_dir(&obstacle).unwrap();
+        let first = Claim::new(Disk::default(), &file, None).await.unwrap();
+        let second = Claim::new(Disk::default(), &file, None).await.unwrap();
+        fs::remove_dir(&obstacle).unwrap();
+        first.renew(&file).unwrap();
+        assert!(second.renew(&file).unwrap_err().to_string().contains("another node"));
+        first.renew(&file).unwrap();
+    }
+}

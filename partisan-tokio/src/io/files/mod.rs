@@ -1,0 +1,5 @@
+//! The files of a node, and the membership that it stores in them.
+
+pub(crate) mod claim;
+pub(crate) mod disk;
+pub(crate) mod store;

@@ -1,0 +1,327 @@
+//! The membership file. It is read at the start, and replaced atomically whenever the core asks for
+//! it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::types::SnapshotError;
+use partisan_proto::{Incarnation, NodeId, Snapshot};
+use tokio::sync::{Mutex, broadcast};
+
+use crate::api::events::NodeEvent;
+use crate::io::files::claim::Claim;
+use crate::io::files::disk::Disk;
+use crate::types::error::StartError;
+use crate::types::watch;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Longer files are not read. 10,000 members with the longest possible specs fit well.
+const LONGEST_FILE: u64 = 256 << 20;
+
+/// A stored membership that could not be used. Its file was renamed and kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    /// The new path of the file.
+    pub kept_as: PathBuf,
+    /// Why it could not be used.
+    pub error: SnapshotError,
+}
+
+/// The attempts to store the membership that failed.
+#[derive(Debug, Default)]
+pub(crate) struct StoreFailures {
+    pub(crate) count: AtomicU64,
+    /// Why the last attempt failed; `None` if it succeeded.
+    pub(crate) last: crate::types::sync::Mutex<Option<String>>,
+}
+
+/// The content of the state directory.
+#[derive(Debug, Default)]
+pub(crate) struct Loaded {
+    pub(crate) snapshot: Option<Snapshot>,
+    /// The incarnation in the stored membership, also when that membership is not used.
+    pub(crate) incarnation: Incarnation,
+    pub(crate) recovered: Option<Recovered>,
+}
+
+/// The path of the file that stores the membership of `node`.
+pub(crate) fn file_of(directory: &Path, node: NodeId) -> PathBuf {
+    directory.join(format!("membership-{node}.state"))
+}
+
+/// Reads the membership file. A damaged file is renamed to `<file>.bad-<n>`, and a file that
+/// another membership manager wrote to `<file>.<manager>-<n>`.
+pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
+    let failed = |error| StartError::State { path: file.to_owned(), error };
+    let bytes = match read(file, &claim.disk) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Loaded::default()),
+        read => read.map_err(failed)?,
+    };
+    let (incarnation, error, suffix) = match Snapshot::decode(&bytes) {
+        Ok(snapshot) => {
+            let incarnation = snapshot.incarnation;
+            let Some(writer) = claim.other_writer(file, &bytes) else {
+                return Ok(Loaded { snapshot: Some(snapshot), incarnation, recovered: None });
+            };
+            (incarnation, SnapshotError::OtherManager { found: writer.clone() }, writer)
+        }
+        Err(error) => (Incarnation::NONE, error, "bad".into()),
+    };
+    let kept_as = set_aside(file, &claim.disk, &suffix).map_err(failed)?;
+    tracing::warn!(
+        %error, kept_as = %kept_as.display(),
+        "the stored membership is unusable; starting without it"
+    );
+    let recovered = Some(Recovered { kept_as, error });
+    Ok(Loaded { snapshot: None, incarnation, recovered })
+}
+
+/// The content of a file in a directory that is created when missing; nothing if it is too long.
+fn read(file: &Path, disk: &Disk) -> io::Result<Vec<u8>> {
+    if !disk.is_simulated() {
+        if let Some(directory) = file.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        if fs::metadata(file)?.len() > LONGEST_FILE {
+            return Ok(Vec::new());
+        }
+    }
+    disk.read_now(file)
+}
+
+fn set_aside(file: &Path, disk: &Disk, suffix: &str) -> io::Result<PathBuf> {
+    let mut number = 1_u32;
+    loop {
+        let mut name = file.as_os_str().to_owned();
+        name.push(format!(".{suffix}-{number}"));
+        let aside = PathBuf::from(name);
+        if !disk.has(&aside)? {
+            disk.rename_now(file, &aside)?;
+            return Ok(aside);
+        }
+        number += 1;
+    }
+}
+
+/// Replaces the content of `file`. A crash at any moment leaves either the old or the new content.
+fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> {
+    let new = file.with_extension("new");
+    if disk.is_simulated() {
+        disk.write_now(&new, bytes)?;
+        disk.rename_now(&new, file)?;
+        return disk.sync_now(file);
+    }
+    let mut written = File::create(&new)?;
+    written.write_all(bytes)?;
+    written.sync_all()?;
+    drop(written);
+    fs::rename(&new, file)?;
+    #[cfg(unix)]
+    if let Some(directory) = file.parent() {
+        let synced = File::open(directory).and_then(|directory| directory.sync_all());
+        if let Err(error) = synced {
+            if !is_refused(&error) {
+                return Err(error);
+            }
+            tracing::debug!(%error, "the file system does not sync directories");
+        }
+    }
+    Ok(())
+}
+
+/// Whether the file system refuses to sync directories, as some network and shared file systems do.
+/// The content is stored all the same, but a loss of power may bring the previous content back.
+fn is_refused(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
+}
+
+/// Writes the latest value of `latest` each time it changes. Returns when the sender is gone and
+/// the last value is written.
+///
+/// Aborting this task does not abort a write that has begun. `writing` and the claim are held until
+/// that write has ended.
+pub(crate) async fn write_latest(
+    file: PathBuf,
+    claim: Arc<Claim>,
+    mut latest: watch::Receiver<Bytes>,
+    writing: Arc<Mutex<()>>,
+    failures: Arc<StoreFailures>,
+    events: broadcast::WeakSender<NodeEvent>,
+) {
+    let mut pause = FIRST_PAUSE;
+    let mut unwritten = false;
+    loop {
+        let open = if unwritten {
+            let changed = tokio::time::timeout(pause, latest.changed()).await;
+            changed.is_err() || matches!(changed, Ok(Ok(())))
+        } else {
+            latest.changed().await.is_ok()
+        };
+        // The sender is gone and there is no new value, but the last write may have failed.
+        if open || unwritten {
+            let bytes = latest.borrow_and_update().clone();
+            let target = file.clone();
+            let held = Arc::clone(&writing).lock_owned().await;
+            let claim = Arc::clone(&claim);
+            let is_simulated = claim.disk.is_simulated();
+            let write = move || {
+                let result =
+                    claim.renew(&target).and_then(|()| replace(&target, &claim.disk, &bytes));
+                if result.is_ok() {
+                    claim.sign(&target, &bytes);
+                }
+                drop((claim, held));
+                result
+            };
+            // A thread of its own would make simulated runs differ.
+            let result =
+                if is_simulated { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
+            unwritten = !matches!(result, Ok(Ok(())));
+            if let Ok(Err(error)) = result {
+                failures.count.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(%error, file = %file.display(), "the membership cannot be stored");
+                let error = error.to_string();
+                *failures.last.lock() = Some(error.clone());
+                if let Some(events) = events.upgrade() {
+                    // This fails when there is no subscriber, which is fine.
+                    let _ = events.send(NodeEvent::PersistFailed { error });
+                }
+                pause = (pause * 2).min(LONGEST_PAUSE);
+            } else {
+                pause = FIRST_PAUSE;
+                failures.last.lock().take();
+            }
+        }
+        if !open {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_damaged_file_is_renamed_and_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("deep/membership.state");
+        assert!(load(&file, &Claim::default()).unwrap().recovered.is_none());
+        for number in 1..=2 {
+            fs::write(&file, b"garbage").unwrap();
+            let recovered = load(&file, &Claim::default()).unwrap().recovered.unwrap();
+            assert_eq!(fs::read(&recovered.kept_as).unwrap(), b"garbage");
+            let name = recovered.kept_as.to_string_lossy().into_owned();
+            assert!(name.ends_with(&format!(".bad-{number}")), "{name}");
+            assert!(!file.exists());
+        }
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_is_an_error_and_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let error = load(directory.path(), &Claim::default()).unwrap_err();
+        assert!(matches!(error, StartError::State { .. }));
+        assert!(directory.path().is_dir());
+    }
+
+    #[tokio::test]
+    async fn the_last_value_is_written_even_when_the_sender_is_gone() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("membership.state");
+        let (latest, receiver) = watch::channel(Bytes::new());
+        let events = broadcast::Sender::new(4);
+        let failures = Arc::default();
+        let writer = write_latest(
+            file.clone(),
+            Arc::default(),
+            receiver,
+            Arc::default(),
+            failures,
+            events.downgrade(),
+        );
+        let writer = tokio::spawn(writer);
+        for text in ["one", "two", "three"] {
+            latest.send_replace(Bytes::from_static(text.as_bytes()));
+        }
+        drop(latest);
+        writer.await.unwrap();
+        assert_eq!(fs::read(&file).unwrap(), b"three");
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_write_can_be_awaited_after_its_task_was_aborted() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("membership.state");
+        let (latest, receiver) = watch::channel(Bytes::new());
+        let events = broadcast::Sender::new(4);
+        let writing = Arc::<Mutex<()>>::default();
+        let held = Arc::clone(&writing);
+        let writer = write_latest(
+            file.clone(),
+            Arc::default(),
+            receiver,
+            held,
+            Arc::default(),
+            events.downgrade(),
+        );
+        let writer = tokio::spawn(writer);
+        let new = file.with_extension("new");
+        latest.send_replace(Bytes::from(vec![1; 32 << 20]));
+        while !new.exists() && !file.exists() {
+            tokio::task::yield_now().await;
+        }
+        writer.abort();
+        assert!(writer.await.is_err());
+        drop(writing.lock().await);
+        assert!(!new.exists());
+        assert_eq!(fs::metadata(&file).unwrap().len(), 32 << 20);
+    }
+
+    #[tokio::test]
+    async fn a_failed_write_is_counted_reported_and_repeated() {
+        let directory = tempfile::tempdir().unwrap();
+        let parent = directory.path().join("gone");
+        let file = parent.join("membership.state");
+        let (latest, receiver) = watch::channel(Bytes::new());
+        let events = broadcast::Sender::new(4);
+        let mut told = events.subscribe();
+        let failures = Arc::new(StoreFailures::default());
+        let count = Arc::clone(&failures);
+        let writer = write_latest(
+            file.clone(),
+            Arc::default(),
+            receiver,
+            Arc::default(),
+            count,
+            events.downgrade(),
+        );
+        let writer = tokio::spawn(writer);
+        latest.send_replace(Bytes::from_static(b"x"));
+        let event = told.recv().await.unwrap();
+        assert!(matches!(event, NodeEvent::PersistFailed { .. }));
+        assert!(failures.count.load(Ordering::Relaxed) >= 1);
+        assert!(failures.last.lock().is_some());
+        fs::create_dir(&parent).unwrap();
+        drop(latest);
+        writer.await.unwrap();
+        assert_eq!(fs::read(&file).unwrap(), b"x");
+        assert_eq!(*failures.last.lock(), None);
+    }
+
+    #[test]
+    fn a_file_system_that_cannot_sync_directories_is_accepted() {
+        // EINVAL, EOPNOTSUPP and ENOSYS are the errors of such file systems; EIO is a real failure.
+        for refused in [rustix::io::Errno::INVAL, rustix::io::Errno::OPNOTSUPP] {
+            assert!(is_refused(&refused.into()), "{refused}");
+        }
+        assert!(!is_refused(&rustix::io::Errno::IO.into()));
+    }
+}

@@ -1,0 +1,304 @@
+//! Dials all the addresses of a peer, each a little after the one before, until one answers (RFC
+//! 8305).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, SocketAddrV6};
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_proto::{Address, Host, NodeId, OpenError};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::interfaces::scopes;
+use super::resolve::resolve;
+use super::socket::prepare;
+use crate::io::simulated::{SimulatedNetwork, SimulatedStream};
+use crate::types::sync::Mutex;
+
+/// How long the latest dial runs before the next one starts beside it.
+const STAGGER: Duration = Duration::from_millis(250);
+/// The shortest time for one dial. When the first SYN is lost, TCP repeats it after one second.
+const MIN_PATIENCE: Duration = Duration::from_secs(3);
+/// The longest time to look up a name. Dials to other addresses do not wait for it.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(30);
+/// How many records of one name a dial tries at most. The next dial continues with the others.
+const MAX_RECORDS: usize = 64;
+/// For how many records the time of the last dial is remembered.
+const MAX_REMEMBERED: usize = 4096;
+
+/// The order in which the records of names were last dialed by this process.
+static DIALED: Mutex<Turns> = Mutex::new(Turns { last: 0, of: BTreeMap::new() });
+
+/// Connects to the first target that answers. On failure returns the error of the last dial.
+///
+/// Names are looked up again each time, while other addresses are dialed. Successive dials of one
+/// name start with different records, because the name may stand for several nodes, even for this
+/// one, and only the handshake shows which node answers.
+pub(crate) async fn dial(
+    addresses: Arc<[Address]>,
+    per_address: Duration,
+    tcp_timeout: Duration,
+) -> Result<TcpStream, OpenError> {
+    let stream = race(&addresses, per_address, resolve, TcpStream::connect).await?;
+    prepare(&stream, tcp_timeout);
+    Ok(stream)
+}
+
+/// As [`dial`], from a node in a simulated network.
+pub(crate) async fn dial_simulated(
+    (network, from): (SimulatedNetwork, NodeId),
+    addresses: Arc<[Address]>,
+    per_address: Duration,
+) -> Result<SimulatedStream, OpenError> {
+    let look_up = |address| network.clone().look_up(address);
+    race(&addresses, per_address, look_up, |to| network.clone().connect(from, to)).await
+}
+
+async fn race<S, L, C>(
+    addresses: &[Address],
+    per_address: Duration,
+    look_up: impl Fn(Address) -> L,
+    connect: impl Fn(SocketAddr) -> C,
+) -> Result<S, OpenError>
+where
+    S: Send + 'static,
+    L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
+    C: Future<Output = io::Result<S>> + Send + 'static,
+{
+    let patience = per_address.max(MIN_PATIENCE);
+    let mut waiting = Waiting::default();
+    let (mut lookups, mut dials) = (JoinSet::new(), JoinSet::new());
+    for address in addresses {
+        match &address.host {
+            Host::Ip(ip) => waiting.add(SocketAddr::new(*ip, address.port)),
+            Host::Name(_) => {
+                drop(lookups.spawn(timeout(LOOKUP_PATIENCE, look_up(address.clone()))))
+            }
+        }
+    }
+    let mut next = Instant::now();
+    let mut last = OpenError::NoAddress;
+    loop {
+        tokio::select! {
+            biased;
+            Some(found) = lookups.join_next(), if !lookups.is_empty() => {
+                let mut found = found.ok().and_then(Result::ok).and_then(Result::ok).unwrap_or_default();
+                if found.is_empty() {
+                    last = OpenError::Unresolved;
+                }
+                DIALED.lock().sort(&mut found);
+                found.into_iter().take(MAX_RECORDS).for_each(|target| waiting.add(target));
+            }
+            Some(ended) = dials.join_next(), if !dials.is_empty() => {
+                last = match ended {
+                    Ok(Ok(Ok(stream))) => return Ok(stream),
+                    Ok(Ok(Err(error))) => classify(&error),
+                    Ok(Err(_)) => OpenError::TimedOut,
+                    Err(_) => OpenError::System,
+                };
+                tracing::debug!(error = %last, "dial failed");
+                next = Instant::now();
+            }
+            () = sleep_until(next), if !waiting.targets.is_empty() => {
+                if let Some(target) = waiting.next() {
+                    tracing::debug!(%target, "dialing");
+                    dials.spawn(timeout(patience, connect(target)));
+                }
+                next = Instant::now() + STAGGER;
+            }
+            else => return Err(last),
+        }
+    }
+}
+
+fn classify(error: &io::Error) -> OpenError {
+    match error.kind() {
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => OpenError::Refused,
+        ErrorKind::TimedOut => OpenError::TimedOut,
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::NetworkDown => {
+            OpenError::Unreachable
+        }
+        _ => OpenError::System,
+    }
+}
+
+/// Targets that are not dialed yet.
+#[derive(Default)]
+struct Waiting {
+    targets: VecDeque<SocketAddr>,
+    seen: Vec<SocketAddr>,
+    /// Whether the last dial used IPv6.
+    last_v6: Option<bool>,
+}
+
+impl Waiting {
+    /// Adds a target, unless it was added before. A link-local address without a zone is tried on
+    /// every interface.
+    fn add(&mut self, target: SocketAddr) {
+        if let SocketAddr::V6(v6) = target
+            && v6.ip().is_unicast_link_local()
+            && v6.scope_id() == 0
+        {
+            for scope in scopes() {
+                self.add(SocketAddrV6::new(*v6.ip(), v6.port(), 0, scope).into());
+            }
+        } else if !self.seen.contains(&target) {
+            self.seen.push(target);
+            self.targets.push_back(target);
+        }
+    }
+
+    /// The next target. It is of the other address family than the last one, if possible.
+    fn next(&mut self) -> Option<SocketAddr> {
+        let other = |target: &SocketAddr| self.last_v6.is_some_and(|v6| v6 != target.is_ipv6());
+        let place = self.targets.iter().position(other).unwrap_or(0);
+        let target = self.targets.remove(place)?;
+        self.last_v6 = Some(target.is_ipv6());
+        DIALED.lock().note(target);
+        Some(target)
+    }
+}
+
+/// The order in which targets were last dialed.
+struct Turns {
+    last: u64,
+    of: BTreeMap<SocketAddr, u64>,
+}
+
+impl Turns {
+    /// Sorts the targets by their last dial, the oldest first.
+    fn sort(&self, targets: &mut [SocketAddr]) {
+        targets.sort_by_key(|target| self.of.get(target).copied().unwrap_or(0));
+    }
+
+    fn note(&mut self, target: SocketAddr) {
+        if self.of.len() >= MAX_REMEMBERED {
+            self.of.clear();
+        }
+        self.last += 1;
+        self.of.insert(target, self.last);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::IpAddr;
+    use tokio::net::TcpListener;
+
+    async fn try_dial(texts: &[String]) -> Result<TcpStream, OpenError> {
+        let addresses = texts.iter().map(|text| text.parse().unwrap()).collect();
+        let second = Duration::from_secs(1);
+        dial(addresses, second, second).await
+    }
+
+    async fn closed_port() -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        listener.local_addr().unwrap().to_string()
+    }
+
+    #[tokio::test]
+    async fn a_dead_first_address_does_not_matter() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let open = listener.local_addr().unwrap().to_string();
+        try_dial(&[closed_port().await, open]).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn names_are_resolved_and_both_families_dialled() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        try_dial(&[format!("localhost:{port}")]).await.unwrap();
+        if let Ok(listener) = TcpListener::bind("[::1]:0").await {
+            let open = listener.local_addr().unwrap().to_string();
+            try_dial(&[open]).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn each_failure_has_its_error() {
+        let error = try_dial(&[closed_port().await]).await.unwrap_err();
+        assert_eq!(error, OpenError::Refused);
+        let error = try_dial(&[]).await.unwrap_err();
+        assert_eq!(error, OpenError::NoAddress);
+        let error = try_dial(&["no-such-host.invalid:1".into()]).await.unwrap_err();
+        assert!(matches!(error, OpenError::Unresolved | OpenError::TimedOut));
+    }
+
+    /// Dials in a simulated network, in virtual time. The last number of a target's IPv4 address is
+    /// the time in tenths of a second after which it answers. Returns the target that answered
+    /// first, and the time that this took.
+    async fn race_in(
+        addresses: &[&str],
+        lookup: Duration,
+        found: &'static [&str],
+    ) -> (Result<SocketAddr, OpenError>, Duration) {
+        let began = Instant::now();
+        let addresses: Vec<Address> = addresses.iter().map(|text| text.parse().unwrap()).collect();
+        let look_up = move |_| async move {
+            sleep_until(Instant::now() + lookup).await;
+            Ok(found.iter().map(|text| text.parse().unwrap()).collect())
+        };
+        let connect = |target: SocketAddr| async move {
+            let IpAddr::V4(ip) = target.ip() else { return Err(ErrorKind::Unsupported.into()) };
+            let tenths = u64::from(ip.octets()[3]);
+            sleep_until(Instant::now() + Duration::from_millis(100 * tenths)).await;
+            Ok(target)
+        };
+        let result = race(&addresses, Duration::from_secs(1), look_up, connect).await;
+        (result, began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_syn_costs_time_and_not_the_connection() {
+        // The second SYN goes after a second.
+        let (result, took) = race_in(&["10.7.0.11:1"], Duration::ZERO, &[]).await;
+        assert_eq!(result, Ok("10.7.0.11:1".parse().unwrap()));
+        assert!(took < Duration::from_millis(1200), "{took:?}");
+        let (result, _) = race_in(&["10.7.0.200:1"], Duration::ZERO, &[]).await;
+        assert_eq!(result, Err(OpenError::TimedOut));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_target_delays_the_next_by_a_moment() {
+        let silent = ["10.7.1.200:1", "10.7.1.201:1", "10.7.1.0:1"];
+        let (result, took) = race_in(&silent, Duration::ZERO, &[]).await;
+        assert_eq!(result, Ok("10.7.1.0:1".parse().unwrap()));
+        assert!(took < Duration::from_millis(600), "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_lookup_takes_no_time_from_the_dial_and_holds_up_no_other_address() {
+        let slow = Duration::from_secs(10);
+        let (result, _) = race_in(&["store:1"], slow, &["10.7.2.200:1", "10.7.2.9:1"]).await;
+        assert_eq!(result, Ok("10.7.2.9:1".parse().unwrap()));
+        let (result, took) = race_in(&["store:1", "10.7.2.1:1"], slow, &[]).await;
+        assert_eq!(result, Ok("10.7.2.1:1".parse().unwrap()));
+        assert!(took < Duration::from_secs(1), "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn successive_dials_reach_every_node_behind_a_name() {
+        let mut reached = Vec::new();
+        for _ in 0..3 {
+            let records = &["10.7.3.0:1", "10.7.4.0:1", "10.7.5.0:1"];
+            reached.push(race_in(&["store:1"], Duration::ZERO, records).await.0.unwrap());
+        }
+        reached.sort_unstable();
+        reached.dedup();
+        assert_eq!(reached.len(), 3, "{reached:?}");
+    }
+
+    #[test]
+    fn families_take_turns() {
+        let mut waiting = Waiting::default();
+        let all = ["10.9.9.1:1", "10.9.9.2:1", "[fd99::1]:1", "[fd99::2]:1", "10.9.9.1:1"];
+        all.iter().for_each(|text| waiting.add(text.parse().unwrap()));
+        let order: Vec<String> =
+            std::iter::from_fn(|| waiting.next()).map(|target| target.to_string()).collect();
+        assert_eq!(order, ["10.9.9.1:1", "[fd99::1]:1", "10.9.9.2:1", "[fd99::2]:1"]);
+    }
+}

@@ -1,0 +1,197 @@
+//! Listening sockets, each with its own task.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use partisan_proto::Address;
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::{Semaphore, mpsc};
+
+use super::protocols::{ErlangConnections, sort};
+use super::resolve::resolve;
+use super::stream::{Listener, Stream};
+use crate::driver::event_loop::LoopEvent;
+use crate::types::error::StartError;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How many ports are tried to find one that is free for all records of a name.
+const MAX_PORTS_TRIED: usize = 32;
+
+/// Listens at all these addresses. For a name, listens at all its addresses on this machine, on the
+/// same port.
+pub(crate) async fn bind(
+    addresses: &[Address],
+    backlog: usize,
+) -> Result<Vec<TcpListener>, StartError> {
+    let mut groups = Vec::new();
+    for address in addresses {
+        let found = resolve(address.clone()).await.unwrap_or_default();
+        if found.is_empty() {
+            return Err(StartError::Unresolved { address: address.clone() });
+        }
+        groups.push((address, found));
+    }
+    let all: Vec<SocketAddr> = groups.iter().flat_map(|(_, found)| found.clone()).collect();
+    let mut listeners = Vec::new();
+    let mut done: Vec<SocketAddr> = Vec::new();
+    for (address, mut found) in groups {
+        // The records of a name may repeat an address that is also in the list.
+        found.retain(|target| address.port == 0 || !done.contains(target));
+        if found.is_empty() {
+            continue;
+        }
+        done.extend(&found);
+        let others = if address.port == 0 { &found } else { &all };
+        let bound = bind_group(&found, others, backlog);
+        listeners.extend(bound.map_err(|error| match error.kind() {
+            ErrorKind::AddrInUse => StartError::AddressInUse { address: address.clone() },
+            _ => StartError::Bind { address: address.clone(), error },
+        })?);
+    }
+    Ok(listeners)
+}
+
+/// Listens on one port at all targets that belong to this machine, at least at one.
+fn bind_group(
+    targets: &[SocketAddr],
+    others: &[SocketAddr],
+    backlog: usize,
+) -> io::Result<Vec<TcpListener>> {
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        let mut listeners: Vec<TcpListener> = Vec::new();
+        let mut refused = None;
+        for target in targets {
+            let mut target = *target;
+            let free_port = target.port() == 0;
+            if free_port && let Some(first) = listeners.first() {
+                target.set_port(first.local_addr()?.port());
+            }
+            // An IPv6 socket also takes the port for IPv4, unless it is told not to.
+            let port = |other: &SocketAddr| other.port() == target.port() || free_port;
+            let only_v6 = others.iter().any(|other| other.is_ipv4() && port(other));
+            match bind_socket(target, only_v6, backlog) {
+                Ok(listener) => listeners.push(listener),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                    refused = Some(error);
+                    listeners.clear();
+                    break;
+                }
+                // A name may have records of other machines, or of an address family that is
+                // disabled.
+                Err(error) => refused = Some(error),
+            }
+        }
+        match refused {
+            Some(error) if listeners.is_empty() => {
+                let again = targets.len() > 1
+                    && targets[0].port() == 0
+                    && error.kind() == ErrorKind::AddrInUse
+                    && tries < MAX_PORTS_TRIED;
+                if !again {
+                    return Err(error);
+                }
+            }
+            _ => return Ok(listeners),
+        }
+    }
+}
+
+fn bind_socket(target: SocketAddr, only_v6: bool, backlog: usize) -> io::Result<TcpListener> {
+    let socket = match target {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if target.is_ipv6() && only_v6 {
+        SockRef::from(&socket).set_only_v6(true)?;
+    }
+    // On other systems this option would let two programs share a port.
+    #[cfg(unix)]
+    socket.set_reuseaddr(true)?;
+    socket.bind(target)?;
+    socket.listen(u32::try_from(backlog).unwrap_or(u32::MAX))
+}
+
+/// Accepts connections until the node stops. Errors, such as too many open files or a connection
+/// that is closed already, are counted. After an error this task pauses, longer each time, up to
+/// one second.
+pub(crate) async fn accept(
+    mut listener: Listener,
+    pending: Arc<Semaphore>,
+    events: mpsc::Sender<LoopEvent>,
+    errors: Arc<AtomicU64>,
+    tcp_timeout: Duration,
+    erlang: Arc<ErlangConnections>,
+) {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        // The semaphore is never closed.
+        let Ok(place) = Arc::clone(&pending).acquire_owned().await else {
+            return;
+        };
+        match listener.accept(tcp_timeout).await {
+            Ok(stream) => {
+                pause = FIRST_PAUSE;
+                let stream = match (stream, erlang.receiver()) {
+                    (Stream::Tcp(stream), Some(erlang)) => {
+                        tokio::spawn(sort(stream, place, events.clone(), erlang));
+                        continue;
+                    }
+                    (stream, _) => stream,
+                };
+                let accepted = LoopEvent::Accepted { stream, place };
+                if events.send(accepted).await.is_err() {
+                    return;
+                }
+            }
+            Err(error) => {
+                if errors.fetch_add(1, Ordering::Relaxed) == 0 {
+                    tracing::warn!(%error, "cannot accept connections; pausing");
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(LONGEST_PAUSE);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn targets(texts: &[&str]) -> Vec<SocketAddr> {
+        texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    #[tokio::test]
+    async fn both_families_share_one_port() {
+        if std::net::TcpListener::bind("[::1]:0").is_err() {
+            return;
+        }
+        for texts in [["127.0.0.1:0", "[::1]:0"], ["[::]:0", "0.0.0.0:0"]] {
+            let found = targets(&texts);
+            let listeners = bind_group(&found, &found, 16).unwrap();
+            let ports: Vec<u16> =
+                listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+            assert_eq!(ports, [ports[0]; 2]);
+            drop(listeners);
+            // The same with a list of addresses that has a fixed port.
+            let texts = texts.map(|text| text.replace(":0", &format!(":{}", ports[0])));
+            let all: Vec<Address> = texts.iter().map(|text| text.parse().unwrap()).collect();
+            assert_eq!(bind(&all, 16).await.unwrap().len(), 2);
+        }
+    }
+
+    #[tokio::test]
+    async fn records_of_other_machines_are_skipped() {
+        let found = targets(&["192.0.2.77:0", "127.0.0.1:0"]);
+        assert_eq!(bind_group(&found, &found, 16).unwrap().len(), 1);
+        assert!(bind_group(&found[..1], &found[..1], 16).is_err());
+    }
+}

@@ -1,0 +1,514 @@
+//! A network within one process, for tests in virtual time.
+
+mod pause;
+mod running;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use partisan_proto::types::{Random, Seed};
+use partisan_proto::{Address, Host, NodeId, NodeName};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use self::pause::Pauses;
+pub(crate) use self::pause::{TaskKind, pausable};
+use self::running::Running;
+use self::stream::{Pipe, connection};
+pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
+use crate::io::files::disk::{Disk, SimulatedDisk};
+use crate::types::error::StartError;
+use crate::types::sync::Mutex;
+
+/// The address of the first machine, 10.0.0.1.
+const FIRST_ADDRESS: u32 = 0x0a00_0001;
+/// The first port that is chosen for port 0.
+const FIRST_PORT: u16 = 49_152;
+/// The time between two attempts to reach a node through a cut.
+const REPEAT: Duration = Duration::from_secs(1);
+
+/// A network within one process. Nodes that are started with it run as they do on TCP, with the
+/// same code, but no byte leaves the process, and all randomness follows from one seed. On a tokio
+/// runtime with one thread and paused time, nobody waits for a timeout, and a run can be repeated.
+///
+/// ```
+/// use std::time::Duration;
+/// use partisan_tokio::{DriverConfig, LocalCluster, SimulatedNetwork};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()?.block_on(async {
+/// let network = SimulatedNetwork::new(7);
+/// let driver = DriverConfig { network: Some(network.clone()), ..DriverConfig::default() };
+/// let cluster = LocalCluster::builder(3).driver(driver).start().await?;
+/// cluster.join_all(Duration::from_secs(10)).await?;
+///
+/// let (one, other) = (cluster.node(0), cluster.node(1));
+/// network.cut(one.id(), other.id());
+/// one.wait_until(Duration::from_secs(60), |view| !view.is_connected(other.id())).await?;
+/// network.heal();
+/// one.wait_until(Duration::from_secs(60), |view| view.is_connected(other.id())).await?;
+/// # Ok(())
+/// # })
+/// # }
+/// ```
+///
+/// In a test, `#[tokio::test(start_paused = true)]` makes such a runtime. Each node has an address
+/// of its own, and only the ports of [`Settings::listen`](crate::Settings) count. The host part of
+/// a node's name leads to that node. Connections are not encrypted. A run repeats exactly as long
+/// as the application takes time and randomness from tokio and from seeds, and writes `biased;`
+/// into its `select!`.
+#[derive(Clone, Debug)]
+pub struct SimulatedNetwork(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    seed: Seed,
+    random: Random,
+    latency: (Duration, Duration),
+    began: Instant,
+    traffic: DefaultHasher,
+    /// The fingerprint at the end of each time at which something was sent.
+    history: Vec<(Duration, u64)>,
+    starts: u64,
+    hosts: Vec<SimulatedHost>,
+    last_port: u16,
+    listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<SimulatedStream>>,
+    /// From and to where nothing passes. A pair is there once for each cut.
+    cuts: Vec<(IpAddr, IpAddr)>,
+    /// Links that are slow, in bytes per second.
+    slow: BTreeMap<(IpAddr, IpAddr), u64>,
+    /// How many directions of connections there were.
+    numbers: u64,
+    /// One direction of each connection.
+    pipes: Vec<Weak<Mutex<Pipe>>>,
+    observer: Option<Observer>,
+}
+
+/// The machine of one node. The first one has the address 10.0.0.1, the next one 10.0.0.2.
+#[derive(Debug)]
+struct SimulatedHost {
+    node: NodeId,
+    /// Unknown until the node starts.
+    name: Option<NodeName>,
+    running: Option<Running>,
+    pauses: Arc<Mutex<Pauses>>,
+    /// How many milliseconds its wall clock is ahead.
+    clock_offset: i64,
+    is_off: bool,
+    disk: SimulatedDisk,
+}
+
+struct Observer(Box<dyn FnMut(Duration, NetworkEvent<'_>) + Send>);
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
+}
+
+/// What [`SimulatedNetwork::observe`] tells of. Each connection has two directions with a number
+/// each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NetworkEvent<'a> {
+    /// A node starts.
+    Started(&'a NodeName),
+    /// A node is killed, or its machine crashes.
+    Stopped(&'a NodeName),
+    /// A node sends bytes.
+    Sent {
+        /// The direction of a connection.
+        direction: u64,
+        /// The sender.
+        from: NodeId,
+        /// The receiver.
+        to: NodeId,
+        /// What it sends.
+        data: &'a [u8],
+    },
+    /// A node reads the next bytes of a connection.
+    Received {
+        /// The direction of a connection.
+        direction: u64,
+        /// How many bytes.
+        length: usize,
+    },
+}
+
+impl PartialEq for SimulatedNetwork {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SimulatedNetwork {}
+
+impl SimulatedNetwork {
+    /// Creates a network in which a message takes one to five milliseconds. Call this within the
+    /// runtime of the nodes.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        let mut bytes = Seed::default();
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        Self(Arc::new(Mutex::new(State {
+            seed: bytes,
+            random: Random::fork(&bytes, "network"),
+            latency: (Duration::from_millis(1), Duration::from_millis(5)),
+            began: Instant::now(),
+            traffic: DefaultHasher::new(),
+            history: Vec::new(),
+            starts: 0,
+            hosts: Vec::new(),
+            last_port: FIRST_PORT,
+            listeners: BTreeMap::new(),
+            cuts: Vec::new(),
+            slow: BTreeMap::new(),
+            numbers: 0,
+            pipes: Vec::new(),
+            observer: None,
+        })))
+    }
+
+    /// Sets how long a message takes at least and at most.
+    #[must_use]
+    pub fn latency(self, min: Duration, max: Duration) -> Self {
+        self.0.lock().latency = (min, max.max(min));
+        self
+    }
+
+    /// The nodes that have started so far, in the order of their first start.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeName> {
+        self.0.lock().hosts.iter().filter_map(|host| host.name.clone()).collect()
+    }
+
+    /// Stops all traffic between two nodes, as a broken cable does. Connections stay open at first.
+    /// What is on its way arrives after [`SimulatedNetwork::heal`].
+    pub fn cut(&self, one: NodeId, other: NodeId) {
+        self.cut_one_way(one, other);
+        self.cut_one_way(other, one);
+    }
+
+    /// Stops all traffic from one node to another, while the other direction works.
+    pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
+        let mut state = self.0.lock();
+        let cut = (state.address(from), state.address(to));
+        state.cuts.push(cut);
+    }
+
+    /// Ends one cut from one node to another. If there were several, the others go on.
+    pub fn heal_one_way(&self, from: NodeId, to: NodeId) {
+        let mut state = self.0.lock();
+        let cut = (state.address(from), state.address(to));
+        if let Some(place) = state.cuts.iter().position(|other| *other == cut) {
+            state.cuts.swap_remove(place);
+        }
+        drop(state);
+        self.wake();
+    }
+
+    /// Limits what passes from one node to another to so many bytes per second, or ends that limit.
+    pub fn slow(&self, from: NodeId, to: NodeId, bytes_per_second: Option<u64>) {
+        let mut state = self.0.lock();
+        let link = (state.address(from), state.address(to));
+        match bytes_per_second {
+            Some(speed) => state.slow.insert(link, speed.max(1)),
+            None => state.slow.remove(&link),
+        };
+    }
+
+    /// Ends all cuts, and makes slow links fast again.
+    pub fn heal(&self) {
+        let mut state = self.0.lock();
+        state.cuts.clear();
+        state.slow.clear();
+        drop(state);
+        self.wake();
+    }
+
+    /// Lets all bytes that are on their way arrive now. Otherwise bytes that were sent on a slow
+    /// link keep its speed, and may block their connection long after the link is fast again.
+    pub fn hasten(&self) {
+        self.pipes().iter().for_each(|pipe| pipe.lock().hasten());
+    }
+
+    /// Breaks all connections between two nodes. They can connect again at once.
+    pub fn reset(&self, one: NodeId, other: NodeId) {
+        let mut state = self.0.lock();
+        let (one, other) = (state.address(one), state.address(other));
+        drop(state);
+        for pipe in self.pipes() {
+            let mut pipe = pipe.lock();
+            if one != other && pipe.touches(one) && pipe.touches(other) {
+                pipe.reset();
+            }
+        }
+    }
+
+    /// Ends a node as a loss of power does. Its peers are not told: their connections to it are
+    /// silent, and break when the node starts again. Its [`Disk`] keeps what was synced.
+    pub fn crash(&self, node: NodeId) {
+        let mut state = self.0.lock();
+        let address = state.address(node);
+        let host = state.host(node);
+        host.is_off = true;
+        host.disk.crash();
+        drop(state);
+        for pipe in self.pipes() {
+            let mut pipe = pipe.lock();
+            pipe.is_lost |= pipe.touches(address);
+        }
+        self.kill(node);
+    }
+
+    /// Ends a node as the end of its process does: its peers are told at once, and its files stay
+    /// as they are.
+    pub fn kill(&self, node: NodeId) {
+        let mut state = self.0.lock();
+        let address = state.address(node);
+        state.listeners.retain(|at, _| at.ip() != address);
+        let host = state.host(node);
+        host.disk.end_programs();
+        let (running, name) = (host.running.take(), host.name.clone());
+        if let Some(name) = &name {
+            state.tell(NetworkEvent::Stopped(name));
+        }
+        drop(state);
+        if let Some(running) = running {
+            running.abort();
+        }
+        // The event loop must run to end.
+        self.change_pauses(node, |pauses| (pauses.of_machine, pauses.of_receivers) = (0, 0));
+    }
+
+    /// The files of a node's machine. What is returned works until the node is killed or crashes.
+    #[must_use]
+    pub fn disk(&self, node: NodeId) -> Disk {
+        self.0.lock().host(node).disk.disk()
+    }
+
+    /// A number that follows from all traffic so far: every byte, and when it was sent. Run a seed
+    /// twice: if the numbers differ, the application takes time, randomness or an order from
+    /// elsewhere, and its failures may not repeat.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        self.0.lock().traffic.finish()
+    }
+
+    /// How long after its beginning the traffic of this network differs from that of another one.
+    /// `None` if it is the same.
+    #[must_use]
+    pub fn first_difference(&self, other: &Self) -> Option<Duration> {
+        let [one, other] = [self, other].map(|network| network.0.lock().history.clone());
+        let same = one.iter().zip(&other).take_while(|(one, other)| one == other).count();
+        let next = [&one, &other].into_iter().filter_map(|history| history.get(same));
+        next.map(|(at, _)| *at).min()
+    }
+
+    /// Calls a function for everything that happens in the network from now on, with the time since
+    /// its beginning. The function must not use the network.
+    pub fn observe(&self, observer: impl FnMut(Duration, NetworkEvent<'_>) + Send + 'static) {
+        self.0.lock().observer = Some(Observer(Box::new(observer)));
+    }
+
+    fn pipes(&self) -> Vec<Arc<Mutex<Pipe>>> {
+        self.0.lock().pipes.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Lets the ends of all connections look again.
+    fn wake(&self) {
+        self.pipes().iter().for_each(|pipe| pipe.lock().wake());
+    }
+
+    fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
+        self.0.lock().cuts.contains(&(from, to))
+    }
+
+    fn is_paused(&self, machine: IpAddr) -> bool {
+        self.0.lock().host_at(machine).is_some_and(|host| host.pauses.lock().of_machine > 0)
+    }
+
+    /// Whether a machine gets an answer from another one, if only a refusal.
+    fn answers(&self, here: IpAddr, there: IpAddr) -> bool {
+        let is_off = self.0.lock().host_at(there).is_some_and(|host| host.is_off);
+        !is_off && !self.is_cut(here, there) && !self.is_cut(there, here)
+    }
+
+    fn delay(&self) -> Duration {
+        self.0.lock().delay()
+    }
+
+    /// Notes what a node sends. Returns when it arrives, which is not before `earliest`.
+    fn send(
+        &self,
+        direction: u64,
+        (from, to): (IpAddr, IpAddr),
+        data: &[u8],
+        earliest: Instant,
+    ) -> Instant {
+        let mut state = self.0.lock();
+        let at = state.began.elapsed();
+        (at, from, to, data).hash(&mut state.traffic);
+        let now = (at, state.traffic.finish());
+        match state.history.last_mut() {
+            Some(last) if last.0 == at => *last = now,
+            _ => state.history.push(now),
+        }
+        let [sender, receiver] = [from, to].map(|ip| state.node_at(ip));
+        if let (Some(from), Some(to)) = (sender, receiver) {
+            state.tell(NetworkEvent::Sent { direction, from, to, data });
+        }
+        let transfer = state.slow.get(&(from, to)).map_or(Duration::ZERO, |speed| {
+            Duration::from_secs_f64(data.len() as f64 / *speed as f64)
+        });
+        (Instant::now() + state.delay()).max(earliest) + transfer
+    }
+
+    fn received(&self, direction: u64, length: usize) {
+        self.0.lock().tell(NetworkEvent::Received { direction, length });
+    }
+
+    /// A seed for a node.
+    pub(crate) fn seed(&self) -> Seed {
+        let (mut seed, mut state) = (Seed::default(), self.0.lock());
+        seed.fill_with(|| state.random.below(256) as u8);
+        seed
+    }
+
+    /// Starts the machine of a node, which listens at the ports of these addresses.
+    pub(crate) fn bind(
+        &self,
+        node: &NodeName,
+        addresses: &[Address],
+    ) -> Result<Vec<SimulatedListener>, StartError> {
+        let mut state = self.0.lock();
+        let ip = state.address(node.id());
+        let mut listeners = Vec::new();
+        for address in addresses {
+            let mut port = address.port;
+            if port == 0 {
+                state.last_port += 1;
+                port = state.last_port;
+            }
+            let at = SocketAddr::new(ip, port);
+            if state.listeners.get(&at).is_some_and(|listener| !listener.is_closed()) {
+                return Err(StartError::AddressInUse { address: address.clone() });
+            }
+            let (to, accepted) = mpsc::unbounded_channel();
+            state.listeners.insert(at, to);
+            listeners.push(SimulatedListener { at, accepted });
+        }
+        state.tell(NetworkEvent::Started(node));
+        let host = state.host(node.id());
+        host.name = Some(node.clone());
+        let was_off = std::mem::take(&mut host.is_off);
+        drop(state);
+        for pipe in self.pipes().iter().filter(|_| was_off) {
+            let mut pipe = pipe.lock();
+            if pipe.is_lost && pipe.touches(ip) {
+                pipe.reset();
+            }
+        }
+        Ok(listeners)
+    }
+
+    /// Where a host name leads: to the node with this host that listens at the port.
+    pub(crate) async fn look_up(self, address: Address) -> io::Result<Vec<SocketAddr>> {
+        let state = self.0.lock();
+        let Host::Name(wanted) = &address.host else { return Err(ErrorKind::NotFound.into()) };
+        let is_wanted =
+            |host: &SimulatedHost| host.name.as_ref().and_then(NodeName::host) == Some(&**wanted);
+        let hosts = state.hosts.iter().zip(0..).filter(|(host, _)| is_wanted(host));
+        let places = hosts.map(|(_, number)| SocketAddr::new(ip(number), address.port));
+        let listens = |at: &SocketAddr| state.listeners.contains_key(at);
+        let place = places.clone().find(listens).or_else(|| places.clone().next());
+        place.map(|place| vec![place]).ok_or_else(|| ErrorKind::NotFound.into())
+    }
+
+    /// Connects a node to an address.
+    pub(crate) async fn connect(self, from: NodeId, to: SocketAddr) -> io::Result<SimulatedStream> {
+        let here = self.0.lock().address(from);
+        sleep(self.delay()).await;
+        while !self.answers(here, to.ip()) {
+            sleep(REPEAT).await;
+        }
+        let listener = self.0.lock().listeners.get(&to).cloned();
+        let (near, far) = self.connection(here, to.ip());
+        let accepted = listener.is_some_and(|listener| listener.send(far).is_ok());
+        sleep(self.delay()).await;
+        if accepted { Ok(near) } else { Err(ErrorKind::ConnectionRefused.into()) }
+    }
+
+    /// Both ends of a new connection.
+    fn connection(&self, one: IpAddr, other: IpAddr) -> (SimulatedStream, SimulatedStream) {
+        let mut state = self.0.lock();
+        let (near, far) = connection(self, state.numbers, one, other);
+        state.numbers += 2;
+        state.pipes.retain(|pipe| pipe.strong_count() > 0);
+        state.pipes.extend(near.pipes().map(Arc::downgrade));
+        (near, far)
+    }
+}
+
+impl State {
+    /// The machine of a node. Nodes get machines in the order in which they are first mentioned.
+    fn host(&mut self, node: NodeId) -> &mut SimulatedHost {
+        let number = self.number(node);
+        &mut self.hosts[number]
+    }
+
+    fn number(&mut self, node: NodeId) -> usize {
+        let known = self.hosts.iter().position(|host| host.node == node);
+        known.unwrap_or_else(|| {
+            let mut seed = self.seed;
+            seed[8..16].copy_from_slice(&node.as_u64().to_le_bytes());
+            let disk = SimulatedDisk::new(&seed);
+            self.hosts.push(SimulatedHost {
+                node,
+                name: None,
+                running: None,
+                pauses: Arc::default(),
+                clock_offset: 0,
+                is_off: false,
+                disk,
+            });
+            self.hosts.len() - 1
+        })
+    }
+
+    fn address(&mut self, node: NodeId) -> IpAddr {
+        ip(self.number(node) as u32)
+    }
+
+    fn host_at(&self, at: IpAddr) -> Option<&SimulatedHost> {
+        let IpAddr::V4(at) = at else { return None };
+        self.hosts.get(u32::from(at).checked_sub(FIRST_ADDRESS)? as usize)
+    }
+
+    fn node_at(&self, at: IpAddr) -> Option<NodeId> {
+        self.host_at(at).map(|host| host.node)
+    }
+
+    fn delay(&mut self) -> Duration {
+        let (min, max) = self.latency;
+        min + self.random.up_to(max - min)
+    }
+
+    fn tell(&mut self, event: NetworkEvent<'_>) {
+        let at = self.began.elapsed();
+        if let Some(Observer(observer)) = &mut self.observer {
+            observer(at, event);
+        }
+    }
+}
+
+/// The address of a machine.
+fn ip(number: u32) -> IpAddr {
+    Ipv4Addr::from(FIRST_ADDRESS + number).into()
+}
