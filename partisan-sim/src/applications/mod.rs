@@ -26,9 +26,11 @@ pub mod streams;
 #[cfg(test)]
 mod tests;
 
+#[doc(inline)]
+pub use crate::world::Application;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::rc::Rc;
 
 use partisan_proto::config::{HandlerOptions, StoreConfig};
@@ -38,33 +40,30 @@ use partisan_proto::processes::behaviour::{Protocol, ServerRef};
 use partisan_proto::{Config, Duration, HandlerName, ProcessName};
 
 use crate::check::{Violation, ViolationKind, broadcast};
+use crate::run::workload::Load;
 use crate::world::World;
 
 /// How long to wait for the replies when all servers are asked.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// An application under test.
-pub trait Application: fmt::Debug {
-    /// Adds what the application needs to the configuration of the nodes.
-    fn configure(&self, config: &mut Config) {
-        _ = config;
+// The variants of `Load` are public API and name the applications. This method is the only way from
+// a scenario to them.
+impl Load {
+    /// The application that the nodes run, if there is one.
+    #[must_use]
+    pub fn application(self) -> Option<Rc<dyn Application>> {
+        match self {
+            Self::Kv => Some(Rc::<kv::Trial>::default()),
+            Self::Actors => Some(Rc::<actors::Trial>::default()),
+            Self::Chat => Some(Rc::<chat::Trial>::default()),
+            Self::Router => Some(Rc::<router::Trial>::default()),
+            Self::Groups => Some(Rc::<groups::Trial>::default()),
+            Self::Cache => Some(Rc::<cache::Trial>::default()),
+            Self::Streams => Some(Rc::<streams::Trial>::default()),
+            Self::Leases => Some(Rc::<leases::Trial>::default()),
+            _ => None,
+        }
     }
-
-    /// Prepares a world, before any node is added, so that its `nodes` nodes run the application.
-    fn install(self: Rc<Self>, world: &mut World, nodes: usize);
-
-    /// Lets the users on a live node do something. `dice` is a random number that decides what.
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64);
-
-    /// The maximum number of frames that this number of nodes sends for the application at rest
-    /// within `seconds`.
-    fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
-        _ = (nodes, seconds);
-        0
-    }
-
-    /// Reports broken promises. All faults are healed at this time.
-    fn settle(self: Rc<Self>, world: &mut World);
 }
 
 /// A named process for a [`Program`](crate::world::process_host::Program).

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Command, ConnectionId, Event, Instant};
 
+use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
-use crate::run::workload::Stamp;
 use crate::world::{Happened, Step, World};
 
 /// At the end of a run, every message of the [workload](crate::run::workload) has been delivered if

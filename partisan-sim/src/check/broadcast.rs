@@ -15,9 +15,9 @@ use partisan_proto::{
     NodeId, Question, Timer,
 };
 
+use super::payloads::Notice;
 use super::{Checker, Violation, ViolationKind};
 use crate::measure::Overlay;
-use crate::run::workload::Notice;
 use crate::world::store::{self, Entry};
 use crate::world::{Step, World};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, ChannelId, ConnectionId};
 
+use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
-use crate::run::workload::Stamp;
 use crate::world::{Step, World};
 
 /// The messages with one key stay on their connection for as long as it is open.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use partisan_proto::{Action, ChannelId};
 
+use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
-use crate::run::workload::Stamp;
 use crate::world::{Step, World};
 
 /// First in, first out for each start of a sender, receiver, channel and key, without duplicates. A

@@ -8,8 +8,8 @@ use partisan_proto::{
     Action, Answer, Command, ConnectionId, Delivery, Event, NodeId, Notification,
 };
 
+use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
-use crate::run::workload::Stamp;
 use crate::world::node_host::NodeHost;
 use crate::world::{Happened, Step, World};
 

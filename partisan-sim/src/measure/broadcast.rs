@@ -16,9 +16,8 @@ use std::rc::Rc;
 use partisan_proto::{Action, BroadcastCounters, Duration, Instant, MessageId, Node};
 
 use super::Overlay;
-use crate::check::{Checker, Violation};
 use crate::network::latency::Latency;
-use crate::world::{Step, World};
+use crate::world::{Checker, Step, Violation, World};
 
 /// The deliveries of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,8 +6,7 @@ use std::rc::Rc;
 
 use partisan_proto::{Action, Instant, MessageId};
 
-use crate::check::{Checker, Violation};
-use crate::world::{Happened, Step, World};
+use crate::world::{Checker, Happened, Step, Violation, World};
 
 /// One delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,6 @@
 //! Requests that a node itself sends to servers, not one of its processes. The simulated users of
 //! an application send them, and so do the questions about broadcasts that a server stores.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::processes::behaviour::{
@@ -10,12 +8,11 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::types::CallError;
 use partisan_proto::{
-    Command, Config, Duration, Event, HandlerId, HandlerName, ProcessAct, ProcessName, Question,
+    Command, Duration, Event, HandlerId, HandlerName, ProcessAct, ProcessName, Question,
     QuestionId, Serial, Signal,
 };
 
 use super::World;
-use crate::applications::Application;
 
 /// What to do with an answer.
 pub(crate) type Then = Box<dyn FnOnce(&mut World, Result<Bytes, CallError>)>;
@@ -61,41 +58,6 @@ impl World {
         let (server, lane) = (Server::Process(server.target().clone()), server.lane());
         let act = ProcessAct::Call { number, server, payload, timeout, lane };
         self.deliver(node, Event::Process { process: Serial::NODE, act: act.into() });
-    }
-
-    /// Runs an application on the nodes that are added from now on, `nodes` of them, and plans what
-    /// its users do.
-    pub fn run_application(&mut self, application: Rc<dyn Application>, nodes: usize) {
-        self.application = Some(application.clone());
-        application.install(self, nodes);
-    }
-
-    /// The configuration of nodes that are added without one.
-    #[must_use]
-    pub fn config(&self) -> &Config {
-        &self.options.config
-    }
-
-    /// Lets the application report broken promises once all faults are healed.
-    pub fn settle_application(&mut self) {
-        if let Some(application) = self.application.clone() {
-            application.settle(self);
-        }
-    }
-
-    /// The application that the nodes run, if there is one.
-    #[must_use]
-    pub fn on_trial(&self) -> Option<&dyn Application> {
-        self.application.as_deref()
-    }
-
-    /// Lets the users of the application on a node do something, if the node is live.
-    pub(crate) fn use_application(&mut self, node: usize, dice: u64) {
-        if let Some(application) = self.application.clone()
-            && self.hosts[node].node.is_some()
-        {
-            application.act(self, node, dice);
-        }
     }
 
     /// Stores the messages of a broadcast handler in the server with this name on each node.

@@ -8,7 +8,6 @@ use partisan_proto::{Action, Duration, Instant, Outbox, Timer};
 
 use super::{Restart, World};
 use crate::network::Death;
-use crate::run::fault::{Cure, Fault};
 
 /// The time of a node's clock at the start of a run, if its driver uses the wall clock. It can be
 /// set back by as much.
@@ -101,6 +100,6 @@ impl World {
     pub(super) fn die(&mut self, node: usize, away: Duration) {
         self.crash_as(node, Death::Process);
         let how = Restart { keep_state: true, new_address: false };
-        self.plan_fault(self.now + away, Fault::Cure(Cure::Start { node, how }));
+        self.plan_once(self.now + away, Box::new(move |world| world.restart(node, how)));
     }
 }

@@ -2,10 +2,12 @@
 
 mod application;
 mod asking;
+mod checker;
 pub(crate) mod growth;
 mod interposition;
 mod mishaps;
 pub mod node_host;
+mod plans;
 pub mod process_host;
 mod processes;
 pub mod queue;
@@ -16,19 +18,23 @@ mod step;
 pub mod store;
 mod tls;
 pub mod trace;
+mod trial;
 
 pub(crate) use asking::Then;
+pub use checker::{Checker, Violation, ViolationKind};
 use interposition::Delayed;
 pub use mishaps::DriverError;
 use mishaps::Mishaps;
+pub(crate) use plans::Operation;
+use plans::Plans;
 pub use receivers::MAILBOX;
 use receivers::Receivers;
 pub use script::Restart;
 pub use step::{Happened, Step};
+pub use trial::Application;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::iter;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -37,16 +43,12 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use partisan_proto::types::CallError;
 use partisan_proto::{
-    Address, Config, Event, HandlerId, Instant, NodeId, NodeName, Outbox, ProcessId, ProcessName,
-    Serial, Tag, Ticket,
+    Address, Config, ConfigError, Event, HandlerId, Instant, Manager, NodeId, NodeName,
+    NodeOptions, Outbox, ProcessId, ProcessName, Serial, Tag, Ticket,
 };
 
-use crate::applications::Application;
-use crate::check::{Checker, Violation, ViolationKind};
 use crate::network::{Network, NetworkOptions, Signal};
-use crate::run::fault::Fault;
-use crate::run::workload::Work;
-use crate::world::node_host::{ManagerMaker, NodeHost};
+use crate::world::node_host::{ManagerMaker, ManagerStarter, NodeHost};
 use crate::world::process_host::{Function, Program};
 use crate::world::queue::Queue;
 use crate::world::trace::Trace;
@@ -137,16 +139,6 @@ pub enum Happening {
 
 const _: () = assert!(size_of::<Happening>() <= 32);
 
-/// A list of planned work.
-struct Plan {
-    /// The operation that waits in the queue.
-    next: Option<Work>,
-    /// The operations after it, ordered by time.
-    left: Box<dyn Iterator<Item = (Instant, Work)>>,
-    /// The reserved place in the order of the queue for the next operation.
-    place: u64,
-}
-
 /// The name of the node with this number.
 ///
 /// # Panics
@@ -166,10 +158,7 @@ pub struct World {
     numbers: HashMap<NodeId, u32, FixedState>,
     /// Used again for every step, which takes it out.
     out: Option<Box<Outbox>>,
-    faults: Vec<Fault>,
-    work: Vec<Plan>,
-    /// Planned faults with a smaller number than this are canceled.
-    forgotten: u32,
+    plans: Plans,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     violations: Vec<Violation>,
     pub(crate) trace: Option<Trace>,
@@ -224,9 +213,7 @@ impl World {
             hosts: Vec::new(),
             numbers: HashMap::default(),
             out: None,
-            faults: Vec::new(),
-            work: Vec::new(),
-            forgotten: 0,
+            plans: Plans::default(),
             checkers: Vec::new(),
             violations: Vec::new(),
             trace: None,
@@ -273,7 +260,21 @@ impl World {
     /// # Panics
     /// If the configuration is invalid.
     pub fn add_node_with(&mut self, config: Arc<Config>, manager: Option<ManagerMaker>) -> usize {
-        self.add(config, manager, Vec::new())
+        let starter = |make: ManagerMaker| -> ManagerStarter { Rc::new(move |_| Ok(make())) };
+        self.add(config, manager.map(starter), Vec::new())
+    }
+
+    /// Adds a node with a custom manager. `start` creates the manager at each start of the node,
+    /// from options that contain the stored state.
+    ///
+    /// # Panics
+    /// If the configuration is invalid, or `start` fails.
+    pub fn add_custom(
+        &mut self,
+        config: Arc<Config>,
+        start: impl Fn(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError> + 'static,
+    ) -> usize {
+        self.add(config, Some(Rc::new(start)), Vec::new())
     }
 
     /// Adds a node with its own configuration that advertises these tags.
@@ -284,7 +285,12 @@ impl World {
         self.add(config, None, tags)
     }
 
-    fn add(&mut self, config: Arc<Config>, manager: Option<ManagerMaker>, tags: Vec<Tag>) -> usize {
+    fn add(
+        &mut self,
+        config: Arc<Config>,
+        manager: Option<ManagerStarter>,
+        tags: Vec<Tag>,
+    ) -> usize {
         let number = self.network.add_station();
         let name = node_name(number);
         self.numbers.insert(name.id(), number as u32);
@@ -293,6 +299,12 @@ impl World {
         growth::push(&mut self.hosts, host);
         self.start(number, false);
         number
+    }
+
+    /// The configuration of nodes that are added without one.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.options.config
     }
 
     /// The current virtual time.
@@ -395,47 +407,6 @@ impl World {
         self.violations.push(violation);
     }
 
-    /// Plans a fault for a time.
-    pub fn plan_fault(&mut self, at: Instant, fault: Fault) {
-        self.faults.push(fault);
-        self.queue.push(at, Happening::Fault((self.faults.len() - 1) as u32));
-    }
-
-    /// Plans a list of work.
-    pub fn plan_work(&mut self, mut work: Vec<(Instant, Work)>) {
-        work.sort_by_key(|(at, _)| *at);
-        self.plan_in_order(work.into_iter());
-    }
-
-    /// Plans work that is already ordered by time.
-    pub(crate) fn plan_in_order(
-        &mut self,
-        work: impl ExactSizeIterator<Item = (Instant, Work)> + 'static,
-    ) {
-        let place = self.queue.reserve_places(work.len() as u64);
-        self.work.push(Plan { next: None, left: Box::new(work), place });
-        self.await_work(self.work.len() - 1);
-    }
-
-    /// Queues the next operation of a plan. Only one operation of each plan is in the queue at a
-    /// time: in a large cluster the planned work would otherwise be most of the queue.
-    fn await_work(&mut self, number: usize) {
-        let Plan { next, left, place } = &mut self.work[number];
-        if let Some((at, work)) = left.next() {
-            *next = Some(work);
-            self.queue.push_in_place(at, *place, Happening::Work(number as u32));
-            *place += 1;
-        }
-    }
-
-    /// Cancels all faults and all work planned so far.
-    pub fn forget_plans(&mut self) {
-        self.forgotten = self.faults.len() as u32;
-        for plan in &mut self.work {
-            (plan.next, plan.left) = (None, Box::new(iter::empty()));
-        }
-    }
-
     /// Handles the next event that is due by `until`. Returns `false` if there is none; the clock
     /// is then at `until`.
     pub fn advance(&mut self, until: Instant) -> bool {
@@ -511,18 +482,8 @@ impl World {
             Happening::Process { node, life, serial } => {
                 self.take_turn(node as usize, life, Serial(serial));
             }
-            Happening::Fault(number) if number < self.forgotten => {}
-            Happening::Fault(number) => {
-                let fault = self.faults[number as usize].clone();
-                fault.strike(self);
-            }
-            Happening::Work(number) => {
-                let number = number as usize;
-                if let Some(work) = self.work[number].next.take() {
-                    self.await_work(number);
-                    work.perform(self);
-                }
-            }
+            Happening::Fault(number) => self.on_fault_due(number as usize),
+            Happening::Work(number) => self.on_work_due(number as usize),
         }
     }
 

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use partisan_proto::messaging::interposition::Interposers;
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
-    Address, Answer, CommandError, Config, Contact, Delivery, Event, ExchangeId, Incarnation,
-    Instant, Manager, Node, NodeName, Notification, QuestionId, Tag, Ticket,
+    Address, Answer, CommandError, Config, ConfigError, Contact, Delivery, Event, ExchangeId,
+    Incarnation, Instant, Manager, Node, NodeName, NodeOptions, Notification, QuestionId, Tag,
+    Ticket,
 };
 
 use crate::world::process_host::Processes;
@@ -18,6 +19,9 @@ use crate::world::store::Store;
 
 /// Creates the manager of a node at each of its starts.
 pub type ManagerMaker = Rc<dyn Fn() -> Box<dyn Manager>>;
+
+/// Creates the manager of a node from the options of each of its starts.
+pub(crate) type ManagerStarter = Rc<dyn Fn(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>>;
 
 /// What the application on a node observed.
 #[derive(Debug, Default)]
@@ -51,7 +55,7 @@ const _: () = assert!(size_of::<NodeHost>() <= 32);
 pub(crate) struct Rest {
     pub(crate) name: NodeName,
     pub(crate) config: Arc<Config>,
-    pub(crate) manager: Option<ManagerMaker>,
+    pub(crate) manager: Option<ManagerStarter>,
     pub(crate) tags: Vec<Tag>,
     pub(crate) births: u32,
     /// Whether the node ever knew another member.
@@ -115,7 +119,11 @@ impl NodeHost {
         self.rest.remember_contact(contact);
     }
 
-    pub(crate) fn new(name: NodeName, config: Arc<Config>, manager: Option<ManagerMaker>) -> Self {
+    pub(crate) fn new(
+        name: NodeName,
+        config: Arc<Config>,
+        manager: Option<ManagerStarter>,
+    ) -> Self {
         let rest = Rest {
             name,
             config,

@@ -40,16 +40,21 @@ impl World {
         let rest = &host.rest;
         let channels = &rest.config.channels;
         let spec = NodeSpec::new(rest.name.clone(), addresses, channels, rest.tags.clone());
-        let birth = NodeOptions {
+        let mut options = NodeOptions {
             spec: spec.expect("the number of addresses is within the limit"),
             incarnation: stored.unwrap_or(Incarnation(clock)),
             seed: node_seed(self.options.seed, number, host.rest.births),
             snapshot,
-            manager: host.rest.manager.as_ref().map(|make| make()),
+            manager: None,
         };
         let config = host.rest.config.clone();
         let mut out = Outbox::default();
-        match Node::start(now, birth, config, &mut out) {
+        let manager = rest.manager.as_ref().map(|start| start(&options)).transpose();
+        let started = manager.and_then(|manager| {
+            options.manager = manager;
+            Node::start(now, options, config, &mut out)
+        });
+        match started {
             Ok(mut node) => {
                 tls::encrypt(&mut node);
                 host.rest.incarnation = node.instance().incarnation;

@@ -8,8 +8,7 @@ use partisan_proto::{
     Outbox, QuestionId, Serial, Signal, Ticket, Timer,
 };
 
-use super::{Happening, Wire, World};
-use crate::check::{Violation, ViolationKind};
+use super::{Happening, Violation, ViolationKind, Wire, World};
 use crate::draw::mix;
 use crate::network::estimated_size;
 

@@ -8,9 +8,8 @@ use partisan_proto::{
 };
 
 use super::id;
+use super::said::{EQUAL, Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Parcel, Said};
-use crate::run::workload::processes::EQUAL;
 use crate::world::{Step, World};
 
 /// A reliable message reaches the right node, at most once per incarnation of its receiver and of

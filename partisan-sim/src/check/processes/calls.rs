@@ -9,9 +9,9 @@ use partisan_proto::{
     Action, Duration, Event, ExitReason, Instant, ProcessAct, Serial, Signal, Target,
 };
 
+use super::said::answer_to;
 use super::{Truth, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::answer_to;
 use crate::world::{Step, World};
 
 /// How much later than its time-out a call may end. This is checked at rest only, since a paused

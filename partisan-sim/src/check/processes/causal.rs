@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, NodeId, Ticket};
 
 use super::id;
+use super::said::{Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Parcel, Said};
 use crate::world::{Step, World};
 
 /// How many messages of each incarnation of a node causally precede something.

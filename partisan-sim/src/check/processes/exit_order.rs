@@ -8,10 +8,10 @@ use partisan_proto::{
     Action, ChannelId, Command, ConnectionId, Event, ExitReason, ProcessId, Signal,
 };
 
+use super::said::{Note, Said};
 use super::series::SignalSeries;
 use super::{Known, Truth, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Note, Said};
 use crate::world::{Step, World};
 
 /// What a process does to processes of another node takes effect in the order in which it did it.

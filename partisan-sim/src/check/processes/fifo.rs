@@ -11,8 +11,8 @@ use partisan_proto::{
     Action, Event, ExitReason, Incarnation, NodeId, ProcessAct, ProcessId, Signal, Target,
 };
 
+use super::said::{Note, Road, Said};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Note, Road, Said};
 use crate::world::{Step, World};
 
 /// First in, first out for each sender, receiver, channel and key, without duplicates. The signal

@@ -18,6 +18,7 @@ mod names;
 mod nodes;
 mod ordered;
 mod references;
+pub(crate) mod said;
 mod series;
 
 pub use acknowledged::Acknowledged;

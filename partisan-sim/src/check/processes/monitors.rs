@@ -10,9 +10,9 @@ use partisan_proto::{
     Target, Ticket,
 };
 
+use super::said::{Note, Road, Said};
 use super::{Known, Truth, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Note, Road, Said};
 use crate::world::{Step, World};
 
 /// Each monitor fires at most once at any time and exactly once in the end, with a true reason. A

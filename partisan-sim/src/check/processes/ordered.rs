@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use partisan_proto::{Action, Instance};
 
+use super::said::{Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Parcel, Said};
 use crate::world::{Step, World};
 
 /// For each incarnation of the receiver, ordered messages from the same start of a sender arrive in

@@ -3,8 +3,8 @@
 use partisan_proto::processes::Input;
 use partisan_proto::{ProcessId, Reference};
 
+use super::said::{Note, Said};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::run::workload::deed::{Note, Said};
 use crate::world::{Step, World};
 
 /// A message or a request for a process reaches no other process, not even one with the same serial

@@ -4,8 +4,8 @@ mod draw;
 
 pub use draw::{FaultClass, draw_faults};
 
-use partisan_proto::Duration;
 use partisan_proto::wire::Destination;
+use partisan_proto::{Duration, Instant};
 
 use crate::network::{Bandwidth, Cut, Death};
 use crate::run::workload::Work;
@@ -272,6 +272,13 @@ impl Fault {
             Self::TurnClock { node, ahead, by } => world.turn_clock(node, ahead, by),
             Self::Cure(cure) => cure.work(world),
         }
+    }
+}
+
+impl World {
+    /// Plans a fault for a time.
+    pub fn plan_fault(&mut self, at: Instant, fault: Fault) {
+        self.plan_once(at, Box::new(|world| fault.strike(world)));
     }
 }
 

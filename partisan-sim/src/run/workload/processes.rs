@@ -15,13 +15,12 @@ use partisan_proto::{
 use super::deed::{Aim, Deed, Parcel, Said, answer_to, draw_deed, name};
 use super::worker::{Worker, function_name};
 use super::{Work, draw_pair};
+use crate::check::processes::said::EQUAL;
 use crate::draw::{Label, Stream, mix};
 use crate::world::World;
 
 /// The labels of causal messages.
 const LABELS: [&str; 3] = ["red", "green", "blue"];
-/// The payload of the reliable messages that do not differ.
-pub(crate) const EQUAL: &[u8] = b"the same as before";
 /// How many processes each node starts with.
 const FIRST: u8 = 3;
 /// How many of the processes that ever ran on a node the workload remembers.

@@ -1,0 +1,53 @@
+//! The crates and the modules of `partisan-sim` use only what is below them.
+
+use std::fs;
+
+use super::source::{Source, root};
+use super::{Complaints, ban, check};
+
+/// The layers of `partisan-sim`, from the top: their modules, and what the root of the crate
+/// exports of them.
+const LAYERS: [&[&str]; 7] = [
+    &["applications", "explore", "paper", "services"],
+    &["picture"],
+    &["run", "Report", "Scenario", "Sparse", "Story"],
+    &["check"],
+    &["measure"],
+    &["network", "world", "World"],
+    &["draw", "tier"],
+];
+
+fn layer_order(source: &Source) -> Complaints {
+    let Some(path) = source.path.strip_prefix("partisan-sim/src/") else {
+        return Vec::new();
+    };
+    let module = path.split(['/', '.']).next().unwrap_or_default();
+    let Some(own) = LAYERS.iter().position(|layer| layer.contains(&module)) else {
+        return Vec::new();
+    };
+    let above = LAYERS[..own].concat().into_iter().map(|name| format!("crate::{name}"));
+    let above: Vec<String> = above.collect();
+    let above: Vec<&str> = above.iter().map(String::as_str).collect();
+    let advice = "that is a higher layer: take a trait or a function, or move the type down";
+    ban(source, 0..source.tests_at, &above, advice)
+}
+
+#[test]
+fn the_layers_of_the_simulators_stand_on_those_below() {
+    check(layer_order);
+    for entry in fs::read_dir(root().join("partisan-sim/src")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let module = name.trim_end_matches(".rs");
+        let is_known = |names: &&[&str]| names.contains(&module);
+        let beside: &[&str] = &["bin", "lib", "old_paths"];
+        assert!(is_known(&beside) || LAYERS.iter().any(is_known), "give `{module}` a layer");
+    }
+}
+
+#[test]
+fn an_import_from_a_higher_layer_is_found() {
+    let complaints = |text| layer_order(&Source::new("partisan-sim/src/world/x.rs", text)).len();
+    assert_eq!(complaints("use crate::applications::kv;"), 1);
+    assert_eq!(complaints("fn run(scenario: &crate::Scenario);"), 1);
+    assert_eq!(complaints("use crate::network::Cut;"), 0);
+}
