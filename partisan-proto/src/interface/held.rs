@@ -12,9 +12,9 @@ pub(super) const MAX_HELD: usize = 1 << 16;
 
 /// The receivers that asked to wait, sorted by peer. Cloning copies one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Held(Option<Arc<Vec<(NodeId, ReceiverId)>>>);
+pub(super) struct HeldReceivers(Option<Arc<Vec<(NodeId, ReceiverId)>>>);
 
-impl Held {
+impl HeldReceivers {
     pub(super) const fn new() -> Self {
         Self(None)
     }
@@ -46,7 +46,7 @@ impl Held {
         if let Some((held, place)) = self.0.as_mut().zip(place) {
             Arc::make_mut(held).remove(place);
         }
-        self.give_back();
+        self.free_if_empty();
         place.is_some()
     }
 
@@ -58,7 +58,7 @@ impl Held {
                 Arc::make_mut(held).drain(range);
             }
         }
-        self.give_back();
+        self.free_if_empty();
     }
 
     fn range(held: &[(NodeId, ReceiverId)], node: NodeId) -> core::ops::Range<usize> {
@@ -66,7 +66,7 @@ impl Held {
         start..held.partition_point(|(other, _)| *other <= node)
     }
 
-    fn give_back(&mut self) {
+    fn free_if_empty(&mut self) {
         if self.0.as_ref().is_some_and(|held| held.is_empty()) {
             self.0 = None;
         }
@@ -81,7 +81,7 @@ mod tests {
     fn receivers_are_held_until_they_resume_or_the_session_ends() {
         let (a, b) = (NodeId::from_u64(1), NodeId::from_u64(2));
         let (x, y) = (ReceiverId(7), ReceiverId(8));
-        let mut held = Held::default();
+        let mut held = HeldReceivers::default();
         assert!(held.hold(a, x) && held.hold(a, y) && held.hold(b, x));
         assert!(!held.hold(a, x), "a second request changes nothing");
         assert!(held.resume(a, x) && !held.resume(a, x));
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_peer_cannot_hold_more_than_the_bound() {
-        let mut held = Held::default();
+        let mut held = HeldReceivers::default();
         let node = NodeId::from_u64(1);
         // Ascending order is fast. Descending order would move all entries at each insertion.
         assert!((0..MAX_HELD as u64).all(|number| held.hold(node, ReceiverId(number))));

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::ops::Index;
 
-use super::held::Held;
+use super::held::HeldReceivers;
 use crate::types::compact::Sorted;
 use crate::types::planted::Bug;
 use crate::types::{
@@ -26,7 +26,7 @@ pub struct Routes {
     version: u64,
     /// The nodes that an injected partition separates from this node, in ascending order.
     partitioned: Vec<NodeId>,
-    held: Held,
+    held: HeldReceivers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +189,7 @@ impl Routes {
             fallback,
             version: 0,
             partitioned: Vec::new(),
-            held: Held::new(),
+            held: HeldReceivers::new(),
         }
     }
 

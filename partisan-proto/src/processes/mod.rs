@@ -41,6 +41,7 @@
 //! | [`behaviour`] | OTP's behaviours: servers, state machines, supervisors, event managers |
 //! | [`groups`] | groups of processes that the whole cluster knows |
 //! | [`leases`] | names that never belong to two processes, given by votes |
+//! | [`mailbox`] | which message a mailbox takes, and which sender waits |
 //! | [`host`] | the rules by which drivers run actors |
 //! | [`streams`] | what is too long for one message, with flow control |
 //!
@@ -56,6 +57,7 @@ pub mod call;
 pub mod groups;
 pub mod host;
 pub mod leases;
+pub mod mailbox;
 mod process;
 pub mod streams;
 

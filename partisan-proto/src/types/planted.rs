@@ -41,6 +41,8 @@ pub enum Bug {
     KeepsTimers,
     /// A node sends news to its peers in the order of a hash table with a random state.
     HashOrder,
+    /// A mailbox that has room again does not tell the peers that it asked to wait.
+    NeverResumes,
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]
