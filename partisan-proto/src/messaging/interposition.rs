@@ -6,9 +6,13 @@
 //! holds for every path through the driver. Interposers run in the order in which they were added,
 //! and each sees the message as the previous ones left it. So on the sending side the first one
 //! sees what the application sent, and the last one sees what goes to the connection. The driver
-//! carries out the [`Fate`] by the clock of the node. The core is not involved.
+//! applies the [`Fate`] to the frame, and carries out the [`Passage`] by the clock of the node.
+//!
+//! The driver asks the interposers, not the [`Node`](crate::Node), because plain messages need not
+//! pass the node. It asks at the two places that every frame passes.
 //!
 //! **Which messages are shown.** Messages, requests and replies, broadcasts, and acknowledgements.
+//! These may be lost without harm to the cluster.
 //! Not shown are the messages by which nodes form the cluster, and a node's messages to itself.
 //! Keys select lanes and are not transmitted, so they are not shown either.
 //!
@@ -30,6 +34,9 @@ use bytes::Bytes;
 
 use crate::types::{ChannelId, Duration, Instant, NodeId};
 use crate::wire::{ControlMessage, Destination, Frame, ServerAt};
+
+/// The default for the number of messages that the interposers of a node delay at a time.
+pub const DELAYED_MESSAGES: usize = 1 << 16;
 
 /// The side of a connection on which a message is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -152,6 +159,49 @@ pub enum Fate {
 impl Fate {
     /// The result without any interposer.
     pub const UNTOUCHED: Self = Self::Passes { rewritten: None, delay: Duration::ZERO, copies: 0 };
+
+    /// Applies the verdicts to the frame that was shown. `None` if the frame is dropped.
+    ///
+    /// A new payload must not make the frame longer than `max_frame`: the peer's limit when sending,
+    /// `usize::MAX` when receiving. `may_delay` is `false` if the driver delays as many messages as
+    /// it may.
+    #[must_use]
+    pub fn apply(self, mut frame: Frame, max_frame: usize, may_delay: bool) -> Option<Passage> {
+        let Self::Passes { rewritten, mut delay, copies } = self else {
+            return None;
+        };
+        let mut refused = 0;
+        match rewritten.map(|payload| rewrite(frame.clone(), payload)) {
+            Some(rewritten) if rewritten.payload_frame_len() > max_frame => refused += 1,
+            Some(rewritten) => frame = rewritten,
+            None => {}
+        }
+        if !delay.is_zero() && !may_delay {
+            (delay, refused) = (Duration::ZERO, refused + 1);
+        }
+        Some(Passage { frame, times: copies.saturating_add(1), delay, refused })
+    }
+}
+
+/// How a frame goes on after the interposers have seen it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Passage {
+    /// The frame, with its new payload if it has one.
+    pub frame: Frame,
+    /// How often the frame passes; at least 1.
+    pub times: u8,
+    /// How long the frame waits first. It is lost if its connection closes in that time.
+    pub delay: Duration,
+    /// How many verdicts could not be applied: a payload that is too long, or one delay too many.
+    pub refused: u8,
+}
+
+impl Passage {
+    /// The frame, as often as it passes.
+    pub fn into_frames(self) -> impl Iterator<Item = Frame> {
+        core::iter::repeat_n(self.frame, usize::from(self.times))
+    }
 }
 
 /// The interposers of a node with their names, in the order in which they were added.
@@ -287,6 +337,22 @@ mod tests {
         let rewritten = Some(Bytes::from_static(b"other"));
         let fate = Fate::Passes { rewritten, delay: Duration::from_secs(3), copies: 1 };
         assert_eq!(all.judge(&passing(b"sent")), fate);
+    }
+
+    #[test]
+    fn verdicts_beyond_the_limits_are_refused_and_the_others_apply() {
+        let frame = |text: &'static str| Frame::App {
+            destination: Destination::Inbox,
+            payload: text.into(),
+        };
+        let delay = Duration::from_secs(1);
+        let fate = Fate::Passes { rewritten: Some("longer".into()), delay, copies: 1 };
+        let fits = frame("longer").payload_frame_len();
+        let passage = Passage { frame: frame("longer"), times: 2, delay, refused: 0 };
+        assert_eq!(fate.clone().apply(frame("x"), fits, true), Some(passage));
+        let passage = Passage { frame: frame("x"), times: 2, delay: Duration::ZERO, refused: 2 };
+        assert_eq!(fate.apply(frame("x"), fits - 1, false), Some(passage));
+        assert_eq!(Fate::Dropped.apply(frame("x"), fits, true), None);
     }
 
     #[test]

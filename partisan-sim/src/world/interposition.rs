@@ -1,7 +1,7 @@
 //! Interposers of simulated nodes. They work as over TCP, but with virtual time.
 
 use partisan_proto::messaging::interposition::{
-    Fate, Interposer, Interposers, Kind, Passing, Side, rewrite,
+    DELAYED_MESSAGES, Fate, Interposer, Kind, Passage, Passing, Side,
 };
 use partisan_proto::wire::Frame;
 use partisan_proto::{ConnectionId, Event};
@@ -13,11 +13,10 @@ use super::{Happening, World};
 pub(super) struct Delayed {
     node: usize,
     /// The start of the node in which the message was delayed, counted from 1.
-    life: u32,
+    start: u32,
     side: Side,
     connection: ConnectionId,
-    frame: Frame,
-    times: u8,
+    passage: Passage,
 }
 
 impl World {
@@ -48,12 +47,8 @@ impl World {
         if !self.interposing {
             return self.transmit(number, connection, frame);
         }
-        if let Some((frame, times)) =
-            self.apply_interposers(number, Side::Sending, connection, frame)
-        {
-            for _ in 1..times {
-                self.transmit(number, connection, frame.clone());
-            }
+        let passage = self.apply_interposers(number, Side::Sending, connection, frame);
+        for frame in passage.into_iter().flat_map(Passage::into_frames) {
             self.transmit(number, connection, frame);
         }
     }
@@ -63,74 +58,68 @@ impl World {
         let Event::Received { connection, frame } = event else {
             return Some(event);
         };
-        let (frame, times) = self.apply_interposers(number, Side::Receiving, connection, frame)?;
-        for _ in 1..times {
-            let frame = frame.clone();
-            self.hand_over(number, Event::Received { connection, frame });
+        let passage = self.apply_interposers(number, Side::Receiving, connection, frame)?;
+        for _ in 1..passage.times {
+            self.hand_over(number, Event::Received { connection, frame: passage.frame.clone() });
         }
-        Some(Event::Received { connection, frame })
+        Some(Event::Received { connection, frame: passage.frame })
     }
 
-    /// Applies the interposers to a frame. Returns the frame and how often it passes, or `None` if
-    /// it is dropped or delayed.
+    /// Applies the interposers to a frame. `None` if it is dropped or delayed.
     fn apply_interposers(
+        &mut self,
+        node: usize,
+        side: Side,
+        connection: ConnectionId,
+        frame: Frame,
+    ) -> Option<Passage> {
+        let judged = self.judge_frame(node, side, connection, &frame);
+        let (fate, max_frame) = judged.unwrap_or((Fate::UNTOUCHED, usize::MAX));
+        let may_delay = self.delayed.len() < DELAYED_MESSAGES
+            || self.delayed.values().filter(|other| other.node == node).count() < DELAYED_MESSAGES;
+        let passage = fate.apply(frame, max_frame, may_delay)?;
+        if passage.delay.is_zero() {
+            return Some(passage);
+        }
+        let place = self.delayed.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.queue.push(self.now + passage.delay, Happening::Interposed(place));
+        let start = self.hosts[node].rest.births;
+        self.delayed.insert(place, Delayed { node, start, side, connection, passage });
+        None
+    }
+
+    /// The fate of a frame and the greatest length that it may get. `None` if it is not shown.
+    fn judge_frame(
         &mut self,
         number: usize,
         side: Side,
         connection: ConnectionId,
-        frame: Frame,
-    ) -> Option<(Frame, u8)> {
-        let Fate::Passes { rewritten, delay, copies } = self.fate(number, side, connection, &frame)
-        else {
-            return None;
-        };
-        let frame = match rewritten {
-            Some(payload) => rewrite(frame, payload),
-            None => frame,
-        };
-        let times = copies.saturating_add(1);
-        if delay.is_zero() {
-            return Some((frame, times));
-        }
-        let life = self.hosts[number].rest.births;
-        let delayed = Delayed { node: number, life, side, connection, frame, times };
-        let place = self.delayed.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.delayed.insert(place, delayed);
-        self.queue.push(self.now + delay, Happening::Interposed(place));
-        None
-    }
-
-    fn fate(&mut self, number: usize, side: Side, by: ConnectionId, frame: &Frame) -> Fate {
+        frame: &Frame,
+    ) -> Option<(Fate, usize)> {
         let host = &mut self.hosts[number];
-        let (Some(all), Some(node)) = (&mut host.rest.interposers, &host.node) else {
-            return Fate::UNTOUCHED;
-        };
-        let Some((kind, payload)) = Kind::of(frame) else {
-            return Fate::UNTOUCHED;
-        };
-        let connections = node.connections();
+        let (interposers, node) = (host.rest.interposers.as_mut()?, host.node.as_ref()?);
+        let (kind, payload) = Kind::of(frame)?;
         // Interposers do not see handshakes.
-        let Some(found) = connections.iter().find(|one| one.connection == by) else {
-            return Fate::UNTOUCHED;
-        };
+        let found = node.connections().into_iter().find(|one| one.connection == connection)?;
         let (at, peer, channel) = (self.now, found.peer, found.channel);
-        Interposers::judge(all, &Passing { at, side, peer, channel, kind, payload })
+        let session = node.routes().peer(peer).filter(|_| side == Side::Sending);
+        let max_frame = session.map_or(usize::MAX, |session| session.max_frame as usize);
+        Some((interposers.judge(&Passing { at, side, peer, channel, kind, payload }), max_frame))
     }
 
     /// Passes a delayed message on, if its connection is still open.
     pub(super) fn release_delayed(&mut self, place: u64) {
-        let Some(delayed) = self.delayed.remove(&place) else {
+        let Some(Delayed { node, start, side, connection, passage }) = self.delayed.remove(&place)
+        else {
             return;
         };
-        let Delayed { node, life, side, connection, frame, times } = delayed;
-        if self.hosts[node].rest.births != life {
+        if self.hosts[node].rest.births != start {
             return;
         }
-        for _ in 0..times {
+        for frame in passage.into_frames() {
             if !self.network.is_open(node, connection) {
                 return;
             }
-            let frame = frame.clone();
             match side {
                 Side::Sending => self.transmit(node, connection, frame),
                 Side::Receiving => self.hand_over(node, Event::Received { connection, frame }),
