@@ -13,6 +13,7 @@ pub(crate) mod ordered;
 pub mod planted;
 mod process;
 mod random;
+pub(crate) mod ranges;
 mod readable;
 mod reference;
 #[cfg(feature = "cbor")]

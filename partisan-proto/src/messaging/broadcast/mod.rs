@@ -8,7 +8,6 @@ mod gossip;
 mod handlers;
 mod heartbeat;
 mod info;
-mod interval_set;
 mod lag;
 mod lazy;
 mod links;

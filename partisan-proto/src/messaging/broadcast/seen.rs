@@ -1,13 +1,13 @@
-//! The messages that have arrived. The record is exact and costs one interval of memory for each
+//! The messages that have arrived. The record is exact and costs one range of memory for each
 //! gap.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::BroadcastCounters;
-use super::interval_set::IntervalSet;
 use crate::config::BroadcastConfig;
 use crate::types::ordered::OrderedMap;
+use crate::types::ranges::Ranges;
 use crate::types::{Instance, Instant, MessageId};
 
 /// The messages that have arrived, by origin.
@@ -16,10 +16,10 @@ pub(super) struct Seen(OrderedMap<Instance, Origin>);
 
 #[derive(Debug, Default)]
 struct Origin {
-    numbers: IntervalSet,
+    numbers: Ranges,
     /// The messages that arrived in an earlier incarnation of this node and may be missing in this
     /// one.
-    before: IntervalSet,
+    before: Ranges,
     /// The hash of the message with the highest number.
     content_hash: Option<u64>,
     /// When a message of this origin last arrived.
@@ -83,7 +83,7 @@ impl Seen {
             origin.content_hash = None;
         }
         let new = origin.numbers.insert(id.sequence);
-        while origin.numbers.intervals() > config.max_gaps + 1 {
+        while origin.numbers.len() > config.max_gaps + 1 {
             if let Some(gap) = origin.numbers.fill_lowest_gap() {
                 origin.losses.give_up(gap);
             }
@@ -154,8 +154,8 @@ impl Seen {
             let numbers = core::mem::take(&mut origin.numbers);
             origin.content_hash = None;
             origin.losses = Losses::default();
-            origin.before.absorb(&numbers);
-            while origin.before.intervals() > config.max_gaps + 1 {
+            numbers.iter().for_each(|(first, last)| origin.before.insert_range(first, last));
+            while origin.before.len() > config.max_gaps + 1 {
                 origin.before.fill_lowest_gap();
             }
         }
@@ -167,7 +167,7 @@ impl Seen {
         origin: Instance,
         (first, last): (u64, u64),
     ) -> impl Iterator<Item = MessageId> {
-        const NOTHING: &IntervalSet = &IntervalSet::EMPTY;
+        const NOTHING: &Ranges = &Ranges::EMPTY;
         let numbers = self.0.get(&origin).map_or(NOTHING, |origin| &origin.numbers);
         numbers.missing(first, last).map(move |sequence| MessageId { origin, sequence })
     }

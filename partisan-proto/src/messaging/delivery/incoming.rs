@@ -4,12 +4,12 @@ use alloc::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::numbers::Numbers;
 use super::receivers::NO_RECEIVER;
 use super::reused_numbers::ContentHashes;
 use crate::interface::Delivery;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
+use crate::types::ranges::Ranges;
 use crate::types::{Bounded, ChannelId, Duration, Epoch, Instance, Instant};
 use crate::wire::{Acknowledgement, Destination, InOrder, MAX_RANGES, NewestHeader, Terms};
 
@@ -72,9 +72,9 @@ pub(super) struct Incoming {
     /// The channel of the last message that came through other nodes.
     relayed: Option<ChannelId>,
     /// The messages that were delivered, or given up by their sender.
-    known: Numbers,
+    known: Ranges,
     /// Those of them behind a gap that arrived since the last acknowledgement.
-    fresh: Numbers,
+    fresh: Ranges,
     /// The messages that have arrived and wait for others.
     waiting: OrderedSet<u64>,
     /// The messages that wait for an earlier one of the same order, by number.
@@ -102,7 +102,7 @@ pub(super) struct Incoming {
     /// The last session with the node.
     epoch: Option<Epoch>,
     /// The messages of the current session. `None` if all known messages may be acknowledged.
-    session: Option<Numbers>,
+    session: Option<Ranges>,
 }
 
 /// The newest message for a place of a monotonic channel.
@@ -121,8 +121,8 @@ impl Incoming {
             from,
             ids: Ids::default(),
             relayed: None,
-            known: Numbers::default(),
-            fresh: Numbers::default(),
+            known: Ranges::default(),
+            fresh: Ranges::default(),
             waiting: OrderedSet::new(),
             held: OrderedMap::new(),
             after: OrderedSet::new(),
@@ -172,8 +172,8 @@ impl Incoming {
         if self.epoch.replace(session).is_none_or(|before| before == session) {
             return;
         }
-        self.session = Some(Numbers::default());
-        self.fresh = Numbers::default();
+        self.session = Some(Ranges::default());
+        self.fresh = Ranges::default();
         self.newest.values_mut().for_each(|latest| latest.settled = false);
     }
 
@@ -202,15 +202,15 @@ impl Incoming {
 
     fn arrived(&mut self, sequence: u64) {
         if let Some(session) = &mut self.session {
-            session.add(sequence);
+            session.insert(sequence);
         }
         self.session.take_if(|session| session.gaps() > MAX_GAPS);
-        if sequence > self.to_acknowledge().upto() && self.fresh.gaps() < MAX_GAPS {
-            self.fresh.add(sequence);
+        if sequence > self.to_acknowledge().upto() && self.fresh.len() < MAX_GAPS {
+            self.fresh.insert(sequence);
         }
     }
 
-    fn to_acknowledge(&self) -> &Numbers {
+    fn to_acknowledge(&self) -> &Ranges {
         self.session.as_ref().unwrap_or(&self.known)
     }
 
@@ -253,17 +253,17 @@ impl Incoming {
     pub(super) fn give_up_below(&mut self, floor: u64) {
         let last = floor.saturating_sub(1);
         if let Some(session) = &mut self.session {
-            session.add_up_to(last);
+            session.insert_range(0, last);
         }
         if last > self.known.upto() {
-            self.known.add_up_to(last);
+            self.known.insert_range(0, last);
             self.waiting.remove_below(&floor);
         }
     }
 
     /// Whether a message was delivered, or given up by its sender.
     pub(super) fn has(&self, sequence: u64) -> bool {
-        self.known.contains(sequence)
+        sequence <= self.known.upto() || self.known.contains(sequence)
     }
 
     /// Keeps a message that waits for another one.
@@ -366,7 +366,7 @@ impl Incoming {
             return false;
         }
         self.waiting.remove(&sequence);
-        self.known.add(sequence);
+        self.known.insert(sequence);
         self.arrived(sequence);
         if sequence > self.known.upto() {
             let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
@@ -423,10 +423,10 @@ impl Incoming {
             return None;
         }
         let also = if self.to_acknowledge().gaps() <= MAX_RANGES {
-            self.fresh = Numbers::default();
-            Bounded::from_first(self.to_acknowledge().ranges())
+            self.fresh = Ranges::default();
+            Bounded::from_first(self.to_acknowledge().iter().filter(|(first, _)| *first > 1))
         } else {
-            Bounded::from_first(core::iter::from_fn(|| self.fresh.take_range()))
+            Bounded::from_first(core::iter::from_fn(|| self.fresh.pop_first()))
         };
         let upto = self.to_acknowledge().upto();
         let of = |place: u64| Some((place, self.newest.get(&place)?.number));
@@ -439,7 +439,7 @@ impl Incoming {
         {
             self.rejected.remove(&sequence);
         }
-        self.owed = self.fresh.gaps() > 0 || !self.rejected.is_empty();
+        self.owed = self.fresh.len() > 0 || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
     }
 }

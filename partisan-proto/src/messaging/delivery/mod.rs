@@ -97,7 +97,6 @@ mod expiries;
 mod incoming;
 mod monotonic;
 mod newest;
-mod numbers;
 mod outgoing;
 mod past;
 mod receivers;
