@@ -16,6 +16,8 @@ mod process;
 mod question;
 mod routes;
 mod snapshot;
+#[cfg(test)]
+pub(crate) mod testing;
 mod timers;
 mod transport;
 

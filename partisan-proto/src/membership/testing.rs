@@ -4,18 +4,20 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
 
 use super::Manager;
 use crate::config::Config;
+use crate::interface::testing::TestNode;
 use crate::interface::{
-    Action, Answer, Change, Command, Contact, ContactId, Context, DialError, Me, Neighbors,
-    Notification, PeerRoutes, QuestionId, Routes, Timer, Timers,
+    Action, Answer, Change, Command, Contact, ContactId, Context, DialError, Me, Notification,
+    Timer,
 };
 use crate::types::{
     Address, Channels, CloseReason, CommandError, ConnectionId, Duration, Epoch, Host, Incarnation,
     Instance, Instant, NodeId, NodeName, NodeSpec, OpenError, Refusal, Ticket,
 };
-use crate::wire::{ControlMessage, FEATURE_FLOW, Frame, encode};
+use crate::wire::{ControlMessage, Frame, encode};
 
 /// The spec of the node called `name`, listening on `port`.
 pub(crate) fn spec_at(name: &str, port: u16) -> Arc<NodeSpec> {
@@ -36,14 +38,22 @@ pub(crate) fn instance(spec: &NodeSpec, incarnation: u64) -> Instance {
 /// A manager and everything its context needs.
 #[derive(Debug)]
 pub(crate) struct Machine<M> {
-    pub(crate) now: Instant,
-    pub(crate) config: Config,
-    pub(crate) me: Me,
-    pub(crate) timers: Timers,
-    pub(crate) routes: Routes,
-    pub(crate) neighbors: Neighbors,
-    questions: QuestionId,
+    node: TestNode,
     pub(crate) manager: M,
+}
+
+impl<M> Deref for Machine<M> {
+    type Target = TestNode;
+
+    fn deref(&self) -> &TestNode {
+        &self.node
+    }
+}
+
+impl<M> DerefMut for Machine<M> {
+    fn deref_mut(&mut self) -> &mut TestNode {
+        &mut self.node
+    }
 }
 
 /// The result of one step.
@@ -96,40 +106,18 @@ impl Output {
 
 impl<M: Manager> Machine<M> {
     pub(crate) fn new(me: Me, manager: M) -> Self {
-        Self {
-            now: Instant::ZERO,
-            config: Config::default(),
-            me,
-            timers: Timers::default(),
-            routes: Routes::new(true),
-            neighbors: Neighbors::default(),
-            questions: QuestionId::default(),
-            manager,
-        }
+        Self { node: TestNode::of(me, &Config::default(), Instant::ZERO), manager }
     }
 
     /// Runs one step of the manager. Its changes are returned, not applied.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut M, &mut Context<'_>)) -> Output {
-        let mut actions = Vec::new();
-        let mut changes = VecDeque::new();
-        let mut cx = Context {
-            now: self.now,
-            config: &self.config,
-            me: &mut self.me,
-            timers: &mut self.timers,
-            routes: &mut self.routes,
-            neighbors: &mut self.neighbors,
-            questions: &mut self.questions,
-            actions: &mut actions,
-            changes: &mut changes,
-        };
-        step(&mut self.manager, &mut cx);
+        step(&mut self.manager, &mut self.node.context());
         let of_overlay = |change: &Change| {
             use Change::{NeighborDown, NeighborSwapped, NeighborUp};
             matches!(change, NeighborUp { .. } | NeighborDown { .. } | NeighborSwapped { .. })
         };
-        let (overlay, changes) = changes.into_iter().partition(of_overlay);
-        Output { actions, changes, overlay }
+        let (overlay, changes) = self.changes.drain(..).partition(of_overlay);
+        Output { actions: core::mem::take(&mut self.actions), changes, overlay }
     }
 
     pub(crate) fn start(&mut self) -> Output {
@@ -155,7 +143,7 @@ impl<M: Manager> Machine<M> {
         let mut output = Output::default();
         while let Some((at, _)) = self.timers.next().filter(|(at, _)| *at <= end) {
             self.now = self.now.max(at);
-            let timer = self.timers.pop_due(self.now).unwrap();
+            let timer = self.node.timers.pop_due(self.node.now).unwrap();
             let fired = self.run(|manager, cx| manager.fire(cx, timer));
             output.actions.extend(fired.actions);
             output.changes.extend(fired.changes);
@@ -173,17 +161,7 @@ impl<M: Manager> Machine<M> {
     /// Marks a peer as connected, with every lane open or one missing.
     pub(crate) fn route(&mut self, peer: Instance, anchor: ConnectionId, full: bool) {
         let other = full.then(|| ConnectionId::accepted(anchor.as_u64() + 1_000));
-        self.routes.up(
-            PeerRoutes {
-                reads_lz4: false,
-                instance: peer,
-                epoch: Epoch(1),
-                max_frame: 1 << 20,
-                anchor,
-                channels: vec![vec![Some(anchor)], vec![other]].into(),
-            },
-            FEATURE_FLOW,
-        );
+        self.node.route(peer, anchor, other);
     }
 
     /// A session begins.

@@ -1,25 +1,20 @@
 //! Injected partitions: how far they spread, and that they end everywhere.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::*;
 use crate::config::Config;
-use crate::messaging::relay::testing::{TestNode, id, instance};
+use crate::interface::Action;
+use crate::interface::testing::{Network, id, instance, line, spec};
 use crate::types::{ChannelId, CloseReason, Epoch, Incarnation};
+use crate::wire::Frame;
 
-struct World {
-    nodes: Vec<(TestNode, Partitions)>,
-    queue: VecDeque<(usize, usize, PartitionMessage)>,
-    notes: Vec<(usize, Notification)>,
-}
+type World = Network<Partitions>;
 
 impl World {
-    fn new(count: usize, edges: &[(usize, usize)]) -> Self {
-        let config = Config::default();
-        let nodes =
-            (0..count).map(|number| (TestNode::new(number, &config), Partitions::default()));
-        let mut world = Self { nodes: nodes.collect(), queue: VecDeque::new(), notes: Vec::new() };
+    fn linked(count: usize, edges: &[(usize, usize)]) -> Self {
+        let mut world = Self::new(count, &Config::default());
         edges.iter().for_each(|(a, b)| world.link(*a, *b));
         world
     }
@@ -32,40 +27,28 @@ impl World {
         self.settle();
     }
 
-    fn cut(&mut self, a: usize, b: usize) {
-        self.nodes[a].0.lose(b);
-        self.nodes[b].0.lose(a);
-    }
-
-    fn step<T>(
-        &mut self,
-        number: usize,
-        step: impl FnOnce(&mut Partitions, &mut Context<'_>) -> T,
-    ) -> T {
-        let (place, partitions) = &mut self.nodes[number];
-        let result = step(partitions, &mut place.context());
-        let left = place.left();
-        for (to, message) in left.messages {
-            let ControlMessage::Partition(message) = message else { panic!("{message:?}") };
-            self.queue.push_back((number, to, message));
-        }
-        let notes = left.notes.into_iter().filter(|note| {
-            !matches!(note, Notification::NeighborUp { .. } | Notification::NeighborDown { .. })
-        });
-        self.notes.extend(notes.map(|note| (number, note)));
-        result
-    }
-
     fn settle(&mut self) {
         for _ in 0..10_000 {
-            let Some((from, to, message)) = self.queue.pop_front() else {
+            let Some((from, to, frame)) = self.queue.pop_front() else {
                 return;
             };
-            if self.nodes[to].0.neighbors.contains(id(from)) {
+            let Frame::Control(ControlMessage::Partition(message)) = frame else { panic!() };
+            if self.is_linked(from, to) {
                 self.step(to, |partitions, cx| partitions.receive(cx, instance(from), message));
             }
         }
         panic!("the messages never stop");
+    }
+
+    /// The notifications about partitions, each with its node.
+    fn notes(&self) -> Vec<(usize, Notification)> {
+        use Notification::{NeighborDown, NeighborUp};
+        let note = |(number, action): &(usize, Action)| match action {
+            Action::Notify(NeighborUp { .. } | NeighborDown { .. }) => None,
+            Action::Notify(note) => Some((*number, note.clone())),
+            other => panic!("{other:?}"),
+        };
+        self.actions.iter().filter_map(note).collect()
     }
 
     fn inject(&mut self, at: usize, ttl: u8) -> PartitionId {
@@ -91,14 +74,10 @@ impl World {
     }
 }
 
-fn line(count: usize) -> Vec<(usize, usize)> {
-    (1..count).map(|number| (number - 1, number)).collect()
-}
-
 #[test]
 fn a_partition_reaches_nodes_up_to_ttl_hops_away() {
     for ttl in 0..5 {
-        let mut world = World::new(7, &line(7));
+        let mut world = World::linked(7, &line(7));
         let partition = world.inject(0, ttl);
         let reached: Vec<_> = (0..=usize::from(ttl)).collect();
         assert_eq!(world.reached(), reached, "ttl {ttl}");
@@ -119,7 +98,7 @@ fn a_partition_reaches_nodes_up_to_ttl_hops_away() {
 fn a_faster_longer_path_does_not_shorten_the_reach() {
     // Node 0 reaches node 3 directly and through 1 and 2. Nodes 4 and 5 are beyond 3.
     let edges = [(0, 1), (1, 2), (2, 3), (0, 3), (3, 4), (4, 5)];
-    let mut world = World::new(6, &edges);
+    let mut world = World::linked(6, &edges);
     world.step(0, |partitions, cx| partitions.inject(cx, 3)).unwrap();
     // The direct message to node 3 arrives last.
     let slow = world.queue.iter().position(|(_, to, _)| *to == 3).unwrap();
@@ -131,13 +110,13 @@ fn a_faster_longer_path_does_not_shorten_the_reach() {
     assert_eq!(world.reached(), [0, 1, 2, 3, 4, 5]);
     let injected =
         |(_, note): &&(usize, Notification)| matches!(note, Notification::PartitionInjected { .. });
-    assert_eq!(world.notes.iter().filter(injected).count(), 6, "once each");
+    assert_eq!(world.notes().iter().filter(injected).count(), 6, "once each");
 }
 
 #[test]
 fn a_partition_can_be_resolved_at_any_node() {
     for at in 0..7 {
-        let mut world = World::new(7, &line(7));
+        let mut world = World::linked(7, &line(7));
         let partition = world.inject(1, 2);
         world.resolve(at, partition);
         assert!(world.reached().is_empty(), "resolved at {at}");
@@ -145,13 +124,13 @@ fn a_partition_can_be_resolved_at_any_node() {
         let over = |(_, note): &&(usize, Notification)| {
             matches!(note, Notification::PartitionResolved { .. })
         };
-        assert_eq!(world.notes.iter().filter(over).count(), 4, "0 to 3, once each");
+        assert_eq!(world.notes().iter().filter(over).count(), 4, "0 to 3, once each");
     }
 }
 
 #[test]
 fn one_partition_ends_and_the_others_stay() {
-    let mut world = World::new(3, &line(3));
+    let mut world = World::linked(3, &line(3));
     let (one, other) = (world.inject(0, 0), world.inject(0, 0));
     assert_ne!(one, other);
     world.resolve(0, one);
@@ -162,7 +141,7 @@ fn one_partition_ends_and_the_others_stay() {
 
 #[test]
 fn a_disconnected_node_learns_of_the_end_from_a_new_neighbor() {
-    let mut world = World::new(4, &line(4));
+    let mut world = World::linked(4, &line(4));
     let partition = world.inject(0, 3);
     world.cut(2, 3);
     world.resolve(0, partition);
@@ -173,7 +152,7 @@ fn a_disconnected_node_learns_of_the_end_from_a_new_neighbor() {
 
 #[test]
 fn a_late_message_does_not_restart_an_ended_partition() {
-    let mut world = World::new(3, &line(3));
+    let mut world = World::linked(3, &line(3));
     let partition = world.step(0, |partitions, cx| partitions.inject(cx, 2)).unwrap();
     let late = world.queue.pop_front().unwrap();
     world.resolve(2, partition);
@@ -185,7 +164,7 @@ fn a_late_message_does_not_restart_an_ended_partition() {
 
 #[test]
 fn the_number_of_partitions_is_limited_and_refusals_are_counted() {
-    let mut world = World::new(2, &line(2));
+    let mut world = World::linked(2, &line(2));
     world.nodes[1].0.config.partitions.max_active = 1;
     world.nodes[0].0.config.partitions.max_active = 2;
     world.inject(0, 1);
@@ -199,7 +178,7 @@ fn the_number_of_partitions_is_limited_and_refusals_are_counted() {
 #[test]
 fn the_memory_of_ended_partitions_is_limited_and_messages_still_stop() {
     let ring = [(0, 1), (1, 2), (2, 0)];
-    let mut world = World::new(3, &ring);
+    let mut world = World::linked(3, &ring);
     for node in &mut world.nodes {
         node.0.config.partitions.max_resolved = 16;
     }
@@ -219,18 +198,18 @@ fn the_memory_of_ended_partitions_is_limited_and_messages_still_stop() {
 
 #[test]
 fn a_new_incarnation_is_in_no_partition() {
-    let mut world = World::new(2, &line(2));
+    let mut world = World::linked(2, &line(2));
     let partition = world.inject(0, 0);
     let reborn = Change::Reborn { reason: CloseReason::Left };
     world.step(0, |partitions, cx| partitions.change(cx, &reborn));
     assert!(world.reached().is_empty());
     assert_eq!(world.check(0, 1), Ok(()));
-    assert_eq!(world.notes.last(), Some(&(0, Notification::PartitionResolved { id: partition })));
+    assert_eq!(world.notes().last(), Some(&(0, Notification::PartitionResolved { id: partition })));
 }
 
 #[test]
 fn resolving_again_reaches_nodes_that_missed_the_first_time() {
-    let mut world = World::new(4, &line(4));
+    let mut world = World::linked(4, &line(4));
     let partition = world.inject(0, 3);
     world.step(0, |partitions, cx| partitions.resolve(cx, partition));
     world.queue.clear();
@@ -241,7 +220,7 @@ fn resolving_again_reaches_nodes_that_missed_the_first_time() {
 
 #[test]
 fn the_end_reaches_peers_that_are_no_neighbors_of_the_resolving_node() {
-    let mut world = World::new(2, &[]);
+    let mut world = World::linked(2, &[]);
     world.nodes[0].0.meet(1);
     world.nodes[1].0.connect(0);
     let partition = world.inject(0, 0);
@@ -251,13 +230,12 @@ fn the_end_reaches_peers_that_are_no_neighbors_of_the_resolving_node() {
 
 #[test]
 fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
-    let mut world = World::new(2, &line(2));
+    let mut world = World::linked(2, &line(2));
     let partition = world.inject(0, 1);
     world.step(1, |partitions, cx| partitions.resolve(cx, partition));
     world.queue.clear();
     assert_eq!(world.reached(), [0], "it was not told");
-    let (instance, spec, epoch) =
-        (instance(1), crate::messaging::relay::testing::spec(1), Epoch(2));
+    let (instance, spec, epoch) = (instance(1), spec(1), Epoch(2));
     let up = Change::PeerUp { instance, spec, epoch, contact: None };
     world.step(0, |partitions, cx| partitions.change(cx, &up));
     world.settle();
@@ -266,7 +244,7 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
 
 #[test]
 fn a_partition_of_an_earlier_incarnation_can_end_after_a_later_one() {
-    let mut world = World::new(3, &line(3));
+    let mut world = World::linked(3, &line(3));
     let old = world.inject(0, 2);
     world.nodes[0].0.me.instance.incarnation = Incarnation(2);
     let new = world.inject(0, 2);

@@ -55,8 +55,6 @@
 
 pub(crate) mod known;
 #[cfg(test)]
-pub(crate) mod testing;
-#[cfg(test)]
 mod tests;
 mod waiting;
 

@@ -2,21 +2,20 @@
 
 mod lanes;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::testing::{TestNode, id};
 use super::*;
 use crate::config::Config;
+use crate::interface::testing::{Network, TestNode, id, instance, line};
 use crate::types::{CloseReason, ConnectionId, Incarnation, Member, NodeSpec};
 use crate::wire::Destination;
 
 /// Nodes, the frames between them, and the results.
 struct World {
-    nodes: Vec<(TestNode, Relay)>,
-    queue: VecDeque<(usize, usize, Item)>,
+    net: Network<Relay>,
     /// How often each message crossed each edge, in each direction.
     sent: BTreeMap<(usize, usize, RelayId), usize>,
     /// The receiving node, the origin and the payload.
@@ -27,21 +26,15 @@ struct World {
     notices: usize,
 }
 
-enum Item {
-    Frame(Frame),
-    Control(ControlMessage),
-}
-
-/// Records the frames that a node sends.
-struct Recorder<'a> {
+/// The lanes of a node.
+struct TestLanes<'a> {
     from: usize,
     count: usize,
     hop: Option<usize>,
     full: &'a BTreeSet<(usize, usize)>,
-    frames: Vec<(usize, Frame)>,
 }
 
-impl Transport for Recorder<'_> {
+impl Transport for TestLanes<'_> {
     fn next_hop(&self, _to: NodeId) -> Option<NodeId> {
         self.hop.map(id)
     }
@@ -58,7 +51,7 @@ impl Transport for Recorder<'_> {
         if self.full.contains(&(self.from, to)) {
             return Err(CommandError::QueueFull(id(to)));
         }
-        self.frames.push((to, frame));
+        cx.actions.push(Action::Send { connection, frame });
         Ok(connection)
     }
 
@@ -90,10 +83,8 @@ impl World {
     }
 
     fn with(count: usize, edges: &[(usize, usize)], config: &Config) -> Self {
-        let nodes = (0..count).map(|number| (TestNode::new(number, config), Relay::default()));
         let mut world = Self {
-            nodes: nodes.collect(),
-            queue: VecDeque::new(),
+            net: Network::new(count, config),
             sent: BTreeMap::new(),
             delivered: Vec::new(),
             failed: Vec::new(),
@@ -108,44 +99,38 @@ impl World {
     }
 
     fn link(&mut self, a: usize, b: usize) {
-        self.nodes[a].0.meet(b);
-        self.nodes[b].0.meet(a);
-    }
-
-    fn cut(&mut self, a: usize, b: usize) {
-        self.nodes[a].0.lose(b);
-        self.nodes[b].0.lose(a);
+        self.net.nodes[a].0.meet(b);
+        self.net.nodes[b].0.meet(a);
     }
 
     fn step<T>(
         &mut self,
         number: usize,
-        step: impl FnOnce(&mut Relay, &mut Context<'_>, &mut Recorder<'_>) -> T,
+        step: impl FnOnce(&mut Relay, &mut Context<'_>, &mut TestLanes<'_>) -> T,
     ) -> T {
-        let count = self.nodes.len();
-        let (place, relay) = &mut self.nodes[number];
+        let (count, queued) = (self.net.nodes.len(), self.net.queue.len());
         let hop = self.hops.get(&number).copied();
-        let full = &self.full;
-        let mut ways = Recorder { from: number, count, hop, full, frames: Vec::new() };
-        let result = step(relay, &mut place.context(), &mut ways);
-        let left = place.left();
-        for (to, frame) in ways.frames {
-            let Frame::Relayed { header, .. } = &frame else { panic!("{frame:?}") };
-            *self.sent.entry((number, to, header.id)).or_default() += 1;
-            self.queue.push_back((number, to, Item::Frame(frame)));
+        let mut lanes = TestLanes { from: number, count, hop, full: &self.full };
+        let result = self.net.step(number, |relay, cx| step(relay, cx, &mut lanes));
+        for (_, to, frame) in self.net.queue.range(queued..) {
+            match frame {
+                Frame::Relayed { header, .. } => {
+                    *self.sent.entry((number, *to, header.id)).or_default() += 1;
+                }
+                _ => self.notices += 1,
+            }
         }
-        for (to, message) in left.messages {
-            self.notices += 1;
-            self.queue.push_back((number, to, Item::Control(message)));
-        }
-        for action in left.others {
-            let Action::Deliver(delivery) = action else { panic!("{action:?}") };
-            assert!(delivery.relayed);
-            self.delivered.push((number, delivery.from, delivery.payload.to_vec()));
-        }
-        for note in left.notes {
-            if let Notification::RelayFailed { sequence, reason, .. } = note {
-                self.failed.push((number, sequence, reason));
+        for (_, action) in self.net.actions.drain(..) {
+            match action {
+                Action::Deliver(delivery) => {
+                    assert!(delivery.relayed);
+                    self.delivered.push((number, delivery.from, delivery.payload.to_vec()));
+                }
+                Action::Notify(Notification::RelayFailed { sequence, reason, .. }) => {
+                    self.failed.push((number, sequence, reason));
+                }
+                Action::Notify(_) => {}
+                other => panic!("{other:?}"),
             }
         }
         result
@@ -170,29 +155,28 @@ impl World {
     }
 
     fn settle(&mut self) {
-        while let Some((from, to, item)) = self.queue.pop_front() {
-            self.give(from, to, item);
+        while let Some((from, to, frame)) = self.net.queue.pop_front() {
+            self.give(from, to, frame);
         }
     }
 
-    fn give(&mut self, from: usize, to: usize, item: Item) {
-        if !self.nodes[to].0.neighbors.contains(id(from)) {
+    fn give(&mut self, from: usize, to: usize, frame: Frame) {
+        if !self.net.is_linked(from, to) {
             return;
         }
-        self.step(to, |relay, cx, ways| match item {
-            Item::Frame(Frame::Relayed { header, payload }) => {
+        self.step(to, |relay, cx, ways| match frame {
+            Frame::Relayed { header, payload } => {
                 relay.arrived(cx, ways, (id(from), ChannelId::DEFAULT), *header, payload);
             }
-            Item::Control(ControlMessage::Relay(message)) => {
-                let from = Instance { node: id(from), incarnation: Incarnation(1) };
-                relay.receive(cx, from, message);
+            Frame::Control(ControlMessage::Relay(message)) => {
+                relay.receive(cx, instance(from), message);
             }
-            Item::Frame(_) | Item::Control(_) => panic!("not a relay message"),
+            _ => panic!("not a relay message"),
         });
     }
 
     fn counters(&self, number: usize) -> RelayCounters {
-        self.nodes[number].1.counters()
+        self.net.nodes[number].1.counters()
     }
 
     fn transmissions(&self) -> usize {
@@ -208,10 +192,6 @@ impl World {
     fn check_edges(&self) {
         assert!(self.sent.values().all(|count| *count == 1), "{:?}", self.sent);
     }
-}
-
-fn line(count: usize) -> Vec<(usize, usize)> {
-    (1..count).map(|number| (number - 1, number)).collect()
 }
 
 fn ring(count: usize) -> Vec<(usize, usize)> {
@@ -273,10 +253,10 @@ fn the_highest_ttl_can_be_used_up_and_every_frame_is_valid() {
     };
     // The highest hop count that a target accepts. Any other node must not forward the message.
     let frame = Frame::Relayed { header: header(0, MAX_RELAY_TTL + 1).into(), payload: "x".into() };
-    world.give(1, count - 2, Item::Frame(frame.clone()));
-    world.nodes[count - 2].0.meet(1);
-    world.give(1, count - 2, Item::Frame(frame));
-    assert!(world.queue.is_empty());
+    world.give(1, count - 2, frame.clone());
+    world.net.nodes[count - 2].0.meet(1);
+    world.give(1, count - 2, frame);
+    assert!(world.net.queue.is_empty());
     assert_eq!(world.counters(count - 2).ended, 1);
 }
 
@@ -357,7 +337,7 @@ fn copies_find_a_new_path_after_the_old_one_is_lost() {
     let edges = [(0, 1), (1, 2), (0, 3), (3, 4), (4, 2)];
     let mut world = World::new(5, &edges);
     world.send(0, 2, "by 1").unwrap();
-    world.cut(1, 2);
+    world.net.cut(1, 2);
     world.send(0, 2, "stuck at 1").unwrap();
     assert_eq!(world.texts(2), ["by 1"]);
     assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)], "the sender is told");
@@ -402,7 +382,7 @@ fn a_message_does_not_return_to_its_sender_even_if_the_manager_names_it() {
 fn astray() -> World {
     let mut world = World::new(7, &[(0, 1), (1, 2), (2, 3), (0, 4), (3, 5), (3, 6)]);
     world.send(0, 5, "by 1").unwrap();
-    world.cut(3, 5);
+    world.net.cut(3, 5);
     world.link(4, 5);
     world
 }
@@ -421,25 +401,25 @@ fn a_path_that_ends_in_copies_is_removed_and_costs_one_message() {
 fn no_failure_is_reported_for_a_message_that_was_copied_on_its_way() {
     // Node 2 knows no path, and its copies reach the target.
     let mut world = World::new(5, &[(0, 1), (1, 2), (2, 3), (3, 4)]);
-    world.nodes[0].1.known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
-    world.nodes[1].1.known.learn(id(4), id(2), Bounds { nodes: 9, window: 64 });
+    world.net.nodes[0].1.known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
+    world.net.nodes[1].1.known.learn(id(4), id(2), Bounds { nodes: 9, window: 64 });
     world.send(0, 4, "found").unwrap();
     assert_eq!(world.texts(4), ["found"]);
     assert!(world.failed.is_empty());
-    assert_eq!(world.nodes[0].1.known.way(id(4)), Some(id(1)), "found again through 1");
+    assert_eq!(world.net.nodes[0].1.known.way(id(4)), Some(id(1)), "found again through 1");
 }
 
 #[test]
 fn a_loop_of_learned_paths_is_removed() {
     let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (0, 5)]);
     for (node, via) in [(0, 1), (1, 2), (2, 3), (3, 1)] {
-        world.nodes[node].1.known.learn(id(9), id(via), Bounds { nodes: 9, window: 64 });
+        world.net.nodes[node].1.known.learn(id(9), id(via), Bounds { nodes: 9, window: 64 });
     }
     let gone = id(9);
     world.send_to(0, gone, "round").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
-    assert_eq!(world.nodes[1].1.known.way(gone), None);
-    assert_eq!(world.nodes[0].1.known.way(gone), None, "removed by the notice");
+    assert_eq!(world.net.nodes[1].1.known.way(gone), None);
+    assert_eq!(world.net.nodes[0].1.known.way(gone), None, "removed by the notice");
 }
 
 #[test]
@@ -464,7 +444,7 @@ fn immediate_errors_are_the_answer_to_the_command() {
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::QueueFull(id(1))));
     assert_eq!(world.transmissions(), 0);
     world.full.clear();
-    world.nodes[0].0.routes.partition(vec![id(1)]);
+    world.net.nodes[0].0.routes.partition(vec![id(1)]);
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::Partitioned(id(1))));
 }
 
@@ -484,7 +464,7 @@ fn a_full_queue_on_the_path_is_reported_and_the_path_is_kept() {
 fn messages_do_not_cross_an_injected_partition() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
-    world.nodes[1].0.routes.partition(vec![id(2)]);
+    world.net.nodes[1].0.routes.partition(vec![id(2)]);
     world.send(0, 2, "2").unwrap();
     assert_eq!(world.texts(2), ["1"]);
     assert_eq!(world.failed, [(0, 2, RelayFailure::Partitioned)]);
@@ -502,7 +482,7 @@ fn the_number_of_notices_per_second_is_limited() {
     assert_eq!(world.failed.len(), 3);
     assert_eq!(world.counters(2).unsaid, 2);
     for node in [1, 2] {
-        world.nodes[node].0.now = Instant::from_secs(2);
+        world.net.nodes[node].0.now = Instant::from_secs(2);
     }
     world.send_to(0, id(3), "nowhere").unwrap();
     assert_eq!(world.failed.len(), 4);
@@ -527,7 +507,7 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
             cargo: RelayedFrame::Message,
             destination,
         };
-        Item::Frame(Frame::Relayed { header: header.into(), payload: "x".into() })
+        Frame::Relayed { header: header.into(), payload: "x".into() }
     };
     for _ in 0..3 {
         world.give(0, 1, frame(0, 1));
@@ -537,7 +517,7 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
     world.give(3, 1, frame(3, 1));
     world.give(0, 1, frame(0, 1));
     assert_eq!(world.delivered.len(), 4, "origin 3 replaced origin 0 in the record");
-    assert_eq!(world.nodes[1].1.known.len(), 2);
+    assert_eq!(world.net.nodes[1].1.known.len(), 2);
     // A message beyond the window cannot be told from a duplicate.
     world.give(0, 1, frame(0, 5_000));
     world.give(0, 1, frame(0, 5_000 - 1_024));
@@ -551,10 +531,10 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
     world.send(2, 0, "2").unwrap();
-    assert_eq!(world.nodes[0].1.known.way(id(2)), Some(id(1)));
+    assert_eq!(world.net.nodes[0].1.known.way(id(2)), Some(id(1)));
     let reborn = Change::Reborn { reason: CloseReason::Left };
     world.step(0, |relay, cx, ways| relay.change(cx, ways, &reborn));
-    assert_eq!(world.nodes[0].1.known.way(id(2)), None);
+    assert_eq!(world.net.nodes[0].1.known.way(id(2)), None);
     let header = RelayHeader {
         id: RelayId { origin: id(2), incarnation: Incarnation(1), sequence: 1 },
         target: id(0),
@@ -566,7 +546,7 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
         destination: Destination::Inbox,
     };
     let frame = Frame::Relayed { header: header.into(), payload: "2".into() };
-    world.give(1, 0, Item::Frame(frame));
+    world.give(1, 0, frame);
     assert_eq!(world.texts(0), ["2"], "a late copy is still a duplicate");
 }
 
@@ -577,11 +557,11 @@ fn a_restarted_target_can_be_reached_and_can_send() {
         world.send(0, 2, "to the first incarnation").unwrap();
         world.send(2, 0, "of the first incarnation").unwrap();
     }
-    world.cut(1, 2);
+    world.net.cut(1, 2);
     let mut config = Config::default();
     config.relay.ttl = 5;
-    world.nodes[2] = (TestNode::new(2, &config), Relay::default());
-    world.nodes[2].0.me.instance.incarnation = Incarnation(2);
+    world.net.nodes[2] = (TestNode::new(2, &config), Relay::default());
+    world.net.nodes[2].0.me.instance.incarnation = Incarnation(2);
     world.link(1, 2);
     world.send(0, 2, "to the second incarnation").unwrap();
     world.send(2, 0, "of the second incarnation").unwrap();
@@ -598,7 +578,7 @@ fn a_restarted_target_can_be_reached_and_can_send() {
 fn equal_states_have_equal_fingerprints() {
     let fingerprint = |world: &World| {
         let mut hasher = StableHasher::default();
-        world.nodes[1].1.fingerprint(&mut hasher);
+        world.net.nodes[1].1.fingerprint(&mut hasher);
         hasher.finish()
     };
     let (mut one, mut other) = (World::new(3, &line(3)), World::new(3, &line(3)));

@@ -1,24 +1,25 @@
 //! The broadcasts of several nodes on a network with delays. A test can choose which frames are
 //! lost.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
 use std::boxed::Box;
 
 use crate::config::Config;
+use crate::interface::testing::TestNode;
 use crate::interface::{
-    Action, Broadcast, Change, Context, Me, Neighbors, Notification, PeerRoutes, Question,
-    QuestionId, Response, Routes, Timer, Timers,
+    Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Timer,
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
 use crate::messaging::broadcast::{BroadcastCounters, Broadcasts};
 use crate::types::{
-    CommandError, ConnectionId, Duration, Epoch, HandlerId, HandlerName, Incarnation, Instance,
-    Instant, MessageId, NodeId,
+    CommandError, ConnectionId, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant,
+    MessageId, NodeId,
 };
-use crate::wire::{BroadcastMessage, ControlMessage, FEATURE_FLOW, Frame, PlumtreeMessage};
+use crate::wire::{BroadcastMessage, ControlMessage, Frame, PlumtreeMessage};
 
 /// After so many steps without an end, a test fails.
 const MAX_STEPS: usize = 2_000_000;
@@ -34,12 +35,7 @@ pub(super) fn handler(name: &str) -> HandlerId {
 /// One node without a membership manager.
 #[derive(Debug)]
 pub(super) struct Peer {
-    pub(super) config: Arc<Config>,
-    pub(super) me: Me,
-    pub(super) timers: Timers,
-    pub(super) routes: Routes,
-    pub(super) neighbors: Neighbors,
-    questions: QuestionId,
+    node: TestNode,
     pub(super) part: Broadcasts,
     /// The delivered messages, with their times.
     pub(super) delivered: Vec<(Instant, Arc<BroadcastMessage>)>,
@@ -50,6 +46,20 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn engine(&self) -> &Engine {
         self.part.engine.as_deref().expect("it has met with a broadcast")
+    }
+}
+
+impl Deref for Peer {
+    type Target = TestNode;
+
+    fn deref(&self) -> &TestNode {
+        &self.node
+    }
+}
+
+impl DerefMut for Peer {
+    fn deref_mut(&mut self) -> &mut TestNode {
+        &mut self.node
     }
 }
 
@@ -101,7 +111,7 @@ impl Net {
     }
 
     pub(super) fn add(&mut self, config: Arc<Config>, number: usize) {
-        self.peers.push(Self::peer(config, number, 1));
+        self.peers.push(Self::peer(&config, number, 1));
         let last = self.peers.len() - 1;
         self.run(last, |part, cx| part.start(cx));
     }
@@ -109,21 +119,16 @@ impl Net {
     /// Restarts a node, which must have no neighbors, as a new incarnation.
     pub(super) fn restart(&mut self, number: usize) {
         let Incarnation(incarnation) = self.peers[number].me.instance.incarnation;
-        self.peers[number] = Self::peer(self.peers[number].config.clone(), number, incarnation + 1);
+        self.peers[number] = Self::peer(&self.peers[number].config, number, incarnation + 1);
         self.run(number, |part, cx| part.start(cx));
     }
 
-    fn peer(config: Arc<Config>, number: usize, incarnation: u64) -> Peer {
+    fn peer(config: &Config, number: usize, incarnation: u64) -> Peer {
         let spec = spec_at(&alloc::format!("n{number}"), number as u16 + 1);
         let mut seed = [0; 32];
         seed[0] = number as u8;
         Peer {
-            config,
-            me: me(&spec, incarnation),
-            timers: Timers::default(),
-            routes: Routes::new(true),
-            neighbors: Neighbors::default(),
-            questions: QuestionId::default(),
+            node: TestNode::of(me(&spec, incarnation), config, Instant::ZERO),
             part: Broadcasts::new(&seed),
             delivered: Vec::new(),
             asked: Vec::new(),
@@ -147,18 +152,8 @@ impl Net {
         step: impl FnOnce(&mut Broadcasts, &mut Context<'_>) -> T,
     ) -> T {
         let peer = &mut self.peers[number];
-        let (mut actions, mut changes) = (Vec::new(), VecDeque::new());
-        let mut cx = Context {
-            now: self.now,
-            config: &peer.config,
-            me: &mut peer.me,
-            timers: &mut peer.timers,
-            routes: &mut peer.routes,
-            neighbors: &mut peer.neighbors,
-            questions: &mut peer.questions,
-            actions: &mut actions,
-            changes: &mut changes,
-        };
+        peer.now = self.now;
+        let mut cx = peer.node.context();
         let result = step(&mut peer.part, &mut cx);
         let mut measured = Vec::new();
         while let Some(change) = cx.changes.pop_front() {
@@ -167,6 +162,7 @@ impl Net {
             }
             peer.part.change(&mut cx, &change);
         }
+        let actions = core::mem::take(&mut peer.actions);
         self.perform(number, actions);
         for node in measured {
             let span = self.delay_between(number, self.number(node)) * 2;
@@ -237,17 +233,7 @@ impl Net {
         let instance = self.peers[to].me.instance;
         let connection = |lane| ConnectionId::from_u64(to as u64 * 4 + lane);
         let lane = (!self.laneless.contains(&(from, to))).then(|| connection(1));
-        self.peers[from].routes.up(
-            PeerRoutes {
-                reads_lz4: false,
-                instance,
-                epoch: Epoch(1),
-                max_frame: 1 << 20,
-                anchor: connection(0),
-                channels: alloc::vec![alloc::vec![Some(connection(0))], alloc::vec![lane]].into(),
-            },
-            FEATURE_FLOW,
-        );
+        self.peers[from].route(instance, connection(0), lane);
     }
 
     /// Opens the lanes for payloads.

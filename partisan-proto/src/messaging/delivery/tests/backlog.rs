@@ -4,8 +4,8 @@
 use alloc::sync::Arc;
 
 use super::*;
+use crate::interface::testing::{TestNode, id, instance};
 use crate::interface::{Lane, Send};
-use crate::messaging::relay::testing::{TestNode, id, instance};
 use crate::types::{ConnectionId, Member, NodeSpec};
 use crate::wire::Frame;
 
