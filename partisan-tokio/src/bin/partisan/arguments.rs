@@ -236,7 +236,8 @@ pub(crate) struct CtlArguments {
     pub(crate) what: Ask,
 }
 
-#[derive(Debug, Subcommand)]
+// The commands of `ctl` and of the prompt. A doc comment would replace the help of `ctl`.
+#[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Ask {
     /// List the members, their addresses, whether they are connected, and their tags.
     Members(MemberFilter),

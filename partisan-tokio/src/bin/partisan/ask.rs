@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use partisan_tokio::SettingsFile;
 
-use crate::arguments::{Ask, CtlArguments, MemberFilter};
+use crate::arguments::{Ask, CtlArguments};
 use crate::failure::Failure;
 use crate::requests::{Reply, Request};
 use crate::table::render;
@@ -27,12 +27,9 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
         })?;
     let socket = SettingsFile::full_path(&socket);
     let socket = socket.map_err(|error| Failure::usage(error.to_string()))?;
-    let needs_ready = matches!(arguments.what, Ask::Health { ready: true });
-    let filter = match &arguments.what {
-        Ask::Members(filter) => filter.clone(),
-        _ => MemberFilter::default(),
-    };
-    let (request, wait) = request(arguments.what);
+    let ask = arguments.what;
+    let request = ask.request();
+    let wait = if let Ask::Join { wait, .. } = ask { wait } else { Duration::ZERO };
     let asking = async {
         let mut connection = Connection::open(&socket, &request).await?;
         let answer = connection.next().await?;
@@ -47,13 +44,10 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     })??;
     let (mut answer, mut reply) =
         answer.ok_or_else(|| Failure::silent("the node closed the connection unanswered"))?;
-    if let Reply::Members(members) = &mut reply
-        && filter != MemberFilter::default()
-    {
-        members.retain(|member| filter.accepts(member));
+    if ask.filter(&mut reply) {
         answer = serde_json::to_string(&reply).unwrap_or(answer) + "\n";
     }
-    let problem = problem(&reply, needs_ready);
+    let problem = problem(&reply, matches!(ask, Ask::Health { ready: true }));
     if request == Request::Monitor && problem.is_none() {
         return watch(connection, &reply, arguments.json).await;
     }
@@ -107,41 +101,46 @@ fn print(text: &str) -> Result<bool, Failure> {
     }
 }
 
-fn request(ask: Ask) -> (Request, Duration) {
-    let request = match ask {
-        Ask::Members(_) => Request::Members,
-        Ask::Connections => Request::Connections,
-        Ask::Peers => Request::Peers,
-        Ask::Counters => Request::Counters,
-        Ask::Join { address, wait } => {
-            let address = address.to_string();
-            let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-            return (Request::Join { address, wait_ms }, wait);
+impl Ask {
+    /// The request that the node gets.
+    pub(crate) fn request(&self) -> Request {
+        match self.clone() {
+            Self::Members(_) => Request::Members,
+            Self::Connections => Request::Connections,
+            Self::Peers => Request::Peers,
+            Self::Counters => Request::Counters,
+            Self::Join { address, wait } => {
+                let address = address.to_string();
+                let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+                Request::Join { address, wait_ms }
+            }
+            Self::Joins => Request::Joins,
+            Self::Leave => Request::Leave,
+            Self::Remove { node } => Request::Remove { node },
+            Self::Send { node, channel, text } => {
+                Request::Send { node, channel, text: text.join(" ") }
+            }
+            Self::Neighbors => Request::Neighbors,
+            Self::Views => Request::Views,
+            Self::Tree { root } => Request::Tree { root },
+            Self::Broadcast { text } => Request::Broadcast { text: text.join(" ") },
+            Self::Processes { node } => Request::Processes { node },
+            Self::Whereis { node, name } => Request::Whereis { node, name },
+            Self::Calls => Request::Calls,
+            Self::Tags { set, remove } => Request::Tags { set, remove },
+            Self::Health { .. } => Request::Health,
+            Self::Log { level } => Request::Log { level },
+            Self::Monitor => Request::Monitor,
+            Self::Partitions => Request::Partitions,
+            Self::Partition { ttl, lasting } => {
+                let for_ms =
+                    lasting.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
+                Request::Partition { ttl, for_ms }
+            }
+            Self::Resolve { id } => Request::Resolve { id },
+            Self::Shutdown => Request::Shutdown,
         }
-        Ask::Joins => Request::Joins,
-        Ask::Leave => Request::Leave,
-        Ask::Remove { node } => Request::Remove { node },
-        Ask::Send { node, channel, text } => Request::Send { node, channel, text: text.join(" ") },
-        Ask::Neighbors => Request::Neighbors,
-        Ask::Views => Request::Views,
-        Ask::Tree { root } => Request::Tree { root },
-        Ask::Broadcast { text } => Request::Broadcast { text: text.join(" ") },
-        Ask::Processes { node } => Request::Processes { node },
-        Ask::Whereis { node, name } => Request::Whereis { node, name },
-        Ask::Calls => Request::Calls,
-        Ask::Tags { set, remove } => Request::Tags { set, remove },
-        Ask::Health { .. } => Request::Health,
-        Ask::Log { level } => Request::Log { level },
-        Ask::Monitor => Request::Monitor,
-        Ask::Partitions => Request::Partitions,
-        Ask::Partition { ttl, lasting } => {
-            let for_ms = lasting.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
-            Request::Partition { ttl, for_ms }
-        }
-        Ask::Resolve { id } => Request::Resolve { id },
-        Ask::Shutdown => Request::Shutdown,
-    };
-    (request, Duration::ZERO)
+    }
 }
 
 /// A connection to the control socket of a node, after a request.

@@ -1,11 +1,21 @@
 //! Chooses the members that `partisan ctl members` lists.
 
-use crate::arguments::MemberFilter;
-use crate::requests::MemberRow;
+use crate::arguments::{Ask, MemberFilter};
+use crate::requests::{MemberRow, Reply};
+
+impl Ask {
+    /// Removes from an answer the members that were not asked for. Returns whether it removed any.
+    pub(crate) fn filter(&self, reply: &mut Reply) -> bool {
+        let (Self::Members(filter), Reply::Members(members)) = (self, reply) else { return false };
+        let all = members.len();
+        members.retain(|member| filter.accepts(member));
+        members.len() < all
+    }
+}
 
 impl MemberFilter {
     /// Whether a member satisfies all conditions.
-    pub(crate) fn accepts(&self, member: &MemberRow) -> bool {
+    fn accepts(&self, member: &MemberRow) -> bool {
         let short = member.name.split('@').next().unwrap_or("");
         let is_called = |name: &String| fits(name, &member.name) || fits(name, short);
         self.name.as_ref().is_none_or(is_called)

@@ -28,9 +28,9 @@ use partisan_tokio::{
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::arguments::NodeArguments;
+use crate::arguments::{Ask, NodeArguments};
 use crate::failure::Failure;
-use crate::requests::{Reply, Request};
+use crate::requests::Reply;
 use crate::table::render;
 use console::{Console, Line};
 use log::Log;
@@ -179,10 +179,10 @@ async fn obey(
                 Some(Line::Text(text)) => match prompt::parse(&text) {
                     Ok(Entered::Quit) => return,
                     Ok(Entered::Nothing) => {}
-                    Ok(Entered::Help) => console.print(prompt::HELP.trim_end()),
-                    Ok(Entered::Request(request)) => tokio::select! {
+                    Ok(Entered::Help(text)) => console.print(text.trim_end()),
+                    Ok(Entered::Ask(ask)) => tokio::select! {
                         biased;
-                        () = answer(host, console, request) => {}
+                        () = answer(host, console, &ask) => {}
                         () = signals.stop() => return,
                     },
                     Err(error) => console.error(&error),
@@ -194,8 +194,10 @@ async fn obey(
     }
 }
 
-async fn answer(host: &Host, console: &Console, request: Request) {
-    match perform::perform(host, request).await {
+async fn answer(host: &Host, console: &Console, ask: &Ask) {
+    let mut reply = perform::perform(host, ask.request()).await;
+    ask.filter(&mut reply);
+    match reply {
         Reply::Done(text) if text.is_empty() => {}
         Reply::Error(text) => console.error(&text),
         reply => console.print(render(&reply).trim_end()),
