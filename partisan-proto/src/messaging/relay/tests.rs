@@ -437,7 +437,7 @@ fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
 fn immediate_errors_are_the_answer_to_the_command() {
     let mut world = World::new(4, &line(3));
     assert_eq!(world.send(3, 0, "x"), Err(CommandError::NoRelay(id(0))), "no neighbor");
-    let long = "x".repeat(1 << 16);
+    let long = "x".repeat(1 << 20);
     let error = world.send(0, 2, &long);
     assert!(matches!(error, Err(CommandError::PayloadTooLarge { .. })), "{error:?}");
     world.full.insert((0, 1));
