@@ -25,16 +25,20 @@ mod liveness;
 mod moved;
 mod pending;
 mod proof;
+mod queue;
 mod round_trips;
 mod session;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(feature = "tls")]
+pub mod tls;
 
 #[doc(no_inline)]
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use pending::{Overflow, Pending};
+pub use queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits};
 pub use round_trips::RoundTrips;
 
 use alloc::boxed::Box;
@@ -422,6 +426,12 @@ impl Connections {
     /// The peer at the other end of an open connection.
     pub(crate) fn peer_of(&self, id: ConnectionId) -> Option<NodeId> {
         self.open(id).map(|open| open.slot.node)
+    }
+
+    /// The peer and the channel of an open connection.
+    #[expect(dead_code)]
+    pub(crate) fn lane_of(&self, id: ConnectionId) -> Option<(NodeId, ChannelId)> {
+        self.open(id).map(|open| (open.slot.node, open.slot.channel))
     }
 
     /// How many messages this lane has carried lately; the greatest number when the lane is

@@ -377,6 +377,13 @@ impl Incarnation {
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1)).min(Self::MAX)
     }
+
+    /// The incarnation for a start, if this one was stored: the milliseconds since 1970, or the next
+    /// incarnation if the clock was set back. Without stored state, call it on [`Self::NONE`].
+    #[must_use]
+    pub fn at_restart(self, since_1970: core::time::Duration) -> Self {
+        Self(u64::try_from(since_1970.as_millis()).unwrap_or(0)).max(self.next())
+    }
 }
 
 impl TryFrom<u64> for Incarnation {

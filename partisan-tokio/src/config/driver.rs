@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use partisan_proto::ConfigError;
 use partisan_proto::config::duration_text;
+use partisan_proto::connections::{FLUSH_DEADLINE, QueueLimits};
 use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;
@@ -91,15 +92,16 @@ pub struct DriverConfig {
 
 impl Default for DriverConfig {
     fn default() -> Self {
+        let queue = QueueLimits::default();
         Self {
-            lane_queue_bytes: 1 << 20,
-            control_queue_frames: 1024,
-            signal_queue_bytes: 32 << 20,
+            lane_queue_bytes: queue.payload_bytes,
+            control_queue_frames: queue.control_frames,
+            signal_queue_bytes: queue.signal_bytes,
             mailbox_messages: 1 << 16,
             mailbox_bytes: 16 << 20,
             overflow_bytes: 256 << 20,
             loop_bytes: 16 << 20,
-            flush_deadline: Duration::from_secs(5),
+            flush_deadline: FLUSH_DEADLINE,
             shutdown_grace: Duration::from_secs(12),
             accept_backlog: 1024,
             answer_deadline: Duration::from_secs(5),
@@ -146,6 +148,14 @@ impl DriverConfig {
             }
         }
         Ok(())
+    }
+
+    pub(crate) const fn queue_limits(&self) -> QueueLimits {
+        QueueLimits {
+            payload_bytes: self.lane_queue_bytes,
+            control_frames: self.control_queue_frames,
+            signal_bytes: self.signal_queue_bytes,
+        }
     }
 }
 

@@ -1,16 +1,11 @@
 //! Compression of frames before they are queued. The sending task does it, so it runs on many
 //! threads.
 
-use std::cell::RefCell;
-
 use bytes::Bytes;
 use partisan_proto::wire::{self, COMPRESS_FROM, FRAME_PREFIX};
 
 use super::Connection;
 use super::queue::{Congestion, Outgoing, PutError};
-
-/// The capacity, in bytes, that the encoding buffer of a thread keeps.
-const KEEP: usize = 64 << 10;
 
 impl Connection {
     /// Queues a frame. It is compressed if the peer agreed to that and if it becomes shorter.
@@ -25,9 +20,6 @@ impl Connection {
 
 /// Compresses a frame with a payload. `None` when that does not make it shorter.
 fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
-    thread_local! {
-        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    }
     let bytes = match outgoing {
         Outgoing::App { header, payload, .. } => {
             FRAME_PREFIX + header.encoded_len() + payload.len()
@@ -38,24 +30,20 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     if bytes < COMPRESS_FROM {
         return None;
     }
-    BUFFER.with_borrow_mut(|encoded| {
-        encoded.clear();
-        match outgoing {
-            Outgoing::App { header, payload, .. } => {
-                wire::encode_app(header, payload.len(), encoded);
-                encoded.extend_from_slice(payload.bytes());
-            }
-            Outgoing::Frame(frame, _) => wire::encode(frame, encoded),
-            Outgoing::Encoded(..) => {}
+    // A frame of the core does not count its length field.
+    let (mut encoded, mut out) = (Vec::with_capacity(FRAME_PREFIX + bytes), Vec::new());
+    match outgoing {
+        Outgoing::App { header, payload, .. } => {
+            wire::encode_app(header, payload.len(), &mut encoded);
+            encoded.extend_from_slice(payload.bytes());
         }
-        let mut out = Vec::new();
-        let shorter = wire::compress_frame(encoded, &mut out);
-        encoded.clear();
-        encoded.shrink_to(KEEP);
-        // It was allocated for the longest possible result.
-        out.shrink_to_fit();
-        shorter.then(|| out.into())
-    })
+        Outgoing::Frame(frame, _) => wire::encode(frame, &mut encoded),
+        Outgoing::Encoded(..) => {}
+    }
+    let shorter = wire::compress_frame(&encoded, &mut out);
+    // It was allocated for the longest possible result.
+    out.shrink_to_fit();
+    shorter.then(|| out.into())
 }
 
 #[cfg(test)]

@@ -111,11 +111,7 @@ impl Connection {
     ) -> Self {
         Self {
             id,
-            queue: Queue::new(
-                config.lane_queue_bytes,
-                config.control_queue_frames,
-                config.signal_queue_bytes,
-            ),
+            queue: Queue::new(config.queue_limits()),
             sent: Amount::default(),
             received: Amount::default(),
             gate: Mutex::new(Gate::Handshaking),

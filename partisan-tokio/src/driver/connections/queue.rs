@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use partisan_proto::wire::{AppHeader, ControlMessage, Frame};
+use partisan_proto::connections::{QueueGauge, QueueLimits};
+use partisan_proto::wire::{AppHeader, Frame};
 use tokio::sync::{Notify, Semaphore};
 
 use super::batch::{Batch, Payload};
@@ -98,13 +99,11 @@ pub(crate) struct Queue {
     /// Wakes the tasks that wait until the core has been told that there is room.
     relief: Notify,
     limit: usize,
-    control_limit: usize,
-    signal_limit: usize,
     /// Wakes the tasks that wait for room for signals.
     signals_written: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 #[repr(C)]
 struct State {
     /// The free bytes for application frames: 0 while a sender waits for some.
@@ -112,13 +111,9 @@ struct State {
     /// The writer found nothing to write and waits.
     idle: bool,
     closed: bool,
-    /// The core was told that the queue is almost full.
-    congested: bool,
     app: Batch,
     control: Batch,
-    control_frames: usize,
-    /// The bytes of signals between processes among the control frames.
-    signals: usize,
+    gauge: QueueGauge,
 }
 
 impl State {
@@ -145,17 +140,23 @@ impl State {
 }
 
 impl Queue {
-    pub(crate) fn new(limit: usize, control_limit: usize, signal_limit: usize) -> Self {
+    pub(crate) fn new(limits: QueueLimits) -> Self {
+        let state = State {
+            room: permits(limits.payload_bytes),
+            idle: false,
+            closed: false,
+            app: Batch::default(),
+            control: Batch::default(),
+            gauge: QueueGauge::new(limits),
+        };
         Self {
             load: AtomicUsize::new(0),
             has_calls_waiting: AtomicBool::new(false),
-            state: Mutex::new(State { room: permits(limit), ..State::default() }),
+            state: Mutex::new(state),
             ready: Notify::new(),
             room: Semaphore::new(0),
             relief: Notify::new(),
-            limit,
-            control_limit,
-            signal_limit,
+            limit: limits.payload_bytes,
             signals_written: Notify::new(),
         }
     }
@@ -224,30 +225,26 @@ impl Queue {
                 state.app.permits += state.take_room(room, &self.room)?;
                 self.put_app(&mut state, |batch| batch.put_frame(frame));
             }
-            Outgoing::Frame(frame @ Frame::Control(ControlMessage::Process(_)), _) => {
-                if state.signals >= self.signal_limit {
-                    return Err(PutError::Full);
-                }
-                let before = state.control.bytes();
-                state.control.put_frame(frame);
-                state.signals += state.control.bytes() - before;
-            }
             Outgoing::Frame(frame, _) => {
-                if state.control_frames >= self.control_limit {
+                let State { gauge, control, .. } = &mut *state;
+                let enqueue = || {
+                    let before = control.bytes();
+                    control.put_frame(frame);
+                    control.bytes() - before
+                };
+                if !gauge.admit_control(frame, enqueue) {
                     return Err(PutError::Full);
                 }
-                state.control_frames += 1;
-                state.control.put_frame(frame);
             }
         }
         let wake = state.idle;
         state.idle = false;
-        let pressure = self.pressure(&mut state);
+        let congests = state.gauge.congests(self.load());
         drop(state);
         if wake {
             self.ready.notify_one();
         }
-        Ok(pressure)
+        Ok(if congests { Congestion::Congested } else { Congestion::Unchanged })
     }
 
     fn put_app(&self, state: &mut State, put: impl FnOnce(&mut Batch)) {
@@ -257,31 +254,21 @@ impl Queue {
         self.load.store(self.load() + added, Ordering::Relaxed);
     }
 
-    fn pressure(&self, state: &mut State) -> Congestion {
-        let full = self.load() >= self.limit - self.limit / 8;
-        if !full || state.congested {
-            return Congestion::Unchanged;
-        }
-        state.congested = true;
-        Congestion::Congested
-    }
-
     /// The core could not be told that the queue is almost full. The next frame tries again.
     pub(crate) fn retry_congestion_notice(&self) {
-        self.state.lock().congested = false;
+        self.state.lock().gauge.on_report_lost();
         self.relief.notify_waiters();
     }
 
     /// Whether the core must be told that there is room again.
     pub(crate) fn has_drained(&self) -> bool {
-        self.load() <= self.limit / 2 && self.state.lock().congested
+        self.state.lock().gauge.has_drained(self.load())
     }
 
     /// Runs `tell` if the core must be told that there is room again.
     pub(crate) fn drained(&self, tell: impl FnOnce()) {
         let mut state = self.state.lock();
-        if state.congested && self.load() <= self.limit / 2 {
-            state.congested = false;
+        if state.gauge.drains(self.load()) {
             tell();
             drop(state);
             self.relief.notify_waiters();
@@ -295,7 +282,7 @@ impl Queue {
             relief.as_mut().enable();
             {
                 let state = self.state.lock();
-                if !(state.congested || self.has_calls_waiting()) || state.closed {
+                if !(state.gauge.is_congested() || self.has_calls_waiting()) || state.closed {
                     return;
                 }
             }
@@ -313,25 +300,23 @@ impl Queue {
         }
         std::mem::swap(&mut state.control, control);
         std::mem::swap(&mut state.app, app);
-        state.control_frames = 0;
-        let signals = std::mem::take(&mut state.signals);
+        let had_signal_room = state.gauge.has_signal_room();
+        state.gauge.on_control_taken();
         drop(state);
-        if signals >= self.signal_limit / 2 {
+        if !had_signal_room {
             self.signals_written.notify_waiters();
         }
         true
     }
 
     /// Waits until there is room for signals between processes, or until the connection closes.
-    /// Processes use only half of the limit. The other half is for signals that the core sends on
-    /// their behalf, which cannot wait.
     pub(crate) async fn signal_room(&self) {
         loop {
             let mut written = std::pin::pin!(self.signals_written.notified());
             written.as_mut().enable();
             {
                 let state = self.state.lock();
-                if state.signals < self.signal_limit / 2 || state.closed {
+                if state.gauge.has_signal_room() || state.closed {
                     return;
                 }
             }
@@ -376,10 +361,13 @@ fn permits(bytes: usize) -> u32 {
 mod tests {
     use super::*;
     use partisan_proto::types::{MonitorId, Serial};
-    use partisan_proto::wire::ProcessMessage;
+    use partisan_proto::wire::{ControlMessage, ProcessMessage};
     use std::future::Future;
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
+
+    const LIMITS: QueueLimits =
+        QueueLimits { payload_bytes: 1024, control_frames: 16, signal_bytes: 100 };
 
     fn put(queue: &Queue, payload: &Bytes) -> Result<Congestion, PutError> {
         let header = AppHeader::default();
@@ -394,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_refuses_frames_until_some_are_written() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         let message = Bytes::from(vec![0; 250]);
         for _ in 0..4 {
             put(&queue, &message).unwrap();
@@ -411,14 +399,14 @@ mod tests {
 
     #[test]
     fn a_frame_longer_than_the_queue_is_queued_alone() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         put(&queue, &Bytes::from(vec![0; 5000])).unwrap();
         assert_eq!(put(&queue, &Bytes::from_static(b"x")), Err(PutError::Full));
     }
 
     #[test]
     fn waiting_senders_get_room_in_order_and_may_cancel_safely() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut first = pin!(queue.reserve(900));
         let mut third = pin!(queue.reserve(100));
@@ -437,7 +425,7 @@ mod tests {
 
     #[test]
     fn closing_fails_waiting_and_later_senders() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut waiting = pin!(queue.reserve(10));
         assert!(poll(waiting.as_mut()).is_pending());
@@ -450,7 +438,7 @@ mod tests {
 
     #[test]
     fn control_frames_have_their_own_queue_and_limit() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         for _ in 0..16 {
@@ -465,7 +453,7 @@ mod tests {
 
     #[test]
     fn signals_have_their_own_limit_and_processes_wait_at_half_of_it() {
-        let queue = Queue::new(1024, 16, 100);
+        let queue = Queue::new(LIMITS);
         let monitor = MonitorId { owner: Serial(1), number: 1 };
         let seen = ProcessMessage::DownSeen { monitor };
         let seen = Frame::Control(ControlMessage::Process(seen.into()));
@@ -482,21 +470,5 @@ mod tests {
         assert!(queue.take(&mut Batch::default(), &mut Batch::default()));
         assert!(poll(waiting.as_mut()).is_ready());
         queue.put(&Outgoing::Frame(&seen, QueuePermit::NONE)).unwrap();
-    }
-
-    #[test]
-    fn congestion_is_reported_once_and_ends_at_half_of_the_limit() {
-        let queue = Queue::new(1000, 16, 100);
-        let message = Bytes::from(vec![0; 94]);
-        let told = (0..10).filter(|_| put(&queue, &message) == Ok(Congestion::Congested));
-        assert_eq!(told.count(), 1);
-        queue.written(400, 400);
-        queue.drained(|| panic!("not yet"));
-        queue.written(100, 100);
-        assert!(queue.has_drained());
-        let mut told = 0;
-        queue.drained(|| told += 1);
-        queue.drained(|| told += 1);
-        assert_eq!(told, 1);
     }
 }

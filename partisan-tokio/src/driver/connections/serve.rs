@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use partisan_proto::connections::tls::Greeting;
 use partisan_proto::types::TlsError;
-use partisan_proto::wire::tls_protocol;
 use partisan_proto::{CloseReason, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -27,7 +27,7 @@ use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::processes::OperationSender;
 use crate::driver::rpc::Functions;
 use crate::io::network::stream::{Duplex, Stream};
-use crate::io::tls::{Encrypted, Greeting, Tls, close_reason};
+use crate::io::tls::{Encrypted, Tls, close_reason};
 use crate::telemetry::Traffic;
 
 /// What the tasks of all connections of a node share.
@@ -226,8 +226,7 @@ async fn secure(
         return Err(Ended::For(CloseReason::Tls(TlsError::Corrupt)));
     };
     let dialled = connection.id.is_dialled();
-    let (first, second) = if dialled { (&ours, &theirs) } else { (&theirs, &ours) };
-    let greeting = Greeting { peer: theirs.name.clone(), protocol: tls_protocol(first, second) };
+    let greeting = Greeting::new(&ours, &theirs);
     let secured = async {
         match dialled {
             true => tls.connect(stream, Some(&greeting)).await,

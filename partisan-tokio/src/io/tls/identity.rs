@@ -4,10 +4,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use partisan_proto::NodeName;
+use partisan_proto::connections::tls::anonymous_key;
 use partisan_proto::types::TlsError;
 use rustls::Error;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use webpki::{KeyUsage, anchor_from_trusted_cert};
 
@@ -35,14 +36,9 @@ pub(super) struct Identity {
 impl Identity {
     /// A key and a certificate that say nothing of the node. They serve nodes that prove a secret.
     pub(super) fn anonymous(provider: &CryptoProvider) -> Result<Self, StartError> {
-        let failed = |error: String| StartError::NoTlsKey { error };
-        let made = rcgen::generate_simple_self_signed(vec!["partisan".to_owned()])
-            .map_err(|error| failed(error.to_string()))?;
-        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-        let chain = vec![made.cert.der().clone()];
-        let own = CertifiedKey::from_der(chain, key.into(), provider)
-            .map_err(|error| failed(error.to_string()))?;
-        Ok(Self { own: Arc::new(own), validity: None, is_revoked: false, trust: None })
+        let own = anonymous_key(provider);
+        let own = own.map_err(|error| StartError::NoTlsKey { error: error.to_string() })?;
+        Ok(Self { own, validity: None, is_revoked: false, trust: None })
     }
 
     /// The identity in these files. Fails if they do not fit together, or if peers with the same

@@ -1,10 +1,9 @@
 //! Encryption of connections by TLS 1.3, certificates and shared secrets.
 //!
-//! The protocol core decides when a connection turns to TLS, and its proofs of the shared secret
-//! cover the TLS session. So nodes with a secret need no certificates: each makes a key and a
-//! certificate of its own when it starts. Certificates count only where an authority is configured.
+//! [`partisan_proto::connections::tls`] has the rules of the handshake. Nodes with a secret need no
+//! certificates. This module adds those of a configured authority: their files, their checks and
+//! their renewal.
 
-mod failure;
 mod files;
 mod identity;
 mod renewal;
@@ -13,13 +12,11 @@ mod session;
 mod status;
 mod trust;
 mod validity;
-mod verifier;
 mod warnings;
 mod x509;
 
-pub(crate) use failure::close_reason;
 pub(crate) use renewal::{renew, renew_for};
-pub(crate) use session::{Encrypted, Greeting, Tls};
+pub(crate) use session::{Encrypted, Tls, close_reason};
 pub use status::CertificateStatus;
 pub(crate) use validity::{Renewal, Session};
 

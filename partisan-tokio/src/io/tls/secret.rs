@@ -1,10 +1,8 @@
 //! Shared secrets: making one, and stretching it into a key.
 
-use std::num::NonZeroU32;
-
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
+use partisan_proto::connections::tls::stretch;
 use partisan_proto::{ClusterName, ConfigError};
-use ring::pbkdf2;
 use tokio::sync::oneshot;
 
 use crate::api::Node;
@@ -21,15 +19,6 @@ pub(crate) async fn stretch_all(
 ) -> Option<Vec<StretchedKey>> {
     let all = move || secrets.iter().map(|secret| stretch(secret, &cluster)).collect();
     tokio::task::spawn_blocking(all).await.ok()
-}
-
-fn stretch(secret: &Secret, cluster: &ClusterName) -> StretchedKey {
-    const ROUNDS: NonZeroU32 = NonZeroU32::new(StretchedKey::ROUNDS).unwrap();
-    let salt = StretchedKey::salt(cluster);
-    let mut key = [0; 32];
-    let algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
-    pbkdf2::derive(algorithm, ROUNDS, salt.as_bytes(), secret.0.as_bytes(), &mut key);
-    StretchedKey(key)
 }
 
 /// The new secrets of a running node, with their keys.
@@ -85,18 +74,6 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn keys_depend_on_the_secret_and_the_cluster_and_stay_the_same_in_all_versions() {
-        let of = |secret: &str, cluster: &str| {
-            stretch(&Secret(secret.into()), &cluster.parse().unwrap())
-        };
-        let key = of("a shared secret!", "partisan");
-        assert!(key != of("a shared secret?", "partisan") && key != of("a shared secret!", "shop"));
-        // From Python: hashlib.pbkdf2_hmac("sha256", secret, b"partisan tls 1 partisan", 100000).
-        let hex: String = key.0.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, "b4be57cf5640e799b2f8e31f2aca1824011a89ee3c2d7ac45e3c39056c91df31");
-    }
 
     #[test]
     fn a_runtime_that_has_stopped_gives_no_keys_instead_of_an_empty_list() {

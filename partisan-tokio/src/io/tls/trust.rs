@@ -1,7 +1,9 @@
 //! The authorities that a node trusts, and the certificates that they have revoked.
 
 use partisan_proto::NodeName;
+use partisan_proto::connections::tls::CertificateCheck;
 use partisan_proto::types::TlsError;
+use partisan_proto::wire::Role;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{
     CertificateDer, ServerName, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
@@ -19,6 +21,23 @@ pub(super) struct Trust {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) authorities: Vec<TrustAnchor<'static>>,
     pub(super) lists: Vec<RevocationList>,
+}
+
+impl CertificateCheck for Trust {
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        peer: Option<&NodeName>,
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), TlsError> {
+        let usage = match role {
+            Role::Connector => KeyUsage::client_auth(),
+            Role::Acceptor => KeyUsage::server_auth(),
+        };
+        self.check(certificate, intermediates, peer, usage, now).map(drop)
+    }
 }
 
 impl Trust {

@@ -1,20 +1,10 @@
 //! Translates between the errors of TLS and those of the protocol.
 
-use std::io;
-use std::sync::Arc;
+use alloc::sync::Arc;
 
-use partisan_proto::CloseReason;
-use partisan_proto::types::TlsError;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
 
-/// Why a connection ended with this error.
-pub(crate) fn close_reason(error: &io::Error) -> CloseReason {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(error) => CloseReason::Tls(cause(error)),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => CloseReason::ClosedByPeer,
-        None => CloseReason::Broken,
-    }
-}
+use crate::types::TlsError;
 
 /// The error with which a certificate is refused. It chooses the alert that the peer gets.
 pub(super) fn refusal(error: TlsError) -> Error {
@@ -29,7 +19,8 @@ pub(super) fn refusal(error: TlsError) -> Error {
 }
 
 /// What is wrong in a TLS session.
-fn cause(error: &Error) -> TlsError {
+#[must_use]
+pub fn cause(error: &Error) -> TlsError {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::NoCertificatesPresented => TlsError::NoCertificate,

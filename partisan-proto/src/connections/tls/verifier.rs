@@ -1,24 +1,40 @@
 //! Checks the certificate of one peer in a TLS handshake.
 
-use std::sync::Arc;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt::Debug;
 
-use partisan_proto::NodeName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::KeyUsage;
 
 use super::failure::refusal;
-use super::trust::Trust;
+use crate::types::{NodeName, TlsError};
+use crate::wire::Role;
 
-/// Checks the certificate of one peer. Without an authority every certificate will do, since the
-/// core then asks for the proof of a secret that covers the TLS session.
+/// Decides whether a certificate identifies a peer.
+pub trait CertificateCheck: Debug + Send + Sync {
+    /// Checks the certificate of the side `role`. It must have the name `peer`, if there is one.
+    ///
+    /// # Errors
+    /// Why the certificate is refused. The peer gets the matching alert.
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        peer: Option<&NodeName>,
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), TlsError>;
+}
+
+/// Checks that a peer has the key of its certificate, and asks `check` about the certificate.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    pub(super) trust: Option<Arc<Trust>>,
+    pub(super) check: Option<Arc<dyn CertificateCheck>>,
     /// The name that the peer gives itself in its hello. `None` if certificates may have any name.
     pub(super) peer: Option<NodeName>,
 }
@@ -29,13 +45,12 @@ impl Verifier {
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
-        usage: KeyUsage,
+        role: Role,
     ) -> Result<(), Error> {
-        let Some(trust) = &self.trust else {
+        let Some(check) = &self.check else {
             return Ok(());
         };
-        let end = trust.check(certificate, intermediates, self.peer.as_ref(), usage, now);
-        end.map(drop).map_err(refusal)
+        check.verify(certificate, intermediates, self.peer.as_ref(), role, now).map_err(refusal)
     }
 }
 
@@ -48,7 +63,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate, intermediates, now, KeyUsage::server_auth())?;
+        self.check(certificate, intermediates, now, Role::Acceptor)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -77,7 +92,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn offer_client_auth(&self) -> bool {
-        self.trust.is_some()
+        self.check.is_some()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -90,7 +105,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(certificate, intermediates, now, KeyUsage::client_auth())?;
+        self.check(certificate, intermediates, now, Role::Connector)?;
         Ok(ClientCertVerified::assertion())
     }
 
