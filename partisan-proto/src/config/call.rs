@@ -6,6 +6,8 @@ use super::within;
 use crate::types::ConfigError;
 
 /// Limits for calls. See [`call`](crate::processes::call).
+///
+/// On tokio, the calls of tasks to processes of their own node count against neither limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CallConfig {

@@ -92,11 +92,23 @@ impl QueueGauge {
         self.is_congested
     }
 
+    /// Whether frames with payloads must wait at this load.
+    #[must_use]
+    #[inline]
+    pub const fn is_almost_full(&self, load: usize) -> bool {
+        load >= self.limits.payload_bytes - self.limits.payload_bytes / 8
+    }
+
+    /// Whether frames that have waited are sent at this load.
+    #[must_use]
+    pub const fn is_low(&self, load: usize) -> bool {
+        load <= self.limits.payload_bytes / 2
+    }
+
     /// The load has grown. Returns whether to report [`Event::Congested`](crate::Event::Congested).
     #[inline]
     pub const fn congests(&mut self, load: usize) -> bool {
-        let max = self.limits.payload_bytes;
-        let congests = load >= max - max / 8 && !self.is_congested;
+        let congests = self.is_almost_full(load) && !self.is_congested;
         if congests {
             self.is_congested = true;
         }
@@ -111,7 +123,7 @@ impl QueueGauge {
     /// Whether the queue was congested, and has room again at this load.
     #[must_use]
     pub const fn has_drained(&self, load: usize) -> bool {
-        self.is_congested && load <= self.limits.payload_bytes / 2
+        self.is_congested && self.is_low(load)
     }
 
     /// The load has shrunk. Returns whether to report [`Event::Drained`](crate::Event::Drained).

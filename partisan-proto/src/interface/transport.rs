@@ -20,18 +20,6 @@ pub(crate) trait Transport {
         frame: Frame,
     ) -> Result<ConnectionId, CommandError>;
 
-    /// Sends a frame with a payload on the connection on which a frame of the peer arrived, if it may
-    /// be sent now.
-    fn transmit_back(
-        &mut self,
-        cx: &mut Context<'_>,
-        by: ConnectionId,
-        frame: Frame,
-    ) -> Result<(), CommandError>;
-
-    /// Whether a connection is open.
-    fn is_open(&self, connection: ConnectionId) -> bool;
-
     /// The neighbor through which the membership manager reaches a node, if it knows one.
     fn next_hop(&self, to: NodeId) -> Option<NodeId>;
 

@@ -1,5 +1,6 @@
 //! The node: it owns the parts, passes events to them, and runs each step to its end.
 
+mod calls;
 mod parts;
 pub mod readiness;
 mod services;
@@ -276,7 +277,7 @@ impl Node {
             membership: self.manager.counters(),
             broadcast: self.broadcast.counters(),
             relay: services.map(|parts| parts.relay.counters()).unwrap_or_default(),
-            calls: services.map(|parts| parts.calls.counters()).unwrap_or_default(),
+            calls: services.map(|parts| parts.calls.table.counters()).unwrap_or_default(),
             delivery: services.map(|parts| parts.deliveries.counters()).unwrap_or_default(),
             partitions_refused: services.map_or(0, |parts| parts.partitions.refused()),
             leases_lost: services.map_or(0, |parts| parts.processes.leases_lost()),
@@ -364,19 +365,20 @@ impl Node {
     /// here.
     #[must_use]
     pub fn calls(&self) -> (usize, usize) {
-        self.services.get().map(|parts| parts.calls.counts()).unwrap_or_default()
+        self.services.get().map(|parts| parts.calls.table.counts()).unwrap_or_default()
     }
 
-    /// The lanes on which requests wait for room. A driver that sends messages without the node must
-    /// hold them back there, or they would overtake the requests.
+    /// The lanes on which requests or answers wait for room. A driver that sends messages without the
+    /// node must hold them back there, or they would overtake those that wait.
     pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::ConnectionId> {
-        self.services.get().into_iter().flat_map(|parts| parts.calls.waiting_lanes())
+        let routes = self.services.get().map(|parts| parts.calls.table.blocked_routes());
+        routes.into_iter().flatten().map(|route| route.connection)
     }
 
     /// Whether requests or answers wait for room on their lanes.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
-        self.services.get().is_some_and(|parts| parts.calls.has_unsent())
+        self.lanes_with_waiting_calls().next().is_some()
     }
 
     /// All timers that are set, in the order in which they will fire.
@@ -409,7 +411,7 @@ impl Node {
             partitions.fingerprint(&mut hasher);
             self.broadcast.hash(&mut hasher);
             processes.fingerprint(&mut hasher);
-            calls.fingerprint(&mut hasher);
+            calls.table.fingerprint(&mut hasher);
             deliveries.fingerprint(&mut hasher);
         });
         hasher.finish()

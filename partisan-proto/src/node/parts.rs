@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use super::services::{OptionalParts, Services};
+use super::services::Services;
 use super::transport::NodeTransport;
 use crate::connections::Source;
 use crate::interface::{
@@ -11,6 +11,7 @@ use crate::interface::{
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::processes::Late;
+use crate::processes::call::CallRoute;
 use crate::types::{
     ChannelId, CommandError, ExitReason, Instance, Misbehaviour, NodeId, RequestId, Serial, Ticket,
 };
@@ -73,8 +74,8 @@ impl Parts<'_> {
                 self.broadcast.set_congested(connection, false);
                 if let Some(node) = self.transport.connections.peer_of(connection) {
                     self.drained(cx, node);
-                    if let Some(services) = self.services.get_mut() {
-                        services.calls.drained(cx, &mut self.transport, connection);
+                    if self.services.get().is_some() {
+                        self.calls(cx, |calls| calls.flush());
                     }
                 }
             }
@@ -117,6 +118,7 @@ impl Parts<'_> {
     /// Passes a received frame to the part that handles it.
     fn received(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
         let Source { peer, connection, channel } = source;
+        let route = CallRoute { peer: peer.node, connection };
         let Self { transport, broadcast, services } = self;
         match frame {
             Frame::Control(message) => self.control(cx, peer, message),
@@ -130,12 +132,10 @@ impl Parts<'_> {
                 services.relay(cx).arrived(cx, transport, by, *header, payload);
             }
             Frame::Request { header, payload } => {
-                let OptionalParts { calls, processes, .. } = services.get_or_create(cx);
-                let by = (peer, connection);
-                calls.requested(cx, transport, processes, by, (*header, payload));
+                self.calls(cx, |calls| calls.on_request(route, *header, payload));
             }
             Frame::Reply { header, payload } => {
-                services.calls(cx).replied(cx, transport, connection, *header, payload);
+                self.calls(cx, |calls| calls.on_reply(route, *header, payload));
             }
             Frame::Newest { header, payload } => {
                 services.deliveries(cx).receive_newest(cx, (peer, channel), *header, payload);
@@ -148,7 +148,7 @@ impl Parts<'_> {
                     services.processes(cx).receive_on_lane(cx, peer, monitor, reason);
                 }
                 ProcessMessage::Abandon { birth, request } => {
-                    services.calls(cx).abandoned(peer, birth, request);
+                    self.calls(cx, |calls| calls.on_abandon(peer.node, birth, request));
                 }
                 // After its goodbye a peer has no routes, and its last signals still arrive.
                 signal
@@ -353,9 +353,7 @@ impl Parts<'_> {
                 self.services.deliveries(cx).fire(cx, &mut self.transport, timer);
             }
             Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
-            Timer::Request(request) => {
-                self.services.calls(cx).fire(cx, &mut self.transport, request);
-            }
+            Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }
     }
 
@@ -363,25 +361,19 @@ impl Parts<'_> {
     fn act(&mut self, cx: &mut Context<'_>, process: Serial, act: ProcessAct) {
         match act {
             ProcessAct::Reply { reply_to, result } => {
-                self.services.calls(cx).reply(cx, &mut self.transport, reply_to, result)
+                self.calls(cx, |calls| calls.reply(reply_to, result));
             }
             ProcessAct::ReplyBack { connection, reply_to, result } => {
-                let back = (reply_to, connection);
-                self.services.calls(cx).reply_back(cx, &mut self.transport, back, result);
+                self.calls(cx, |calls| calls.reply_on(Some(connection), reply_to, result));
             }
             ProcessAct::Abandon { number } => {
-                self.services.calls(cx).abandon(
-                    cx,
-                    &mut self.transport,
-                    RequestId { owner: process, number },
-                );
+                self.calls(cx, |calls| calls.abandon(RequestId { owner: process, number }));
             }
             ProcessAct::Call { number, server, payload, timeout, lane } => {
-                let OptionalParts { calls, processes, .. } = self.services.get_or_create(cx);
-                if processes.lives(process) {
+                if self.services.processes(cx).lives(process) {
                     let request = RequestId { owner: process, number };
                     let call = Call { request, server, payload, timeout, lane };
-                    calls.ask(cx, &mut self.transport, processes, call);
+                    self.calls(cx, |calls| calls.call(call, ()));
                 }
             }
             ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx, handler) => {

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::Node;
+use super::calls::NodeCalls;
 use super::transport::NodeTransport;
 use crate::config::Config;
 use crate::interface::{Change, Context};
@@ -11,7 +12,6 @@ use crate::messaging::Partitions;
 use crate::messaging::delivery::{Deliveries, Receivers};
 use crate::messaging::relay::Relay;
 use crate::processes::Processes;
-use crate::processes::call::Calls;
 use crate::types::{Incarnation, Seed};
 
 /// Creates the optional parts together when one of them is first needed. Many nodes never need
@@ -34,7 +34,7 @@ pub(super) struct OptionalParts {
     pub(super) relay: Relay,
     pub(super) partitions: Partitions,
     pub(super) processes: Processes,
-    pub(super) calls: Calls,
+    pub(super) calls: NodeCalls,
     pub(super) deliveries: Deliveries,
 }
 
@@ -119,11 +119,6 @@ impl Services {
     }
 
     /// Creates the parts if necessary.
-    pub(super) fn calls(&mut self, cx: &Context<'_>) -> &mut Calls {
-        &mut self.get_or_create(cx).calls
-    }
-
-    /// Creates the parts if necessary.
     pub(super) fn deliveries(&mut self, cx: &Context<'_>) -> &mut Deliveries {
         &mut self.get_or_create(cx).deliveries
     }
@@ -144,7 +139,7 @@ impl OptionalParts {
             relay: Relay::default(),
             partitions: Partitions::default(),
             processes: Processes::new(birth),
-            calls: Calls::new(birth),
+            calls: NodeCalls::new(birth, config),
             deliveries: Deliveries::new(config),
         }
     }
@@ -159,7 +154,7 @@ impl OptionalParts {
         self.relay.change(cx, transport, change);
         self.partitions.change(cx, change);
         self.processes.change(cx, transport, change);
-        self.calls.change(cx, transport, change);
+        self.change_calls(cx, transport.connections, change);
         self.deliveries.change(cx, transport, change);
     }
 }

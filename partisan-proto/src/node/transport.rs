@@ -32,27 +32,6 @@ impl Transport for NodeTransport<'_> {
         Ok(connection)
     }
 
-    fn is_open(&self, connection: ConnectionId) -> bool {
-        self.connections.peer_of(connection).is_some()
-    }
-
-    fn transmit_back(
-        &mut self,
-        cx: &mut Context<'_>,
-        by: ConnectionId,
-        frame: Frame,
-    ) -> Result<(), CommandError> {
-        let Some(node) = self.connections.peer_of(by) else {
-            return Err(CommandError::NoSuchConnection(by));
-        };
-        cx.routes.fits(node, frame.payload_frame_len())?;
-        if !self.connections.admit_message(by) {
-            return Err(CommandError::QueueFull(node));
-        }
-        cx.send_on(by, frame);
-        Ok(())
-    }
-
     fn next_hop(&self, to: NodeId) -> Option<NodeId> {
         self.manager.next_hop(to)
     }

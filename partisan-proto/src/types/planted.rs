@@ -33,6 +33,8 @@ pub enum Bug {
     PingsForever,
     /// A node forgets a monitor before the watcher has learned that the process ended.
     ForgetsMonitorEarly,
+    /// An answer for a call that has ended is taken for that of another call of its process.
+    LateAnswerEndsNextCall,
     /// The wait between two dials does not grow.
     NoBackOff,
     /// A node sends on a connection whose send queue is full.
@@ -77,8 +79,14 @@ mod switch {
     impl Bug {
         /// Calls `run`. Meanwhile, every node that runs on this thread has the bug.
         pub fn plant<T>(self, run: impl FnOnce() -> T) -> T {
-            let _restore = Restore(PLANTED.replace(Some(self)));
+            let _planted = self.plant_until_dropped();
             run()
+        }
+
+        /// Until the result is dropped, every node that runs on this thread has the bug.
+        #[must_use]
+        pub fn plant_until_dropped(self) -> impl Drop {
+            Restore(PLANTED.replace(Some(self)))
         }
 
         pub(crate) fn is_planted(self) -> bool {

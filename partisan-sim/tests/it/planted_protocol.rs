@@ -157,6 +157,12 @@ fn a_monitor_that_is_forgotten_early_is_found() {
 }
 
 #[test]
+fn a_late_answer_that_ends_another_call_is_found() {
+    let runs = mesh(3, Load::Processes, &[]);
+    find(Bug::LateAnswerEndsNextCall, &runs, ViolationKind::Call, &[]);
+}
+
+#[test]
 fn a_wait_between_dials_that_does_not_grow_is_found() {
     let runs = mesh(3, Load::Traffic, &[Crash]);
     find(Bug::NoBackOff, &runs, ViolationKind::Impatient, &["crash"]);

@@ -55,19 +55,6 @@ impl Transport for TestLanes<'_> {
         Ok(connection)
     }
 
-    fn transmit_back(
-        &mut self,
-        _cx: &mut Context<'_>,
-        by: ConnectionId,
-        _frame: Frame,
-    ) -> Result<(), CommandError> {
-        Err(CommandError::NoSuchConnection(by))
-    }
-
-    fn is_open(&self, _connection: ConnectionId) -> bool {
-        false
-    }
-
     fn spec(&self, _node: NodeId) -> Option<Arc<NodeSpec>> {
         None
     }

@@ -36,19 +36,6 @@ impl Transport for FullLanes {
         Err(CommandError::QueueFull(to))
     }
 
-    fn transmit_back(
-        &mut self,
-        _: &mut Context<'_>,
-        by: ConnectionId,
-        _: Frame,
-    ) -> Result<(), CommandError> {
-        Err(CommandError::NoSuchConnection(by))
-    }
-
-    fn is_open(&self, _: ConnectionId) -> bool {
-        true
-    }
-
     fn next_hop(&self, _: NodeId) -> Option<NodeId> {
         None
     }

@@ -1,6 +1,7 @@
 //! Calls between several nodes: each has exactly one outcome.
 
 mod random;
+mod table;
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,11 +9,11 @@ use alloc::vec::Vec;
 use super::*;
 use crate::config::Config;
 use crate::connections::tests::net::Net;
-use crate::interface::{Event, ProcessAct, Server};
+use crate::interface::{Event, ProcessAct, Servant, Server, Signal, Timer};
 use crate::processes::tests::{
     WIDE, act, assert_clean, cluster, cluster_with, end, name, pid, why,
 };
-use crate::types::{Duration, ExitReason, Incarnation, Serial, Target};
+use crate::types::{ExitReason, Incarnation, ProcessId, Target};
 
 const SECOND: Duration = Duration::from_secs(1);
 

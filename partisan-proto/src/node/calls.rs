@@ -1,0 +1,151 @@
+//! Applies the rules of calls within one step of a node: frames, requests and outcomes become
+//! actions, and the first deadline becomes a timer.
+
+use core::ops::DerefMut;
+
+use bytes::Bytes;
+
+use super::parts::Parts;
+use super::services::OptionalParts;
+use crate::config::Config;
+use crate::connections::Connections;
+use crate::interface::{Action, Change, Context, Lane, Request, Signal, Timer};
+use crate::processes::Processes;
+use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
+use crate::types::{
+    CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant, NodeId,
+    ReplyTo, RequestId, Serial,
+};
+use crate::wire::{Frame, ServerAt};
+
+/// The calls of a node. A caller needs no handle, since the address of its call names its process.
+#[derive(Debug)]
+pub(super) struct NodeCalls {
+    pub(super) table: CallTable<()>,
+    /// The incarnation that the node was started in.
+    birth: Incarnation,
+    /// The call with the first deadline, for which a timer is set.
+    timer: Option<(Instant, RequestId)>,
+}
+
+/// The node during one step, as the rules of calls see it.
+pub(super) struct Step<'a, 'b> {
+    cx: &'a mut Context<'b>,
+    connections: &'a mut Connections,
+    processes: &'a Processes,
+    calls: &'a mut NodeCalls,
+}
+
+impl NodeCalls {
+    pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
+        Self { table: CallTable::new(config.calls.clone()), birth, timer: None }
+    }
+}
+
+impl Parts<'_> {
+    /// Applies a rule of calls.
+    pub(super) fn calls(
+        &mut self,
+        cx: &mut Context<'_>,
+        rule: impl FnOnce(&mut Calls<Step<'_, '_>>),
+    ) {
+        self.services.get_or_create(cx).apply_to_calls(cx, self.transport.connections, rule);
+    }
+}
+
+impl OptionalParts {
+    /// Passes a change to the calls.
+    pub(super) fn change_calls(
+        &mut self,
+        cx: &mut Context<'_>,
+        connections: &mut Connections,
+        change: &Change,
+    ) {
+        self.apply_to_calls(cx, connections, |calls| {
+            match change {
+                Change::ProcessEnded { process, reason } => {
+                    return calls.on_process_ended(*process, reason);
+                }
+                Change::LaneClosed { connection, .. } => {
+                    calls.on_closed(|route| route.connection == *connection);
+                }
+                // When a session ends, there is no `LaneClosed` for each of its connections.
+                Change::PeerDown { instance, .. } => {
+                    calls.on_closed(|route| route.peer == instance.node);
+                }
+                Change::Partitioned => {}
+                _ => return,
+            }
+            calls.flush();
+        });
+    }
+
+    /// Applies a rule of calls, and then sets the timer for the first deadline.
+    pub(super) fn apply_to_calls(
+        &mut self,
+        cx: &mut Context<'_>,
+        connections: &mut Connections,
+        rule: impl FnOnce(&mut Calls<Step<'_, '_>>),
+    ) {
+        let Self { processes, calls, .. } = self;
+        rule(&mut Calls(Step { cx, connections, processes, calls }));
+        let first = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
+        if first == calls.timer {
+            return;
+        }
+        if let Some((_, request)) = core::mem::replace(&mut calls.timer, first) {
+            cx.timers.cancel(Timer::Request(request));
+        }
+        if let Some((at, request)) = first {
+            cx.timers.set(Timer::Request(request), at);
+        }
+    }
+}
+
+impl CallDriver for Step<'_, '_> {
+    type Caller = ();
+
+    fn instance(&self) -> Instance {
+        Instance { incarnation: self.calls.birth, ..self.cx.me.instance }
+    }
+
+    fn now(&self) -> Instant {
+        self.cx.now
+    }
+
+    fn table(&mut self) -> impl DerefMut<Target = CallTable<()>> {
+        &mut self.calls.table
+    }
+
+    fn find(&mut self, address: &ServerAt) -> Option<Serial> {
+        self.processes.find(address)
+    }
+
+    fn serve(&mut self, request: Request) -> Result<(), Failure> {
+        self.cx.act(Action::Serve(request));
+        Ok(())
+    }
+
+    fn complete(&mut self, (): (), call: ReplyTo, result: Result<Bytes, CallError>) {
+        let RequestId { owner: process, number } = call.request;
+        self.cx.act(Action::Signal { process, signal: Signal::Answer { number, result } });
+    }
+
+    fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
+        let load = |connection| self.connections.load(connection);
+        self.cx.routes.lane(to, lane.channel, lane.key, bytes, load)
+    }
+
+    fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
+        let CallRoute { peer, connection } = route;
+        if self.connections.peer_of(connection) != Some(peer) {
+            return Err(CommandError::NoSuchConnection(connection));
+        }
+        self.cx.routes.fits(peer, frame.payload_frame_len())?;
+        if !self.connections.admit_message(connection) {
+            return Err(CommandError::QueueFull(peer));
+        }
+        self.cx.send_on(connection, frame);
+        Ok(())
+    }
+}

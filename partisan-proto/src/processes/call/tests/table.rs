@@ -1,0 +1,218 @@
+//! The table as a driver with several threads uses it: what a `Node` cannot show.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::super::*;
+use super::{SECOND, bytes};
+use crate::config::CallConfig;
+use crate::interface::{Call, Servant, Server};
+use crate::types::{ExitReason, Incarnation, ProcessId, RequestId};
+use crate::wire::{ProcessAt, ProcessMessage, RequestHeader};
+
+const ME: NodeId = NodeId::from_u64(1);
+const BIRTH: Incarnation = Incarnation(1);
+const CALLER: Serial = Serial(1);
+const SERVER: Serial = Serial(2);
+
+/// A driver that records what the rules do. Its callers are numbers; odd ones outlive their process.
+struct Recorder {
+    table: CallTable<u64>,
+    now: Instant,
+    is_full: bool,
+    /// Another thread abandons this call while its request is being sent.
+    racing: Option<u64>,
+    sent: Vec<(&'static str, u64)>,
+    outcomes: Vec<(u64, Result<Bytes, CallError>)>,
+}
+
+impl CallDriver for &mut Recorder {
+    type Caller = u64;
+
+    fn instance(&self) -> Instance {
+        Instance { node: ME, incarnation: BIRTH }
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn table(&mut self) -> impl DerefMut<Target = CallTable<u64>> {
+        &mut self.table
+    }
+
+    fn find(&mut self, _: &ServerAt) -> Option<Serial> {
+        Some(SERVER)
+    }
+
+    fn serve(&mut self, _: Request) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Bytes, CallError>) {
+        self.outcomes.push((caller, outcome));
+    }
+
+    fn ends_with_process(caller: &u64) -> bool {
+        caller.is_multiple_of(2)
+    }
+
+    fn lane(&self, to: NodeId, _: Lane, _: usize) -> Result<ConnectionId, CommandError> {
+        Ok(route(to.as_u64()).connection)
+    }
+
+    fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
+        if self.is_full {
+            return Err(CommandError::QueueFull(route.peer));
+        }
+        if let Some(number) = self.racing.take() {
+            Calls(&mut **self).abandon(id(number));
+        }
+        self.sent.push(match frame {
+            Frame::Request { header, .. } => ("request", header.request.number),
+            Frame::Reply { header, .. } => ("reply", header.request.number),
+            Frame::Signal(signal) => match *signal {
+                ProcessMessage::Abandon { request, .. } => ("abandon", request.number),
+                other => panic!("{other:?}"),
+            },
+            other => panic!("{other:?}"),
+        });
+        Ok(())
+    }
+}
+
+impl Recorder {
+    fn new(limits: CallConfig) -> Self {
+        let (table, now) = (CallTable::new(limits), Instant::ZERO);
+        Self { table, now, is_full: false, racing: None, sent: Vec::new(), outcomes: Vec::new() }
+    }
+
+    fn call_peer(&mut self, number: u64) {
+        let server = Server::from(ProcessId { node: route(2).peer, birth: BIRTH, serial: SERVER });
+        let (payload, lane) = (Bytes::new(), Lane::default());
+        Calls(self)
+            .call(Call { request: id(number), server, payload, timeout: None, lane }, number);
+    }
+
+    fn call_local(&mut self, number: u64, deadline: Option<Deadline>) {
+        let servant = Servant::Process(SERVER);
+        Calls(self).call_local(id(number), servant, Bytes::new(), deadline, number);
+    }
+
+    fn receive(&mut self, peer: u64, number: u64) -> ReplyTo {
+        let (request, to) = (id(number), ProcessAt { birth: BIRTH, serial: SERVER });
+        let header = RequestHeader { birth: BIRTH, request, to: ServerAt::Process(to) };
+        Calls(self).on_request(route(peer), header, Bytes::new());
+        ReplyTo { node: route(peer).peer, birth: BIRTH, request }
+    }
+
+    fn pass_to(&mut self, seconds: u64) {
+        self.now = Instant::from_secs(seconds);
+        Calls(&mut *self).on_timer();
+        self.table.next_deadline(self.now);
+    }
+}
+
+fn id(number: u64) -> RequestId {
+    RequestId { owner: CALLER, number }
+}
+
+fn route(peer: u64) -> CallRoute {
+    CallRoute { peer: NodeId::from_u64(peer), connection: ConnectionId::accepted(peer) }
+}
+
+#[test]
+fn a_withdrawal_follows_a_request_whose_call_ends_while_it_is_sent() {
+    for has_waited in [false, true] {
+        let mut driver = Recorder::new(CallConfig::default());
+        (driver.is_full, driver.racing) = (has_waited, Some(1));
+        driver.call_peer(1);
+        driver.is_full = false;
+        Calls(&mut driver).flush();
+        assert!(driver.sent.ends_with(&[("request", 1), ("abandon", 1)]), "{:?}", driver.sent);
+        assert_eq!((driver.table.counts(), driver.table.blocked_routes().count()), ((0, 0), 0));
+    }
+}
+
+#[test]
+fn no_frame_overtakes_one_that_waits_although_there_is_room_again() {
+    let mut driver = Recorder::new(CallConfig::default());
+    let reply_to = driver.receive(2, 7);
+    driver.call_peer(1);
+    driver.is_full = true;
+    driver.call_peer(2);
+    driver.is_full = false;
+    Calls(&mut driver).reply(reply_to, Ok(Bytes::new()));
+    Calls(&mut driver).abandon(id(1));
+    driver.call_peer(3);
+    assert_eq!(driver.sent, [("request", 1)]);
+    Calls(&mut driver).flush();
+    assert_eq!(driver.sent[1..], [("request", 2), ("reply", 7), ("abandon", 1), ("request", 3)]);
+}
+
+#[test]
+fn each_peer_has_its_own_limit_and_a_repeated_request_takes_no_part_of_it() {
+    let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
+    for (peer, number) in [(2, 1), (2, 1), (2, 2), (2, 2), (3, 1), (2, 3)] {
+        driver.receive(peer, number);
+    }
+    assert_eq!(driver.sent, [("reply", 3)]);
+    let counters = driver.table.counters();
+    assert_eq!((driver.table.counts(), counters.served, counters.overloaded), ((0, 3), 3, 1));
+}
+
+#[test]
+fn answers_that_wait_for_one_connection_are_limited() {
+    let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
+    driver.is_full = true;
+    for number in 1..=3 {
+        let reply_to = driver.receive(2, number);
+        Calls(&mut driver).reply(reply_to, Ok(Bytes::new()));
+    }
+    driver.is_full = false;
+    Calls(&mut driver).flush();
+    assert_eq!(driver.sent, [("reply", 1), ("reply", 2)]);
+    assert_eq!(driver.table.counters().unsent, 1);
+}
+
+#[test]
+fn a_relative_deadline_counts_from_the_next_timer_and_only_from_that() {
+    let mut driver = Recorder::new(CallConfig::default());
+    driver.call_local(1, Some(Deadline::After(5 * SECOND)));
+    driver.call_local(2, Some(Deadline::At(Instant::from_secs(3))));
+    [1, 2, 5].into_iter().for_each(|seconds| driver.pass_to(seconds));
+    assert_eq!(driver.outcomes, [(2, Err(CallError::Timeout))]);
+    driver.pass_to(6);
+    assert_eq!(driver.outcomes[1..], [(1, Err(CallError::Timeout))]);
+    assert_eq!(driver.table.next_deadline(driver.now), None);
+}
+
+#[test]
+fn the_call_of_a_caller_that_outlives_its_process_goes_on() {
+    let mut driver = Recorder::new(CallConfig::default());
+    [1, 2].into_iter().for_each(|number| driver.call_peer(number));
+    Calls(&mut driver).on_process_ended(CALLER, &ExitReason::Normal);
+    assert_eq!((&driver.sent[2..], driver.table.counts()), (&[("abandon", 2)][..], (1, 0)));
+}
+
+#[test]
+fn calls_are_found_however_many_came_and_went_after_them() {
+    // Few calls stay, and so remain in the hash table; or most, and so leave it.
+    for stays in [|number: u64| number % 100 == 0, |number: u64| number % 100 != 0] {
+        let mut driver = Recorder::new(CallConfig::default());
+        for number in 0..3_000 {
+            driver.call_local(number, None);
+            if !stays(number) {
+                let reply_to = ReplyTo { node: ME, birth: BIRTH, request: id(number) };
+                Calls(&mut driver).reply(reply_to, Ok(bytes("done")));
+            }
+        }
+        let open: Vec<u64> = (0..3_000).filter(|number| stays(*number)).collect();
+        open.iter().for_each(|number| driver.call_local(*number, None));
+        assert_eq!(driver.table.counts(), (open.len(), open.len()), "none was added twice");
+        driver.outcomes = vec![];
+        Calls(&mut driver).on_process_ended(SERVER, &ExitReason::Killed);
+        assert!(driver.outcomes.iter().map(|(caller, _)| caller).eq(&open));
+        assert_eq!(driver.table.counts(), (0, 0));
+    }
+}
