@@ -51,8 +51,8 @@
 //! messages of one read directly into their mailboxes. On each side all messages pass through one
 //! function, in which interposers see them (module `interception`).
 //!
-//! Everything else that processes do, such as calls, monitors and links, passes through the event
-//! loop, in one order: see [`process`].
+//! Calls of tasks and all answers take the same way. Monitors, links and the calls of actors pass
+//! through the event loop, in one order: see [`process`].
 //!
 //! [`DriverConfig`] bounds every queue. When the queue of a connection is full, `send` waits and
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection

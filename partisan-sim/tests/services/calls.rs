@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{Failure, ReplyTo, write_whole};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::services::{Simulation, Sweep};
@@ -60,7 +61,7 @@ async fn ask(node: Node, server: ProcessId, first: u64) -> usize {
         let limit = CallOptions::from(Duration::from_millis(200 + number % 5 * 400));
         match node.call::<_, u64>(server, &number, limit).await {
             Ok(answer) => {
-                assert_eq!(answer, number);
+                assert_eq!(answer, number, "the answer to another call");
                 answered += 1;
             }
             Err(RequestError::Call(
@@ -107,4 +108,15 @@ fn calls_between_nodes_have_one_outcome_and_leave_nothing() {
     Sweep::new(0..10).run(calls);
     // Each seed runs twice, with 1,200 calls, of which a quarter gets no answer.
     assert!(ANSWERED.load(Relaxed) > 2 * 10 * 300, "{ANSWERED:?}");
+}
+
+#[test]
+fn a_late_answer_that_ends_another_call_is_found() {
+    let calls = async |simulation: Simulation| {
+        let _planted = Bug::LateAnswerEndsNextCall.plant_until_dropped();
+        call_each_other(&cluster(&simulation, 3).await?).await.map(drop)
+    };
+    let failure = Sweep::new(0..10).first_failure(calls).expect("a seed shows the bug");
+    assert!(failure.explanation.contains("the answer to another call"), "{failure}");
+    println!("found after {} seeds", failure.seed + 1);
 }

@@ -19,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use crate::api::Node;
+use crate::driver::calls::{Ended, is_call_event};
 use crate::driver::connections::{Connection, Driver};
 use crate::driver::loop_events::Handled;
 use crate::driver::message_tickets::{Asker, MessageTickets};
@@ -131,7 +132,7 @@ pub(crate) struct EventLoop {
     pub(crate) out: Outbox,
     /// The time for everything that happens in one turn. Reading the clock for each event would take a
     /// noticeable part of its time.
-    now: Instant,
+    pub(crate) now: Instant,
     pub(crate) shared: Arc<Shared>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) connections: BTreeMap<ConnectionId, Arc<Connection>>,
@@ -164,8 +165,8 @@ pub(crate) struct EventLoop {
     pub(crate) feedback: Vec<Event>,
     /// What the operations and the payloads of this turn hold until it ends.
     pub(crate) held: Vec<Held>,
-    /// The connections for which requests wait in the core.
-    lanes_with_calls: Vec<Arc<Connection>>,
+    /// What has ended and may still have calls.
+    pub(crate) ended: Vec<Ended>,
 }
 
 impl EventLoop {
@@ -205,7 +206,7 @@ impl EventLoop {
             members_moved: true,
             feedback: Vec::new(),
             held: Vec::new(),
-            lanes_with_calls: Vec::new(),
+            ended: Vec::new(),
         }
     }
 
@@ -275,18 +276,13 @@ impl EventLoop {
         }
     }
 
-    /// Ends the wait of senders for an inbox that the application never opens, and of callers for answers
-    /// that come too late.
+    /// Ends the wait of senders for an inbox that the application never opens.
     fn watch_mailboxes(&mut self) {
         let mailboxes = Arc::clone(&self.shared.mailboxes);
         self.helpers.spawn(async move {
             tokio::time::sleep(INBOX_PATIENCE).await;
             mailboxes.abandon_inbox();
         });
-        let flow = Arc::clone(self.shared.mailboxes.flow());
-        self.helpers.spawn(async move { flow.time_limits.keep().await });
-        let calls = Arc::clone(self.shared.operations.open_calls());
-        self.helpers.spawn(async move { calls.keep_time().await });
     }
 
     /// A new handle of this node, or `None` when there is no other handle left.
@@ -302,7 +298,11 @@ impl EventLoop {
 
     fn wake_at(&self) -> Option<tokio::time::Instant> {
         let core = self.out.wake_at.map(|(at, _)| at);
-        let at = core.into_iter().chain(self.processes.stops_at()).min()?;
+        let at = core
+            .into_iter()
+            .chain(self.processes.stops_at())
+            .chain(self.shared.calls.wake_at())
+            .min()?;
         self.shared.started.checked_add(at.since(Instant::ZERO))
     }
 
@@ -330,29 +330,12 @@ impl EventLoop {
             self.feed(Event::Wake);
         }
         self.settle();
+        self.continue_calls();
         self.continue_stop();
-        self.mark_waiting_calls();
         self.processes.pass_barriers();
         self.held.clear();
         handled.tell();
         false
-    }
-
-    /// Shows the senders for which connections requests wait, so that no message overtakes them.
-    fn mark_waiting_calls(&mut self) {
-        let marked = self.lanes_with_calls.iter().map(|lane| lane.id);
-        if self.core.lanes_with_waiting_calls().eq(marked) {
-            return;
-        }
-        let lanes = self.core.lanes_with_waiting_calls();
-        let lanes: Vec<_> = lanes.filter_map(|id| self.connections.get(&id).cloned()).collect();
-        lanes.iter().for_each(|lane| lane.queue.set_calls_waiting(true));
-        for lane in std::mem::replace(&mut self.lanes_with_calls, lanes) {
-            if !self.lanes_with_calls.iter().any(|other| other.id == lane.id) {
-                lane.queue.set_calls_waiting(false);
-                self.shared.version.send_modify(|version| *version += 1);
-            }
-        }
     }
 
     /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
@@ -362,9 +345,9 @@ impl EventLoop {
             Request::Abort => return true,
             Request::Command(Command::Stop, reply) => self.stop(reply),
             Request::Command(command, reply) => self.command(command, reply),
-            Request::Calls(reply) => drop(reply.send(self.calls())),
+            Request::Calls(reply) => drop(reply.send(self.shared.calls.counts())),
             Request::Status(peers, reply) => {
-                let (calls, readiness) = (self.calls(), self.shared.readiness.lock());
+                let (calls, readiness) = (self.shared.calls.counts(), self.shared.readiness.lock());
                 drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
             Request::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
@@ -387,12 +370,13 @@ impl EventLoop {
     }
 
     /// Performs all actions, and those that follow from performing them.
-    fn perform_all(&mut self) {
+    pub(crate) fn perform_all(&mut self) {
         loop {
             self.members_moved |= self.out.actions.iter().any(|action| self.moves_members(action));
             // Routes first: a receiver of an action must find the connections that it refers to.
             self.publish();
             self.perform();
+            self.end_calls();
             // Gates last: subscribers learn that a node is up before its first message is
             // delivered.
             self.establish();
@@ -405,7 +389,12 @@ impl EventLoop {
         }
     }
 
-    pub(crate) fn feed(&mut self, event: Event) {
+    /// Passes an event to the core, unless it belongs to a call.
+    pub(crate) fn feed(&mut self, mut event: Event) {
+        if is_call_event(&event) {
+            let Some(for_core) = self.on_call_event(event) else { return };
+            event = for_core;
+        }
         self.core.handle(self.now, event, &mut self.out);
     }
 
@@ -441,7 +430,7 @@ impl EventLoop {
         for connection in self.connections.values() {
             connection.end(true);
         }
-        self.shared.operations.open_calls().close();
+        self.shared.calls.clear();
         let tasks = &mut self.tasks;
         let all = async { while tasks.join_next().await.is_some() {} };
         let grace = self.driver.config.shutdown_grace;
@@ -468,6 +457,7 @@ impl EventLoop {
         self.helpers.shutdown().await;
         self.tasks.shutdown().await;
         self.processes.close();
+        self.shared.calls.clear();
         let grace = self.driver.config.shutdown_grace;
         tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
     }
@@ -480,9 +470,9 @@ impl Drop for EventLoop {
         for connection in self.connections.values() {
             connection.end(false);
         }
-        self.shared.operations.open_calls().close();
         self.publish_disconnected();
         self.processes.close();
+        self.shared.calls.clear();
         self.shared.intake.close();
         self.shared.functions.close();
         self.shared.interception.close();

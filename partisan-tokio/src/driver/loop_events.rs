@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use partisan_proto::wire::{Decoded, Frame, Frames};
+use partisan_proto::wire::{Decoded, Frames};
 use partisan_proto::{CloseReason, ConnectionId, Event};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
 use super::event_loop::{EventLoop, LoopEvent};
 use super::start::random_seed;
-use crate::driver::calls::is_direct;
+use crate::driver::calls::Ended;
 use crate::driver::connections::{Connection, serve};
 use crate::driver::processes::Held;
 use crate::io::network::stream::Stream;
@@ -53,7 +53,7 @@ impl EventLoop {
                 let id = connection.id;
                 handled.add(connection, 1);
                 if self.connections.contains_key(&id) {
-                    self.take_frame(id, frame);
+                    self.feed(Event::Received { connection: id, frame });
                 }
             }
             LoopEvent::Reliable { connection, run, room } => {
@@ -66,7 +66,7 @@ impl EventLoop {
             }
             LoopEvent::Closed { connection, reason } => {
                 if self.forget(connection).is_some() {
-                    self.shared.operations.open_calls().lost(connection);
+                    self.ended.push(Ended::Connection(connection));
                     self.feed(Event::Closed { connection, reason });
                 }
             }
@@ -78,24 +78,6 @@ impl EventLoop {
                 // Broadcasts wait for room on any lane.
                 self.shared.version.send_modify(|version| *version += 1);
             }
-        }
-    }
-
-    /// Passes a frame to the core. Frames of calls that the core does not know come here when they could have
-    /// overtaken a signal.
-    fn take_frame(&mut self, connection: ConnectionId, frame: Frame) {
-        let lane = self.connections.get(&connection).and_then(|connection| connection.lane());
-        match (frame, lane) {
-            (Frame::Signal(message), Some(lane)) if self.driver.abandoned(lane.peer, &message) => {
-                self.feed(Event::Heard { connection });
-            }
-            (Frame::Reply { header, payload }, Some(_)) if is_direct(header.request) => {
-                // The signals that came before it arrive first.
-                self.settle();
-                self.driver.answered(connection, *header, payload);
-                self.feed(Event::Heard { connection });
-            }
-            (frame, _) => self.feed(Event::Received { connection, frame }),
         }
     }
 

@@ -8,6 +8,7 @@ use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notific
 use tracing::Instrument;
 
 use crate::api::events::NodeEvent;
+use crate::driver::calls::Ended;
 use crate::driver::connections::{Congestion, Lane, Outgoing, PutError, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::message_tickets::Asker;
@@ -105,8 +106,7 @@ impl EventLoop {
         if let Some(connection) = self.forget(id) {
             tracing::debug!(connection = ?id, %reason, "closed");
             connection.end(flush);
-            // After the end, so that no call is sent there any more.
-            self.shared.operations.open_calls().lost(id);
+            self.ended.push(Ended::Connection(id));
         }
     }
 

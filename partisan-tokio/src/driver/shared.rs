@@ -17,9 +17,9 @@ use tokio::sync::broadcast;
 use crate::api::events::{EventStream, NodeEvent};
 use crate::api::tags::Tags;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
+use crate::driver::calls::CallTables;
 use crate::driver::connections::Connection;
 use crate::driver::messaging::interception::Interception;
-use crate::driver::messaging::mailbox::CallCounts;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
 use crate::driver::processes::{OperationSender, ProcessState};
@@ -179,6 +179,7 @@ pub(crate) struct Shared {
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) answerers: Arc<Answerers>,
     pub(crate) operations: OperationSender,
+    pub(crate) calls: CallTables,
     pub(crate) intake: Intake,
     /// The process on whose behalf handles make calls and set monitors.
     pub(crate) own: Arc<ProcessState>,
@@ -271,13 +272,7 @@ impl Shared {
     pub(crate) fn counters(&self) -> NodeCounters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut protocol = *self.protocol_counters.lock();
-        let CallCounts { asked, served, overloaded, timeouts } = self.mailboxes.calls().1;
-        let between_nodes = self.operations.open_calls().counts();
-        protocol.calls.asked += asked + read(&between_nodes.asked);
-        protocol.calls.served += served + read(&between_nodes.functions);
-        protocol.calls.overloaded += overloaded + read(&between_nodes.refused);
-        protocol.calls.timeouts += timeouts + read(&between_nodes.timeouts);
-        protocol.calls.late += read(&between_nodes.late);
+        protocol.calls = self.calls.counters();
         NodeCounters {
             protocol,
             accept_errors: read(&self.counters.accept_errors),

@@ -24,6 +24,7 @@ use crate::api::events::{EventStream, NodeEvent};
 use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
+use crate::driver::calls::CallTables;
 use crate::driver::connections::{Driver, MAX_IN_RUNS};
 use crate::driver::event_loop::{EventLoop, Store};
 use crate::driver::messaging::interception::Interception;
@@ -219,8 +220,7 @@ fn run(
     let (requests, requests_received) = mpsc::channel(REQUEST_QUEUE);
     let (tell, told_by_processes) = mpsc::unbounded_channel();
     let loop_room = Arc::new(Semaphore::new(limits.loop_bytes));
-    let operations =
-        OperationSender::new(tell, Arc::clone(&loop_room), limits.loop_bytes, config.calls.clone());
+    let operations = OperationSender::new(tell, Arc::clone(&loop_room), limits.loop_bytes);
     let told = broadcast::Sender::new(limits.event_queue);
     let counters = DriverCounters::default();
     let store = state.map(|(file, claim)| keep(file, claim, &counters, &told));
@@ -228,6 +228,7 @@ fn run(
     let shared =
         Arc::new(share(config, &limits, &core, recovered, readiness, counters, told, operations));
     let driver = Arc::new(Driver {
+        shared: Arc::clone(&shared),
         max_frame: shared.config.connections.max_frame,
         mailboxes: Arc::clone(&shared.mailboxes),
         subscriptions: Arc::clone(&shared.subscriptions),
@@ -301,6 +302,7 @@ fn share(
         stopped: watch::Sender::new(false),
         is_over: AtomicBool::new(false),
         is_stopping: AtomicBool::new(false),
+        calls: CallTables::new(config.calls.clone()),
         intake: Intake::new(),
         mailboxes: Arc::new(Mailboxes::new(limits, birth)),
         subscriptions: Arc::new(Subscriptions::new(limits)),

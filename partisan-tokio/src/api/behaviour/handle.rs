@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +18,11 @@ use serde::de::DeserializeOwned;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{CallOptions, RequestError, RequestHandle, decoded, log_unsent_cast};
+use crate::api::calls::{
+    CallOptions, RequestError, RequestHandle, answer_of, decoded, log_unsent_cast,
+};
 use crate::api::sending::SendOptions;
-use crate::driver::calls::OpenRequest;
+use crate::driver::calls::PendingCall;
 use crate::driver::connections;
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::types::error::SendError;
@@ -106,28 +107,20 @@ impl<P: Protocol> ServerHandle<P> {
     ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let options = options.into();
-        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        match self.call_here(waker, payload, options.timeout) {
-            Ok(mut request) => decoded(request.answer().await?),
-            // On the heap, so that local calls do not copy it with their futures.
-            Err(payload) => Box::pin(self.ask(payload, options)).await?.answer().await,
+        let own = &self.node.shared.own;
+        if let Some(mailbox) = self.mailbox()
+            && let Some(server) = mailbox.owner
+            && !self.node.is_behind()
+            && !own.is_gone()
+        {
+            // Borrowed, so that callers on different threads change no common reference count.
+            let (driver, server) = (Cow::Borrowed(&self.node.driver), (server, &*mailbox));
+            let mut call =
+                PendingCall::local(driver, own.id.serial, server, payload, options.timeout);
+            return decoded(answer_of(poll_fn(|cx| call.poll(cx)).await)?);
         }
-    }
-
-    /// Makes a call to a process of this node. Returns the request if it must take another way.
-    #[inline]
-    fn call_here(
-        &self,
-        waker: Waker,
-        call: Bytes,
-        timeout: Option<Duration>,
-    ) -> Result<OpenRequest, Bytes> {
-        match self.mailbox() {
-            Some(mailbox) if !self.node.is_behind() => {
-                self.node.call_here((&self.node.shared.own, Some(waker)), &mailbox, call, timeout)
-            }
-            _ => Err(call),
-        }
+        // On the heap, so that local calls do not copy it with their futures.
+        Box::pin(self.ask(payload, options)).await?.answer().await
     }
 
     /// Sends a call. The answer can be awaited later (`gen_server:send_request/2`).

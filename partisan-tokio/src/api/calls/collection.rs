@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+
+use tokio::task::coop;
 
 use super::{RequestError, RequestHandle};
 use crate::types::sync::Mutex;
@@ -110,6 +113,7 @@ impl<L, R> RequestCollection<L, R> {
     /// Waits for the next outcome. Returns it with the label of its request, which is removed from
     /// the collection. `None` if the collection is empty. Cancel safe: no outcome is lost.
     pub async fn next(&mut self) -> Option<(L, Result<R, RequestError>)> {
+        coop::consume_budget().await;
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
@@ -131,7 +135,9 @@ impl<L, R> RequestCollection<L, R> {
                 return Poll::Pending;
             };
             let Some(entry) = self.requests.get_mut(&number) else { continue };
-            let polled = entry.request.poll_outcome(&mut Context::from_waker(&entry.waker));
+            // Without a budget, tokio would say that an answer is not ready, and wake at once.
+            let polled = pin!(coop::unconstrained(entry.request.outcome()))
+                .poll(&mut Context::from_waker(&entry.waker));
             if let Poll::Ready(outcome) = polled {
                 let label = self.requests.remove(&number).map(|entry| entry.label);
                 return Poll::Ready(label.map(|label| (label, outcome)));

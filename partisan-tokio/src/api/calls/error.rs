@@ -4,6 +4,8 @@ use partisan_proto::types::{CallError, Failure, NameError, NotWritten};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use crate::driver::processes::{Gone, Stopped};
+
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -32,6 +34,21 @@ pub enum RequestError {
     /// The name of the function or process is not valid.
     #[error(transparent)]
     Name(#[from] NameError),
+}
+
+impl From<Gone> for RequestError {
+    fn from(gone: Gone) -> Self {
+        match gone {
+            Gone::Ended(_) => Self::Ended,
+            Gone::Stopped => Self::Stopped,
+        }
+    }
+}
+
+impl From<Stopped> for RequestError {
+    fn from(Stopped: Stopped) -> Self {
+        Self::Stopped
+    }
 }
 
 impl RequestError {

@@ -10,7 +10,7 @@ pub use collection::{RequestCollection, RequestKey};
 pub use error::RequestError;
 pub use request::RequestHandle;
 
-pub(crate) use request::{as_bytes, decoded};
+pub(crate) use request::{answer_of, as_bytes, decoded};
 
 use std::time::Duration;
 

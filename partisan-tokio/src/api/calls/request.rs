@@ -1,91 +1,30 @@
 //! Requests in progress.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::interface::Server;
-use partisan_proto::types::{CallError, write_whole};
-use partisan_proto::{ProcessAct, Signal};
+use partisan_proto::interface::{Call, Server};
+use partisan_proto::types::{CallError, RequestId, write_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::{CallOptions, RequestError};
 use crate::api::Node;
-use crate::driver::calls::local::OpenRequest;
+use crate::driver::calls::{Outcome, PendingCall};
 use crate::driver::messaging::mailbox::MailboxQueue;
-use crate::driver::processes::{Gone, ProcessState, Stopped};
+use crate::driver::processes::ProcessState;
 
 /// A request in progress. Dropping it cancels the request, if it is not answered yet. A late answer
 /// is never mistaken for the answer to another request.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the request"]
 pub struct RequestHandle<R> {
-    phase: Phase,
+    call: PendingCall<'static>,
     read: fn(Bytes) -> Result<R, RequestError>,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// The request went straight to its server, or to the server's node.
-    Open(OpenRequest),
-    Asked(Box<Asked>),
-    Over,
-}
-
-/// A request that the event loop has. Dropping it gives the request up.
-#[derive(Debug)]
-struct Asked {
-    node: Node,
-    caller: Arc<ProcessState>,
-    number: u64,
-    answer: oneshot::Receiver<Signal>,
-    /// Whether the caller still wants the answer and does not have it.
-    open: bool,
-}
-
-impl Asked {
-    /// Passes a request to the event loop, in order with what the sender does next.
-    async fn new(
-        (node, caller): (&Node, &Arc<ProcessState>),
-        server: Server,
-        payload: Bytes,
-        CallOptions { timeout, lane }: CallOptions,
-    ) -> Result<Box<Self>, RequestError> {
-        let room = node.shared.operations.room(payload.len()).await;
-        let number = caller.number();
-        let answer = caller.expect_here(number)?;
-        // A timeout beyond the range of the clock means no time limit.
-        let timeout = timeout.filter(|timeout| Instant::now().checked_add(*timeout).is_some());
-        let act = ProcessAct::Call { number, server, payload, timeout, lane };
-        let sent = room.act(node.order.sender(), caller.id.serial, act);
-        sent.map_err(|Stopped| RequestError::Stopped)?;
-        let (node, caller) = (node.clone(), Arc::clone(caller));
-        Ok(Box::new(Self { node, caller, number, answer, open: true }))
-    }
-
-    /// Converts the signal that ends the request into its outcome.
-    fn outcome(&mut self, signal: Option<Signal>) -> Result<Bytes, RequestError> {
-        self.open = false;
-        match signal {
-            Some(Signal::Answer { result, .. }) => result.map_err(RequestError::Call),
-            _ => Err(self.caller.gone().unwrap_or(Gone::Stopped).into()),
-        }
-    }
-}
-
-impl Drop for Asked {
-    fn drop(&mut self) {
-        let Self { node, caller, number, open, .. } = self;
-        if *open && caller.forget(*number) {
-            node.shared.operations.end(caller.id.serial, ProcessAct::Abandon { number: *number });
-        }
-    }
 }
 
 impl<R: DeserializeOwned> RequestHandle<R> {
@@ -125,27 +64,26 @@ impl<R> RequestHandle<R> {
     pub(crate) async fn ask_known(
         (node, asker): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
-        mut payload: Bytes,
+        payload: Bytes,
         CallOptions { timeout, lane }: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         if node.is_behind() {
             Box::pin(node.in_order()).await;
         }
-        if let Some(mailbox) = mailbox {
-            match node.call_here((asker, None), mailbox, payload, timeout) {
-                Ok(request) => return Ok(Self { phase: Phase::Open(request), read }),
-                Err(request) => payload = request,
+        if asker.is_gone() {
+            return Err(asker.gone().map_or(RequestError::Ended, RequestError::from));
+        }
+        let (driver, owner) = (Arc::clone(&node.driver), asker.id.serial);
+        let call = match mailbox.and_then(|mailbox| Some((mailbox.owner?, mailbox))) {
+            Some(server) => PendingCall::local(Cow::Owned(driver), owner, server, payload, timeout),
+            None => {
+                let request = RequestId { owner, number: asker.number() };
+                let call = Call { request, server: server(), payload, timeout, lane };
+                PendingCall::any(driver, &node.order, call).await
             }
-        }
-        let server = server();
-        let options = CallOptions { timeout, lane };
-        if let Some(request) = node.call_there(asker, &server, &payload, options) {
-            return Ok(Self { phase: Phase::Open(request), read });
-        }
-        // On the heap, so that local calls do not copy it with their futures.
-        let asked = Box::pin(Asked::new((node, asker), server, payload, options)).await?;
-        Ok(Self { phase: Phase::Asked(asked), read })
+        };
+        Ok(Self { call, read })
     }
 
     /// Waits for the answer.
@@ -173,44 +111,25 @@ impl<R> RequestHandle<R> {
 
     /// The answer, if it has arrived (`gen_server:check_response/2`).
     pub fn check(&mut self) -> Option<Result<R, RequestError>> {
-        let outcome = match &mut self.phase {
-            Phase::Open(request) => request.check()?,
-            Phase::Asked(asked) => match asked.answer.try_recv() {
-                Err(oneshot::error::TryRecvError::Empty) => return None,
-                signal => asked.outcome(signal.ok()),
-            },
-            Phase::Over => Err(RequestError::Taken),
-        };
-        self.phase = Phase::Over;
-        Some(outcome.and_then(self.read))
+        let Poll::Ready(outcome) = self.call.check() else { return None };
+        Some(answer_of(outcome).and_then(self.read))
     }
 
     /// Lets the request go on and ignores its answer.
-    pub(crate) fn forget(mut self) {
-        match &mut self.phase {
-            Phase::Open(request) => request.forget(),
-            Phase::Asked(asked) => asked.open = false,
-            Phase::Over => {}
-        }
+    pub(crate) fn forget(self) {
+        self.call.detach();
     }
 
     /// The outcome, which is returned once. Cancel safe: nothing is lost.
-    async fn outcome(&mut self) -> Result<R, RequestError> {
-        poll_fn(|cx| self.poll_outcome(cx)).await
+    pub(super) async fn outcome(&mut self) -> Result<R, RequestError> {
+        answer_of(poll_fn(|cx| self.call.poll(cx)).await).and_then(self.read)
     }
+}
 
-    pub(crate) fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, RequestError>> {
-        let outcome = match &mut self.phase {
-            Phase::Open(request) => ready!(request.poll(cx)),
-            Phase::Asked(asked) => {
-                let signal = ready!(Pin::new(&mut asked.answer).poll(cx));
-                asked.outcome(signal.ok())
-            }
-            Phase::Over => Err(RequestError::Taken),
-        };
-        self.phase = Phase::Over;
-        Poll::Ready(outcome.and_then(self.read))
-    }
+/// The answer in the outcome of a call. There is no outcome if it was taken before.
+#[inline]
+pub(crate) fn answer_of(outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
+    Ok(outcome.ok_or(RequestError::Taken)???)
 }
 
 pub(crate) fn decoded<R: DeserializeOwned>(bytes: Bytes) -> Result<R, RequestError> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
 use partisan_proto::processes::Actor;
-use partisan_proto::types::{Failure, ReplyTo, TimerId, write_whole};
+use partisan_proto::types::{TimerId, write_whole};
 use partisan_proto::{
     Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Target,
 };
@@ -21,7 +21,6 @@ use super::{ExpectedSignal, Input, Request};
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle, as_bytes};
 use crate::api::sending::SendOptions;
-use crate::driver::calls::OpenCall;
 use crate::driver::messaging::mailbox::{Entry, Load};
 use crate::driver::processes::operations::{Operation, OperationSender};
 use crate::driver::processes::spawn::{ExitNotifier, IntoExitReason, SpawnOptions};
@@ -138,39 +137,15 @@ impl Process {
         self.node.shared.clock()
     }
 
-    /// Notes that this process answers its next call later, or that another process does.
-    pub(crate) fn put_off(&self, call: &ReplyTo) {
-        if let Some(call) = self.state.mailbox.finish_call(call) {
-            self.operations().open_calls().put_off(&call);
-            self.state.mailbox.put_off(&call);
-        }
-    }
-
-    /// Answers a call after all that this process did before.
-    #[inline]
-    pub(crate) fn answer(&self, call: &Arc<OpenCall>, result: Result<Bytes, Failure>) {
-        match self.node.is_behind() {
-            false => call.answer(result),
-            true => self.operations().answer(self.node.order.sender(), call, result),
-        }
-    }
-
     /// `None` for a call whose caller knows already that this process has ended.
     fn input_of(&self, entry: Entry) -> Option<Input> {
         Some(match entry {
             Entry::Message(message) => Input::Message(message),
-            Entry::Call(_, payload) => {
-                let reply_to = self.state.mailbox.next_call()?;
-                self.put_off(&reply_to);
-                let (operations, sender) = (self.operations(), self.node.order.sender());
-                Input::Request(Request::new(reply_to, payload, operations.clone(), sender.clone()))
+            Entry::Request(..) if self.state.is_gone() => return None,
+            Entry::Request(reply_to, payload) => {
+                Input::Request(Request::new(reply_to, payload, &self.node))
             }
-            Entry::Other(input) => match *input {
-                Input::Request(request) => {
-                    Input::Request(request.received_by(self.node.order.sender()))
-                }
-                input => input,
-            },
+            Entry::Signal(signal) => Input::Signal(*signal),
         })
     }
 
@@ -223,10 +198,7 @@ impl Process {
             _ => false,
         };
         self.passed.retain(|input| !about(input));
-        self.taken.retain(|entry| match entry {
-            Entry::Message(_) | Entry::Call(..) => true,
-            Entry::Other(input) => !about(input),
-        });
+        self.taken.retain(|entry| !entry.is_signal(flushed));
         was
     }
 

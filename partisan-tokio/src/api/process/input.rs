@@ -1,14 +1,18 @@
 //! What a process receives.
 
+use std::fmt;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use partisan_proto::Signal;
 use partisan_proto::types::{Failure, ReplyTo, write_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::api::Node;
 use crate::api::calls::RequestError;
+use crate::driver::connections::Driver;
 use crate::driver::messaging::mailbox::Message;
-use crate::driver::processes::operations::OperationSender;
 use crate::driver::processes::order::Sender;
 
 /// What a process receives, in the order of arrival.
@@ -41,30 +45,22 @@ impl Input {
 /// this process ends or the call times out. To let another process answer, pass it
 /// [`Request::reply_to`], which can also be sent to other nodes. It answers with
 /// [`Node::reply`](crate::Node::reply).
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Request {
     /// The destination of the answer.
     pub reply_to: ReplyTo,
     /// The content of the request.
     pub payload: Bytes,
-    operations: OperationSender,
+    driver: Arc<Driver>,
     /// The process that received the request.
     receiver: Sender,
 }
 
 impl Request {
-    pub(crate) const fn new(
-        reply_to: ReplyTo,
-        payload: Bytes,
-        operations: OperationSender,
-        receiver: Sender,
-    ) -> Self {
-        Self { reply_to, payload, operations, receiver }
-    }
-
-    /// Keeps the answer in order with what this process does next.
-    pub(crate) fn received_by(self, receiver: &Sender) -> Self {
-        Self { receiver: receiver.clone(), ..self }
+    /// `receiver` is the handle of the process that received the request.
+    pub(crate) fn new(reply_to: ReplyTo, payload: Bytes, receiver: &Node) -> Self {
+        let (driver, receiver) = (Arc::clone(&receiver.driver), receiver.order.sender().clone());
+        Self { reply_to, payload, driver, receiver }
     }
 
     /// Decodes a request that [`Node::call`](crate::Node::call) sent.
@@ -90,7 +86,7 @@ impl Request {
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
     pub async fn reply_bytes(self, answer: Bytes) -> Result<(), RequestError> {
-        self.operations.reply(&self.receiver, self.reply_to, Ok(answer)).await
+        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
     }
 
     /// Answers that the request has failed.
@@ -98,7 +94,15 @@ impl Request {
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
     pub async fn refuse(self, failure: Failure) -> Result<(), RequestError> {
-        self.operations.reply(&self.receiver, self.reply_to, Err(failure)).await
+        Ok(self.driver.reply(&self.receiver, self.reply_to, Err(failure)).await?)
+    }
+}
+
+impl fmt::Debug for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut request = f.debug_struct("Request");
+        request.field("reply_to", &self.reply_to).field("payload", &self.payload);
+        request.finish_non_exhaustive()
     }
 }
 

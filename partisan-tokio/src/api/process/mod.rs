@@ -142,6 +142,21 @@ impl Node {
         attached.await.map_err(|_| NodeError::Stopped)?
     }
 
+    /// Whether a message or a call that goes straight to a process could overtake something that the event
+    /// loop has not performed yet.
+    #[inline]
+    pub(crate) fn is_behind(&self) -> bool {
+        self.order.is_behind() || self.shared.operations.has_signals()
+    }
+
+    /// Waits until nothing can be overtaken.
+    pub(crate) async fn in_order(&self) {
+        if self.is_behind() {
+            // This fails when the node has stopped; then there is no order to keep.
+            let _ = self.shared.operations.ask(Operation::Barrier).await;
+        }
+    }
+
     pub(crate) fn new_process(&self, serial: Serial, options: &SpawnOptions) -> Arc<ProcessState> {
         self.shared.new_process(self.id, serial, options.mailbox)
     }
@@ -239,7 +254,7 @@ impl Node {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
-        self.shared.operations.reply(self.order.sender(), reply_to, result).await
+        Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
     }
 }
 

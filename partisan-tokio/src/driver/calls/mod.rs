@@ -1,11 +1,98 @@
-//! Calls that go from the caller to the server without the event loop.
+//! Calls, without the event loop: the core's [`Calls`] run on the thread of the caller, of the server
+//! or of the connection, on tables behind locks. One loop for all calls would bound all processes,
+//! and between nodes it would take a third of the time of a call.
+//!
+//! The event loop keeps the time and flushes full lanes. It also applies the rules to what must keep
+//! its place behind monitors, links and exit signals, to the calls of actors, and to the calls of
+//! built-in functions. It uses the same tables, so the core's `Node` sees no call.
 
-pub(crate) mod list;
-pub(crate) mod local;
-pub(crate) mod open;
-pub(crate) mod remote;
+mod in_loop;
+mod pending;
+mod port;
+mod tables;
 
-pub(crate) use list::OpenCalls;
-pub(crate) use local::{OpenRequest, is_direct};
-pub(crate) use open::OpenCall;
-pub(crate) use remote::is_of_call;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::processes::call::{CallRoute, Calls};
+use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
+use partisan_proto::{ProcessAct, Serial};
+
+pub(crate) use self::in_loop::{Ended, is_call_event};
+pub(crate) use self::pending::{Outcome, PendingCall};
+pub(crate) use self::port::Caller;
+use self::port::Port;
+pub(crate) use self::tables::CallTables;
+use super::connections::{Connection, Driver};
+use super::processes::{Sender, Stopped};
+
+/// Whether a frame belongs to a call.
+pub(crate) fn is_of_call(frame: &Frame) -> bool {
+    match frame {
+        Frame::Request { .. } | Frame::Reply { .. } => true,
+        Frame::Signal(message) => matches!(**message, ProcessMessage::Abandon { .. }),
+        _ => false,
+    }
+}
+
+impl Driver {
+    /// Handles a frame of a call that has arrived. Returns it if only the event loop can handle it.
+    pub(crate) fn take_call(self: &Arc<Self>, from: &Connection, frame: Frame) -> Option<Frame> {
+        if let Frame::Request { header, .. } = &frame
+            && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
+        {
+            return Some(frame);
+        }
+        let mut frame = Some(frame);
+        // A connection that has ended must not deliver anything any more.
+        _ = from.while_open(|lane| {
+            if let Some(frame) = frame.take_if(|_| !lane.is_anchor()) {
+                let route = CallRoute { peer: lane.peer, connection: from.id };
+                on_frame(Port::new(self), route, frame);
+            }
+        });
+        frame
+    }
+
+    /// Answers a request after all that the sender did before.
+    pub(crate) async fn reply(
+        self: &Arc<Self>,
+        sender: &Sender,
+        reply_to: ReplyTo,
+        result: Result<Bytes, Failure>,
+    ) -> Result<(), Stopped> {
+        if self.shared.has_stopped() {
+            return Err(Stopped);
+        }
+        if !sender.is_behind() && !self.operations.has_signals() {
+            self.reply_now(reply_to, result);
+            return Ok(());
+        }
+        // On the heap, so that the futures of most answers do not copy it.
+        let permit = Box::pin(self.operations.room(result.as_ref().map_or(0, Bytes::len))).await;
+        permit.act(sender, Serial::NODE, ProcessAct::Reply { reply_to, result })
+    }
+
+    /// Answers a request at once. This may overtake what the event loop has not performed yet.
+    #[inline]
+    pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
+        Calls(Port::new(self).at(&reply_to)).reply(reply_to, result);
+    }
+}
+
+/// Applies the rule for a frame of a call.
+fn on_frame(port: Port<'_>, route: CallRoute, frame: Frame) {
+    match frame {
+        Frame::Request { header, payload } => Calls(port).on_request(route, *header, payload),
+        Frame::Reply { header, payload } => {
+            Calls(port.of(header.request)).on_reply(route, *header, payload);
+        }
+        Frame::Signal(message) => {
+            if let ProcessMessage::Abandon { birth, request } = *message {
+                Calls(port).on_abandon(route.peer, birth, request);
+            }
+        }
+        _ => {}
+    }
+}

@@ -88,7 +88,7 @@ pub(crate) struct Queue {
     /// The bytes of application frames that are queued or being written. It changes only while the
     /// state is locked.
     load: AtomicUsize,
-    /// Requests wait in the core for room here. Other senders must not overtake them.
+    /// Frames of calls wait for room here. Other senders must not overtake them.
     has_calls_waiting: AtomicBool,
     state: Mutex<State>,
     /// Wakes the writer.
@@ -164,6 +164,11 @@ impl Queue {
     /// The bytes of application frames that are not written yet.
     pub(crate) fn load(&self) -> usize {
         self.load.load(Ordering::Relaxed)
+    }
+
+    /// Whether frames without a reservation must wait.
+    pub(crate) fn is_almost_full(&self) -> bool {
+        self.state.lock().gauge.is_almost_full(self.load())
     }
 
     #[inline]
@@ -262,13 +267,19 @@ impl Queue {
 
     /// Whether the core must be told that there is room again.
     pub(crate) fn has_drained(&self) -> bool {
-        self.state.lock().gauge.has_drained(self.load())
+        let state = self.state.lock();
+        state.gauge.has_drained(self.load()) || self.has_room_for_calls(&state)
+    }
+
+    /// Calls go on even if the report of congestion was lost.
+    fn has_room_for_calls(&self, state: &State) -> bool {
+        self.has_calls_waiting() && state.gauge.is_low(self.load())
     }
 
     /// Runs `tell` if the core must be told that there is room again.
     pub(crate) fn drained(&self, tell: impl FnOnce()) {
         let mut state = self.state.lock();
-        if state.gauge.drains(self.load()) {
+        if state.gauge.drains(self.load()) || self.has_room_for_calls(&state) {
             tell();
             drop(state);
             self.relief.notify_waiters();

@@ -26,6 +26,7 @@ use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::processes::OperationSender;
 use crate::driver::rpc::Functions;
+use crate::driver::shared::Shared;
 use crate::io::network::stream::{Duplex, Stream};
 use crate::io::tls::{Encrypted, Tls, close_reason};
 use crate::telemetry::Traffic;
@@ -34,6 +35,7 @@ use crate::telemetry::Traffic;
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) config: DriverConfig,
+    pub(crate) shared: Arc<Shared>,
     /// The longest frame that this node accepts, in bytes without the length prefix.
     pub(crate) max_frame: u32,
     pub(crate) mailboxes: Arc<Mailboxes>,
@@ -277,7 +279,6 @@ impl Drop for FinishOnDrop {
 mod tests {
     use super::*;
     use crate::driver::connections::{Lane, MAX_IN_RUNS, QueuePermit, Terms};
-    use partisan_proto::config::CallConfig;
     use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
@@ -301,7 +302,9 @@ mod tests {
         let id = ConnectionId::accepted(1);
         let connection = Arc::new(Connection::new(id, &config, None));
         let subscriptions = Arc::new(Subscriptions::new(&config));
+        let settings = crate::Settings::new(crate::NodeName::new("a@host").unwrap()).listen([]);
         let driver = Arc::new(Driver {
+            shared: Arc::clone(&crate::Node::start(settings).await.unwrap().shared),
             subscriptions,
             config,
             max_frame: 1 << 20,
@@ -315,7 +318,6 @@ mod tests {
                 mpsc::unbounded_channel().0,
                 Arc::new(Semaphore::new(1)),
                 1,
-                CallConfig::default(),
             ),
             functions: Arc::new(Functions::new(1)),
             interception: Arc::new(Interception::new(1, tokio::time::Instant::now())),

@@ -1,11 +1,9 @@
 //! The bounded queue of messages for one receiver.
 
-mod calls;
 mod entry;
 mod flow;
 mod signals;
 
-pub(crate) use calls::{CallCounts, CallRefused, SOON, TICK};
 pub(crate) use entry::{Entry, Load, Taken};
 pub(crate) use flow::{Backpressure, FlowControl};
 
@@ -18,18 +16,13 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use parking_lot::MutexGuard;
-use partisan_proto::types::ReplyTo;
+use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::wire::{Destination, ReceiverId};
 use partisan_proto::{ChannelId, NodeId, Serial, Signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop;
-use tokio::time::Instant;
 
-use self::calls::TakenCalls;
-use crate::api::calls::RequestError;
-use crate::api::process::Input;
-use crate::driver::calls::OpenCall;
 use crate::driver::connections::Lane;
 use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
 use crate::types::sync::Mutex;
@@ -116,7 +109,7 @@ impl Mailbox {
             match self.taken.pop_front()? {
                 Entry::Message(message) => return Some(message),
                 // Only processes receive other entries.
-                Entry::Call(..) | Entry::Other(_) => {}
+                Entry::Request(..) | Entry::Signal(_) => {}
             }
         }
     }
@@ -140,8 +133,6 @@ pub(crate) struct MailboxQueue {
     flow: Arc<FlowControl>,
     state: Mutex<State>,
     room: Notify,
-    /// The calls that are not in `state` any more.
-    taken_calls: Mutex<Option<Box<TakenCalls>>>,
 }
 
 #[derive(Debug, Default)]
@@ -160,25 +151,11 @@ struct State {
     /// How many messages were dropped.
     dropped: u64,
     pressure: Backpressure,
-    /// Whether there are calls among the entries.
-    has_calls: bool,
-    /// Whether the time limits of such calls are watched.
-    is_watched: bool,
-    calls: CallCounts,
     closed: bool,
 }
 
 impl State {
-    fn push(&mut self, entry: Entry) {
-        if !self.closed {
-            if let Some(bytes) = entry.bytes() {
-                self.load.add(bytes);
-            }
-            self.entries.push_back(entry);
-        }
-    }
-
-    /// As [`State::push`], for an entry with this payload.
+    /// Adds an entry with this payload, unless the mailbox is closed.
     #[inline]
     fn push_with(&mut self, payload: Bytes, entry: impl FnOnce(Bytes) -> Entry) {
         if !self.closed {
@@ -218,7 +195,6 @@ impl MailboxQueue {
             flow,
             state: Mutex::default(),
             room: Notify::new(),
-            taken_calls: Mutex::default(),
         }
     }
 
@@ -348,95 +324,27 @@ impl MailboxQueue {
         self.wake(state);
     }
 
-    /// Adds a request if there is room. Returns whether there was.
-    pub(crate) fn push_request(&self, request: Input) -> bool {
-        let mut state = self.state.lock();
-        let fits = self.has_room(&state);
-        if fits {
-            state.push(Entry::Other(Box::new(request)));
-        }
-        self.wake(state);
-        fits
-    }
-
-    /// Adds a call if there is room.
+    /// Adds a request if there is room, and if the process has not ended.
     #[inline]
-    pub(crate) fn push_call(
-        self: &Arc<Self>,
-        call: &Arc<OpenCall>,
-        request: Bytes,
-    ) -> Result<(), CallRefused> {
+    pub(crate) fn push_request(&self, reply_to: ReplyTo, payload: Bytes) -> Result<(), Failure> {
         let mut state = self.state.lock();
         if state.closed {
-            return Err(CallRefused::Closed(request));
+            return Err(Failure::NoProcess);
         }
         if !self.has_room(&state) {
-            state.calls.overloaded += 1;
-            state.calls.asked += u64::from(!call.is_incoming());
-            return Err(CallRefused::Full);
+            return Err(Failure::Overloaded);
         }
-        state.calls.served += 1;
-        state.calls.asked += u64::from(!call.is_incoming());
-        state.has_calls = true;
-        let begins = !mem::replace(&mut state.is_watched, true);
-        state.push_with(request, |request| Entry::Call(Some(Arc::clone(call)), request));
+        state.push_with(payload, |payload| Entry::Request(reply_to, payload));
         self.wake(state);
-        if begins {
-            self.flow.time_limits.watch(self);
-        }
         Ok(())
-    }
-
-    /// Where the answer goes to the call that the process handles next. `None` if the process has ended.
-    #[inline]
-    pub(crate) fn next_call(&self) -> Option<ReplyTo> {
-        self.taken_calls.lock().as_ref()?.next()
-    }
-
-    /// The process has handled its next call, which has this address. Returns the call, unless this has
-    /// happened before or the process has ended.
-    #[inline]
-    pub(crate) fn finish_call(&self, reply_to: &ReplyTo) -> Option<Arc<OpenCall>> {
-        self.taken_calls.lock().as_mut()?.finish(reply_to)
-    }
-
-    /// Notes a call that the process has handled and not answered.
-    pub(crate) fn put_off(&self, call: &Arc<OpenCall>) {
-        self.taken_calls.lock().get_or_insert_default().put_off(call);
-    }
-
-    /// How many calls of this node wait for an answer, and what became of all calls.
-    pub(crate) fn calls(&self) -> (usize, CallCounts) {
-        let state = self.state.lock();
-        let waiting = state.entries.iter().filter_map(Entry::call);
-        let (mut open, mut counts) = (0, state.calls);
-        for call in waiting {
-            open += usize::from(call.is_open() && !call.is_incoming());
-            counts.timeouts += u64::from(call.has_timed_out());
-        }
-        drop(state);
-        let mut taken = self.taken_calls.lock();
-        let (taken, timeouts) = taken.as_mut().map_or((0, 0), |taken| taken.count());
-        counts.timeouts += timeouts;
-        (open + taken, counts)
-    }
-
-    /// Reminds the callers whose time limit comes soon. Returns whether any call is left.
-    fn remind(&self, now: Instant) -> bool {
-        let mut state = self.state.lock();
-        state.entries.iter().filter_map(Entry::call).for_each(|call| call.remind(now));
-        state.is_watched = state.has_calls | TakenCalls::remind(&mut self.taken_calls.lock(), now);
-        if state.entries.is_empty() {
-            // An idle process needs no memory for them.
-            state.entries = VecDeque::new();
-        }
-        state.is_watched
     }
 
     /// Adds a signal even if there is no room.
     pub(crate) fn push_signal(&self, signal: Signal) {
         let mut state = self.state.lock();
-        state.push(Entry::Other(Box::new(Input::Signal(signal))));
+        if !state.closed {
+            state.entries.push_back(Entry::Signal(Box::new(signal)));
+        }
         self.wake(state);
     }
 
@@ -513,9 +421,6 @@ impl MailboxQueue {
         }
         state.receiver = receiver.filter(|_| taken.is_empty()).cloned();
         state.load = held;
-        // Locked before the state is unlocked, so that no call is in neither of them.
-        let taken_calls = state.has_calls.then(|| self.taken_calls.lock());
-        state.has_calls = false;
         let closed = state.closed;
         let room = self.has_room(&state);
         let relieved = state.awaited && room;
@@ -528,9 +433,6 @@ impl MailboxQueue {
         }
         state.paused &= !room;
         drop(state);
-        if let Some(mut calls) = taken_calls {
-            calls.get_or_insert_default().take(taken);
-        }
         if relieved {
             self.room.notify_waiters();
         }
@@ -561,17 +463,13 @@ impl MailboxQueue {
         self.state.lock().load.messages
     }
 
-    /// Accepts no more messages. Those that wait can still be received. Calls without an answer end with
-    /// the first error.
-    pub(crate) fn close(&self, error: &RequestError) {
+    /// Accepts no more messages. Those that wait can still be received.
+    pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
         state.pressure.relieve(&self.flow);
-        let calls: Vec<_> = state.entries.iter().filter_map(Entry::call).cloned().collect();
         let receiver = state.receiver.take();
         drop(state);
-        calls.iter().for_each(|call| call.end(Err(error.clone())));
-        self.taken_calls.lock().get_or_insert_default().close(error);
         if let Some(receiver) = receiver {
             receiver.wake();
         }

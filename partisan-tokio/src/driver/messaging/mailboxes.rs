@@ -9,10 +9,9 @@ use partisan_proto::messaging::delivery::Receivers;
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{CommandError, Incarnation, ProcessName, Serial, Target};
 
-use crate::api::calls::RequestError;
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::Lane;
-use crate::driver::messaging::mailbox::{CallCounts, FlowControl, Mailbox, MailboxQueue};
+use crate::driver::messaging::mailbox::{FlowControl, Mailbox, MailboxQueue};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::{BuildFixedHasher, BuildIdHasher};
 use crate::types::sync::{Mutex, RwLock};
@@ -74,8 +73,6 @@ pub(crate) struct Mailboxes {
     processes: RwLock<HashMap<u64, Arc<MailboxQueue>, BuildIdHasher>>,
     closed: AtomicBool,
     flow: Arc<FlowControl>,
-    /// What became of the calls to processes that have ended.
-    past_calls: Mutex<CallCounts>,
     /// Messages for a name that is not registered, or for a process that has ended.
     pub(crate) undeliverable: AtomicU64,
 }
@@ -96,7 +93,6 @@ impl Mailboxes {
             processes: RwLock::default(),
             closed: AtomicBool::new(false),
             flow,
-            past_calls: Mutex::default(),
             undeliverable: AtomicU64::new(0),
         }
     }
@@ -195,7 +191,7 @@ impl Mailboxes {
         };
         self.unname(name, queue);
         // Connections may be waiting for room that this queue will never have.
-        queue.close(&RequestError::Stopped);
+        queue.close();
     }
 
     /// The process that is registered under a name.
@@ -222,9 +218,8 @@ impl Mailboxes {
     /// Removes the mailbox of a process that has ended. Messages do not reach it any more.
     pub(crate) fn remove_process(&self, process: Serial) {
         let queue = self.processes.write().remove(&process.0);
-        if let Some(queue) = queue {
-            self.past_calls.lock().add(queue.calls().1);
-        }
+        // Dropped after the lock is released.
+        drop(queue);
     }
 
     /// The mailbox of a process of this node.
@@ -236,7 +231,7 @@ impl Mailboxes {
         queue.filter(|queue| queue.owner.is_some())
     }
 
-    /// The mailbox of the process at this address, for a call of another node.
+    /// The mailbox of the process at this address.
     pub(crate) fn server(&self, address: &ServerAt) -> Option<Arc<MailboxQueue>> {
         let queue = match address {
             ServerAt::Process(process) => self.numbered(process.birth, process.serial),
@@ -244,18 +239,6 @@ impl Mailboxes {
             ServerAt::Function(_) => None,
         };
         queue.filter(|queue| queue.owner.is_some())
-    }
-
-    /// How many calls between processes of this node wait for an answer, and what became of all calls to its
-    /// processes.
-    pub(crate) fn calls(&self) -> (usize, CallCounts) {
-        let (mut waiting, mut counts) = (0, *self.past_calls.lock());
-        for queue in self.processes.read().values() {
-            let (open, more) = queue.calls();
-            waiting += open;
-            counts.add(more);
-        }
-        (waiting, counts)
     }
 
     /// All processes, sorted by their serial numbers.
@@ -358,14 +341,14 @@ impl Mailboxes {
     pub(crate) fn close(&self) {
         let mut named = self.named.write();
         self.closed.store(true, Ordering::Release);
-        self.inbox.close(&RequestError::Stopped);
+        self.inbox.close();
         for mailbox in named.values() {
-            mailbox.close(&RequestError::Stopped);
+            mailbox.close();
         }
         named.retain(|_, queue| queue.owner.is_none());
         drop(named);
         for (_, queue) in self.processes.write().drain() {
-            queue.close(&RequestError::Stopped);
+            queue.close();
         }
     }
 }

@@ -13,14 +13,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use partisan_proto::processes::host::{Due, Output, Place};
 use partisan_proto::processes::{self, Actor, ActorContext, Effect, MAX_PANICS};
-use partisan_proto::types::ReplyTo;
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::time::Sleep;
 
 use super::effects::{Performer, log_report, wait_for_room};
 use super::spawn::{Task, panic_text, task};
 use crate::api::Node;
-use crate::api::process::{Input, Process, SpawnOptions};
+use crate::api::process::{Process, SpawnOptions};
 use crate::driver::messaging::mailbox::Entry;
 use crate::types::error::{NodeError, SendError};
 
@@ -97,9 +96,8 @@ pub(crate) fn actor_task(
     // Passes the actor one input after the other, and performs its effects after each.
     let code = async move {
         runner.step(|actor, cx| actor.start(cx));
-        let mut call = None;
         loop {
-            match runner.perform(call.take()) {
+            match runner.perform() {
                 ControlFlow::Continue(None) => {}
                 ControlFlow::Continue(Some(later)) => {
                     if let ControlFlow::Break(reason) = later.await {
@@ -111,14 +109,13 @@ pub(crate) fn actor_task(
             match poll_fn(|task| runner.poll(task)).await {
                 Wake::Entry if runner.must_end() => {}
                 Wake::Entry => {
-                    let Some((input, direct)) = next_input(&mut runner.process) else {
+                    let Some(input) = next_input(&mut runner.process) else {
                         return ExitReason::Shutdown;
                     };
-                    call = direct;
                     runner.handle(input);
                 }
                 Wake::Stepped => {}
-                Wake::Room(effect) => runner.performer(None).perform_head(effect).await,
+                Wake::Room(effect) => runner.performer().perform_head(effect).await,
                 Wake::End(reason) => return reason,
             }
         }
@@ -127,24 +124,23 @@ pub(crate) fn actor_task(
 }
 
 impl Runner {
-    fn performer(&mut self, call: Option<ReplyTo>) -> Performer<'_> {
+    fn performer(&mut self) -> Performer<'_> {
         let stops_its_children = self.actor.stops_its_children();
-        Performer { process: &mut self.process, output: &mut self.output, call, stops_its_children }
+        Performer { process: &mut self.process, output: &mut self.output, stops_its_children }
     }
 
-    /// Performs the effects of the last step, which has handled `call`. Returns the future of those
-    /// that must wait for the event loop.
+    /// Performs the effects of the last step. Returns the future of those that must wait
+    /// for the event loop.
     #[inline]
     fn perform(
         &mut self,
-        call: Option<ReplyTo>,
     ) -> ControlFlow<ExitReason, Option<BoxFuture<'_, ControlFlow<ExitReason>>>> {
-        if call.is_none() && self.effects.is_empty() {
+        if self.effects.is_empty() {
             return ControlFlow::Continue(None);
         }
         let Self { process, actor, effects, output, .. } = self;
         let stops_its_children = actor.stops_its_children();
-        Performer { process, output, call, stops_its_children }.perform_all(effects)
+        Performer { process, output, stops_its_children }.perform_all(effects)
     }
 
     /// Whether the node stops and has asked this actor, which does not trap exits, to end.
@@ -280,27 +276,17 @@ impl Drop for Runner {
     }
 }
 
-/// The next input of those that the process has taken. Also returns where the answer goes if the input is a
-/// call that the core does not know. `None` if there is no input, or if the process has ended.
-fn next_input(process: &mut Process) -> Option<(processes::Input, Option<ReplyTo>)> {
-    let input = match process.next_taken()? {
-        Entry::Call(_, payload) => {
-            let reply_to = process.state().mailbox.next_call()?;
-            return Some((processes::Input::Request { reply_to, payload }, Some(reply_to)));
-        }
-        Entry::Message(message) => Input::Message(message),
-        Entry::Other(input) => *input,
-    };
-    let input = match input {
-        Input::Message(message) => processes::Input::Message {
+/// The next input of those that the process has taken. `None` if there is none, or if the process has
+/// ended.
+fn next_input(process: &mut Process) -> Option<processes::Input> {
+    Some(match process.next_taken()? {
+        Entry::Message(message) => processes::Input::Message {
             from: message.from,
             channel: message.channel,
             payload: message.payload,
         },
-        Input::Request(request) => {
-            processes::Input::Request { reply_to: request.reply_to, payload: request.payload }
-        }
-        Input::Signal(signal) => processes::Input::Signal(signal),
-    };
-    Some((input, None))
+        Entry::Request(..) if process.state().is_gone() => return None,
+        Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
+        Entry::Signal(signal) => processes::Input::Signal(*signal),
+    })
 }

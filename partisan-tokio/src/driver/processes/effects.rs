@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use partisan_proto::processes::behaviour::{Report, Severity};
 use partisan_proto::processes::host::Output;
 use partisan_proto::processes::{Actor, Effect};
-use partisan_proto::types::ReplyTo;
 use partisan_proto::{Command, CommandError, ExitReason, NodeId, ProcessAct, Serial, interface};
 use tokio::sync::oneshot;
 
@@ -34,8 +33,6 @@ const REPORTS: &str = "partisan::reports";
 pub(crate) struct Performer<'a> {
     pub(crate) process: &'a mut Process,
     pub(crate) output: &'a mut Output,
-    /// The call that the step has handled, if the core does not know it and it has no answer yet.
-    pub(crate) call: Option<ReplyTo>,
     pub(crate) stops_its_children: bool,
 }
 
@@ -50,11 +47,6 @@ impl<'a> Performer<'a> {
         mut self,
         effects: &mut Vec<Effect>,
     ) -> ControlFlow<ExitReason, Option<BoxFuture<'a, ControlFlow<ExitReason>>>> {
-        // Another process may answer as soon as it gets the address.
-        if let Some(call) = self.call.take_if(|call| !effects.iter().any(|one| answers(one, call)))
-        {
-            self.process.put_off(&call);
-        }
         let mut effects = effects.drain(..);
         while let Some(effect) = effects.next() {
             if let Some(first) = self.try_perform(effect)? {
@@ -91,33 +83,27 @@ impl<'a> Performer<'a> {
     #[inline]
     fn try_perform(&mut self, effect: Effect) -> ControlFlow<ExitReason, Option<Effect>> {
         let process = &*self.process;
-        let call = self.call.take_if(|call| answers(&effect, call));
         let whereis = |name: &str| process.node().shared.mailboxes.whereis(name);
         let Some(effect) = self.output.admit(|| process.now(), effect, whereis) else {
-            call.inspect(|call| process.put_off(call));
             return ControlFlow::Continue(None);
         };
-        ControlFlow::Continue(match (effect, call) {
-            (Effect::Act(ProcessAct::Reply { result, .. }), Some(call)) => {
-                if let Some(call) = process.state().mailbox.finish_call(&call) {
-                    process.answer(&call, result);
-                }
+        ControlFlow::Continue(match effect {
+            Effect::Act(ProcessAct::Reply { reply_to, result }) if !process.node().is_behind() => {
+                process.node().driver.reply_now(reply_to, result);
                 None
             }
-            (Effect::Act(act), _) if signaled_peer(process, &act).is_some() => {
-                Some(Effect::Act(act))
-            }
-            (Effect::Act(act), _) => act_now(self.process, act).err().map(Effect::Act),
-            (Effect::Send(send), _) if !process.node().could_overtake(&send.destination) => {
+            Effect::Act(act) if signaled_peer(process, &act).is_some() => Some(Effect::Act(act)),
+            Effect::Act(act) => act_now(self.process, act).err().map(Effect::Act),
+            Effect::Send(send) if !process.node().could_overtake(&send.destination) => {
                 self.send(send);
                 None
             }
-            (Effect::Report(report), _) => {
+            Effect::Report(report) => {
                 log_report(process, &report);
                 None
             }
-            (Effect::End(reason), _) => return ControlFlow::Break(reason),
-            (effect, _) => Some(effect),
+            Effect::End(reason) => return ControlFlow::Break(reason),
+            effect => Some(effect),
         })
     }
 
@@ -231,12 +217,6 @@ fn options_of(send: &interface::Send) -> SendOptions {
     options.with_destination(send.destination.clone())
 }
 
-/// Whether an effect is the answer to this call.
-#[inline]
-fn answers(effect: &Effect, call: &ReplyTo) -> bool {
-    matches!(effect, Effect::Act(ProcessAct::Reply { reply_to, .. }) if reply_to == call)
-}
-
 /// The other node to which an act sends a signal.
 fn signaled_peer(process: &Process, act: &ProcessAct) -> Option<NodeId> {
     towards(act).filter(|node| *node != process.id().node)
@@ -288,12 +268,6 @@ const fn towards(act: &ProcessAct) -> Option<NodeId> {
 
 /// Does something for an actor if that is possible without a wait. Returns it otherwise.
 fn act_now(process: &mut Process, act: ProcessAct) -> Result<(), ProcessAct> {
-    if let ProcessAct::Reply { reply_to, result } = &act
-        && let Some(call) = process.operations().open_calls().find(reply_to)
-    {
-        process.answer(&call, result.clone());
-        return Ok(());
-    }
     if begins_alias(&act) {
         return Err(act);
     }

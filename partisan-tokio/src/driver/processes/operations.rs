@@ -3,18 +3,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use partisan_proto::config::CallConfig;
-use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{
-    Answer, Command, CommandError, ConnectionId, ProcessAct, ProcessName, Serial,
-};
+use partisan_proto::interface::Call;
+use partisan_proto::{Answer, Command, CommandError, ProcessAct, ProcessName, Serial};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::order::{Sender, UnderWay};
 use super::spawn::Spawn;
-use crate::api::calls::RequestError;
-use crate::driver::calls::{OpenCall, OpenCalls};
+use crate::driver::calls::Caller;
 use crate::types::error::NodeError;
 
 /// How many bytes one operation counts in addition to its payload.
@@ -29,8 +24,10 @@ pub(crate) enum Operation {
     Spawn(Box<Spawn>),
     Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
-    /// Answers a call that the core does not know.
-    Answer(Arc<OpenCall>, Result<Bytes, Failure>),
+    /// The call of a task to a built-in function.
+    Call(Box<Call>, Caller),
+    /// Causes a turn of the event loop, because the calls need one.
+    Wake,
     /// Answered when all operations before it are done.
     Barrier(oneshot::Sender<()>),
 }
@@ -70,7 +67,6 @@ struct Inner {
     told: mpsc::UnboundedSender<QueuedOperation>,
     room: Arc<Semaphore>,
     most: usize,
-    open_calls: Arc<OpenCalls>,
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
     /// application may set a monitor with one handle and send with another, so all handles wait for them.
     signals: Sender,
@@ -81,15 +77,8 @@ impl OperationSender {
         told: mpsc::UnboundedSender<QueuedOperation>,
         room: Arc<Semaphore>,
         most: usize,
-        calls: CallConfig,
     ) -> Self {
-        Self(Arc::new(Inner {
-            told,
-            room,
-            most,
-            open_calls: Arc::new(OpenCalls::new(calls)),
-            signals: Sender::default(),
-        }))
+        Self(Arc::new(Inner { told, room, most, signals: Sender::default() }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
@@ -136,58 +125,11 @@ impl OperationSender {
         self.0.signals.is_behind()
     }
 
-    /// The open calls that the core does not know and that are found by their addresses.
-    pub(crate) fn open_calls(&self) -> &Arc<OpenCalls> {
-        &self.0.open_calls
-    }
-
-    /// Answers a call that the core does not know, after all that the sender did before.
-    pub(crate) fn answer(
-        &self,
-        sender: &Sender,
-        call: &Arc<OpenCall>,
-        result: Result<Bytes, Failure>,
-    ) {
-        if !sender.is_behind() && !self.has_signals() {
-            return call.answer(result);
-        }
-        let held = Held { _room: None, _under_way: Some(sender.begin()) };
-        let operation = Operation::Answer(Arc::clone(call), result);
-        // This fails when the event loop has ended, which ends all calls.
-        let _ = self.0.told.send(QueuedOperation { operation, held });
-    }
-
-    /// Answers a request, in order with what the sender does next.
-    pub(crate) async fn reply(
-        &self,
-        sender: &Sender,
-        reply_to: ReplyTo,
-        result: Result<Bytes, Failure>,
-    ) -> Result<(), RequestError> {
-        if let Some(call) = self.0.open_calls.find(&reply_to) {
-            self.answer(sender, &call, result);
-            return Ok(());
-        }
-        // On the heap, so that the futures of most answers do not copy it.
-        let room = Box::pin(self.room(result.as_ref().map_or(0, Bytes::len))).await;
-        let act = ProcessAct::Reply { reply_to, result };
-        room.act(sender, Serial::NODE, act).map_err(|Stopped| RequestError::Stopped)
-    }
-
-    /// Lets the event loop answer a request that came by this connection, since the connection has no room.
-    pub(crate) fn reply_back(
-        &self,
-        connection: ConnectionId,
-        reply_to: ReplyTo,
-        result: Result<Bytes, Failure>,
-    ) {
-        // What the server does next must not overtake the answer.
-        let under_way = Some(self.0.signals.begin());
-        let act = Box::new(ProcessAct::ReplyBack { connection, reply_to, result });
-        let held = Held { _room: None, _under_way: under_way };
-        let operation = Operation::Act(Serial::NODE, act);
-        // This fails when the event loop has ended; then the connection has closed.
-        let _ = self.0.told.send(QueuedOperation { operation, held });
+    /// Causes a turn of the event loop.
+    pub(crate) fn wake(&self) {
+        // This fails when the event loop has ended; then there are no calls.
+        let _ =
+            self.0.told.send(QueuedOperation { operation: Operation::Wake, held: Held::default() });
     }
 
     /// Sends an operation and waits for its answer.
@@ -222,6 +164,11 @@ pub(crate) struct LoopPermit<'a> {
 impl LoopPermit<'_> {
     pub(crate) fn tell(self, operation: Operation) -> Result<(), Stopped> {
         self.send(operation, None)
+    }
+
+    /// Sends an operation, in order with what the sender does next.
+    pub(crate) fn in_order(self, sender: &Sender, operation: Operation) -> Result<(), Stopped> {
+        self.send(operation, Some(sender.begin()))
     }
 
     /// Sends what a process does, in order with what the sender does next.

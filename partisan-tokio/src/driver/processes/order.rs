@@ -1,8 +1,8 @@
 //! The order of what one sender does.
 //!
-//! Messages, calls and answers go straight to where they belong. A call or an answer that finds no room,
-//! no connection or no process passes through the event loop. A sender that made one waits until the loop has
-//! performed it before it sends anything straight. For monitors, links and exit signals, all senders of the
+//! Messages, calls and answers go straight to where they belong. The call of an actor, a call to a
+//! built-in function and an answer behind a signal pass through the event loop. A sender that made one waits
+//! until the loop has performed it before it sends anything straight. For monitors, links and exit signals, all senders of the
 //! node wait: `OperationSender` counts them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -17,8 +17,9 @@ use tracing::Instrument;
 
 use super::spawn::Task;
 use super::stopping::Stopping;
-use super::{Operation, ProcessState, QueuedOperation, Sender, Spawn, Start, reason_of};
-use crate::api::process::{Input, ProcessInfo};
+use super::{Operation, ProcessState, QueuedOperation, Spawn, Start, reason_of};
+use crate::api::process::ProcessInfo;
+use crate::driver::calls::Ended;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::rpc::HeldProcess;
 use crate::io::simulated::{TaskKind, pausable};
@@ -82,6 +83,11 @@ impl Processes {
     /// When the present phase of the stop ends, once the node is stopping.
     pub(crate) fn stops_at(&self) -> Option<Instant> {
         self.stopping.as_ref().map(|stopping| stopping.stop.wake_at())
+    }
+
+    /// The state of a process that has not ended.
+    pub(crate) fn state(&self, process: Serial) -> Option<Arc<ProcessState>> {
+        self.entries.get(&process).map(|entry| Arc::clone(&entry.state))
     }
 
     /// Removes a task that has ended.
@@ -158,11 +164,8 @@ impl EventLoop {
                 let command = Command::Unregister(name.clone());
                 self.ask_core(command, Asked::Unregister(name, reply));
             }
-            Operation::Answer(call, result) => {
-                // What the server did before takes effect first.
-                self.settle();
-                call.answer(result);
-            }
+            Operation::Call(call, caller) => self.call(*call, caller),
+            Operation::Wake => {}
             Operation::Barrier(reply) => self.processes.barriers.push(reply),
         }
     }
@@ -340,7 +343,8 @@ impl EventLoop {
             self.shared.mailboxes.unname(name.as_str(), &state.mailbox);
         }
         self.shared.mailboxes.remove_process(process);
-        state.end(reason.clone());
+        state.end();
+        self.ended.push(Ended::Process(process, reason.clone()));
         if let Some(task) = task {
             task.abort();
         }
@@ -362,28 +366,13 @@ impl EventLoop {
         }
     }
 
-    /// Passes a request to the process or function that answers it.
-    pub(crate) fn serve(&mut self, request: Request) {
-        let Request { reply_to, servant, payload } = request;
-        let failure = match servant {
-            Servant::Process(process) => {
-                let operations = self.shared.operations.clone();
-                let request = crate::Request::new(reply_to, payload, operations, Sender::default());
-                let input = Input::Request(request);
-                match self.processes.entries.get(&process) {
-                    Some(entry) if entry.state.mailbox.push_request(input) => return,
-                    Some(_) => Failure::Overloaded,
-                    // The process is ending, and the core answers the request.
-                    None => return,
-                }
-            }
-            Servant::Function(name) => match self.run_function(reply_to, &name, payload) {
-                Ok(()) => return,
-                Err(failure) => failure,
-            },
-        };
-        let act = ProcessAct::Reply { reply_to, result: Err(failure) };
-        self.feedback.push(Event::Process { process: Serial::NODE, act: Box::new(act) });
+    /// Runs a built-in function. Requests for all other servers do not come this way.
+    pub(crate) fn serve(&mut self, Request { reply_to, servant, payload }: Request) {
+        if let Servant::Function(name) = servant
+            && let Err(failure) = self.run_built_in(reply_to, name.as_str(), &payload)
+        {
+            self.answer_later(reply_to, Err(failure));
+        }
     }
 
     /// Whether this process runs on this node.

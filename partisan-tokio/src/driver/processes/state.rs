@@ -4,12 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{CommandError, ExitReason, ProcessId, Serial, Signal};
+use partisan_proto::{CommandError, ProcessId, Serial, Signal};
 use tokio::sync::oneshot;
 
-use crate::api::calls::RequestError;
-use crate::driver::messaging::mailbox::{Entry, FlowControl, MailboxQueue};
+use crate::driver::messaging::mailbox::{FlowControl, MailboxQueue};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
@@ -47,15 +45,6 @@ impl From<Gone> for NodeError {
     fn from(gone: Gone) -> Self {
         match gone {
             Gone::Ended(process) => CommandError::NoSuchProcess(process).into(),
-            Gone::Stopped => Self::Stopped,
-        }
-    }
-}
-
-impl From<Gone> for RequestError {
-    fn from(gone: Gone) -> Self {
-        match gone {
-            Gone::Ended(_) => Self::Ended,
             Gone::Stopped => Self::Stopped,
         }
     }
@@ -150,7 +139,7 @@ impl ProcessState {
         let mut expected = self.expected.lock();
         let was = expected.as_mut().is_ok_and(|expected| expected.remove(&number).is_some());
         drop(expected);
-        self.mailbox.retain(|entry| !is_about(entry, number));
+        self.mailbox.retain(|entry| !entry.is_signal(number));
         was
     }
 
@@ -166,20 +155,18 @@ impl ProcessState {
         }
     }
 
-    /// Ends the process: its waits for signals, and the calls that it has not answered. The first reason is
-    /// kept.
-    pub(crate) fn end(&self, reason: ExitReason) {
-        let failed = CallError::Failed(Failure::Exited(reason));
-        self.close(Gone::Ended(self.id.serial), &failed.into());
+    /// Ends the process: its mailbox, and its waits for signals.
+    pub(crate) fn end(&self) {
+        self.close(Gone::Ended(self.id.serial));
     }
 
     /// Ends all waits, because the node has stopped.
     pub(crate) fn stop(&self) {
-        self.close(Gone::Stopped, &RequestError::Stopped);
+        self.close(Gone::Stopped);
     }
 
-    fn close(&self, gone: Gone, error: &RequestError) {
-        self.mailbox.close(error);
+    fn close(&self, gone: Gone) {
+        self.mailbox.close();
         let mut expected = self.expected.lock();
         self.is_gone.store(true, Ordering::Release);
         if expected.is_ok() {
@@ -187,15 +174,5 @@ impl ProcessState {
             drop(expected);
             drop(waiting);
         }
-    }
-}
-
-fn is_about(entry: &Entry, wanted: u64) -> bool {
-    match entry {
-        Entry::Message(_) | Entry::Call(..) => false,
-        Entry::Other(input) => match &**input {
-            crate::Input::Signal(signal) => signal.number() == Some(wanted),
-            _ => false,
-        },
     }
 }

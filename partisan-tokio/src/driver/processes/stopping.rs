@@ -43,7 +43,7 @@ impl EventLoop {
     /// Performs the steps of the stop that are due.
     pub(crate) fn continue_stop(&mut self) {
         while let Some(Stopping { stop, replies }) = &mut self.processes.stopping
-            && let Some(step) = stop.poll(self.shared.clock(), self.core.has_unsent_calls())
+            && let Some(step) = stop.poll(self.shared.clock(), self.shared.calls.has_unsent())
         {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),

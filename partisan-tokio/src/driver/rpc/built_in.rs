@@ -88,21 +88,8 @@ impl std::fmt::Debug for HeldProcess {
 }
 
 impl EventLoop {
-    /// Runs a function in another task. The functions of the node itself run at once.
-    pub(crate) fn run_function(
-        &mut self,
-        reply_to: ReplyTo,
-        name: &ProcessName,
-        payload: Bytes,
-    ) -> Result<(), Failure> {
-        if name.is_reserved() {
-            return self.run_built_in(reply_to, name.as_str(), &payload);
-        }
-        let operations = self.shared.operations.clone();
-        self.shared.functions.run(name, payload, reply_to, operations)
-    }
-
-    fn run_built_in(
+    /// Runs a function of the node itself, at once.
+    pub(crate) fn run_built_in(
         &mut self,
         reply_to: ReplyTo,
         name: &str,

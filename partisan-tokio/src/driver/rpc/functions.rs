@@ -16,7 +16,8 @@ use tokio::sync::Semaphore;
 
 use super::runners::{Job, Runners};
 use crate::api::process::{IntoExitReason, Process};
-use crate::driver::processes::{OperationSender, reason_of};
+use crate::driver::connections::Driver;
+use crate::driver::processes::reason_of;
 use crate::io::simulated::SimulatedNetwork;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
@@ -37,23 +38,23 @@ pub(crate) struct Functions {
     functions: Mutex<ByName<Function>>,
     factories: Mutex<ByName<Factory>>,
     /// One permit for each function that may run. Closed when the node has stopped.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     runners: Runners,
 }
 
 impl fmt::Debug for Functions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Functions").field("places", &self.places).finish_non_exhaustive()
+        f.debug_struct("Functions").field("permits", &self.permits).finish_non_exhaustive()
     }
 }
 
 impl Functions {
-    pub(crate) fn new(places: usize) -> Self {
+    pub(crate) fn new(permits: usize) -> Self {
         Self {
             functions: Mutex::default(),
             factories: Mutex::default(),
-            places: Arc::new(Semaphore::new(places)),
-            runners: Runners::default(),
+            permits: Arc::new(Semaphore::new(permits)),
+            runners: Runners::new(),
         }
     }
 
@@ -91,18 +92,18 @@ impl Functions {
         name: &ProcessName,
         payload: Bytes,
         reply_to: ReplyTo,
-        operations: OperationSender,
+        driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let function = self.functions.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
-        let place =
-            Arc::clone(&self.places).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
+        let permit =
+            Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
         self.runners.run(Job {
             name: name.clone(),
             function,
             payload,
             reply_to,
-            operations,
-            place,
+            driver: Arc::clone(driver),
+            permit,
         });
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Functions {
 
     /// Removes all functions, and drops what they hold.
     pub(crate) fn close(&self) {
-        self.places.close();
+        self.permits.close();
         self.runners.close();
         let functions = std::mem::take(&mut *self.functions.lock());
         let factories = std::mem::take(&mut *self.factories.lock());
@@ -128,7 +129,7 @@ impl Functions {
             return Err(NodeError::ReservedName(name.to_owned()));
         }
         let mut entries = to.lock();
-        if self.places.is_closed() {
+        if self.permits.is_closed() {
             return Err(NodeError::Stopped);
         }
         if entries.contains_key(&key) {

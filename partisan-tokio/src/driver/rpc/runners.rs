@@ -11,12 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::{ExitReason, NodeId, ProcessName};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 
 use super::functions::Function;
-use crate::driver::processes::{OperationSender, Sender, catch_panic, end_tasks};
+use crate::driver::connections::Driver;
+use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::simulated::{SimulatedNetwork, TaskKind, pausable};
 use crate::types::sync::Mutex;
 
@@ -29,23 +31,36 @@ pub(crate) struct Job {
     pub(crate) function: Function,
     pub(crate) payload: Bytes,
     pub(crate) reply_to: ReplyTo,
-    pub(crate) operations: OperationSender,
+    pub(crate) driver: Arc<Driver>,
     /// Counts the function as running until it has answered.
-    pub(crate) place: OwnedSemaphorePermit,
+    pub(crate) permit: OwnedSemaphorePermit,
 }
 
 /// The tasks that wait. The last one has waited for the shortest time.
 type Idle = Mutex<Vec<oneshot::Sender<Job>>>;
 
-#[derive(Default)]
 pub(crate) struct Runners {
     idle: Arc<Idle>,
     tasks: Mutex<JoinSet<()>>,
+    /// The runtime and the span of the node. A caller may have others.
+    runtime: Handle,
+    span: Span,
     /// The simulated machine with which the tasks pause.
     pub(crate) machine: OnceLock<(SimulatedNetwork, NodeId)>,
 }
 
 impl Runners {
+    pub(super) fn new() -> Self {
+        let (runtime, span) = (Handle::current(), Span::current());
+        Self {
+            idle: Arc::default(),
+            tasks: Mutex::default(),
+            runtime,
+            span,
+            machine: OnceLock::new(),
+        }
+    }
+
     /// Gives a job to a task that waits, or else to a new one.
     pub(crate) fn run(&self, job: Job) {
         let idle = self.idle.lock().pop();
@@ -56,7 +71,8 @@ impl Runners {
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
-            let task = run_jobs(job, Arc::clone(&self.idle)).in_current_span();
+            let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.clone());
+            let _entered = self.runtime.enter();
             match self.machine.get() {
                 Some((network, node)) => {
                     tasks.spawn(pausable(Some(network), *node, TaskKind::Node, task))
@@ -79,8 +95,9 @@ impl Runners {
 }
 
 async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
+    let order = Sender::default();
     loop {
-        job.run().await;
+        job.run(&order).await;
         let (sender, next) = oneshot::channel();
         {
             let mut idle = idle.lock();
@@ -95,16 +112,16 @@ async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
 }
 
 impl Job {
-    async fn run(self) {
-        let Self { name, function, payload, reply_to, operations, place } = self;
+    async fn run(self, sender: &Sender) {
+        let Self { name, function, payload, reply_to, driver, permit } = self;
         let result = catch_panic(async move { function(payload).await }).await;
         let result = result.unwrap_or_else(|text| {
             tracing::error!(function = %name, panic = text, "a function panicked");
             Err(Failure::Exited(ExitReason::panicked(&text)))
         });
         // This fails when the node has stopped.
-        let _ = operations.reply(&Sender::default(), reply_to, result).await;
-        drop(place);
+        let _ = driver.reply(sender, reply_to, result).await;
+        drop(permit);
     }
 }
 
@@ -112,7 +129,6 @@ impl Job {
 mod tests {
     use std::time::Duration;
 
-    use tokio::runtime::Handle;
     use tokio::sync::Barrier;
 
     use super::*;

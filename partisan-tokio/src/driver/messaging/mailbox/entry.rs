@@ -1,40 +1,23 @@
 //! What waits in a mailbox.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use partisan_proto::Signal;
+use partisan_proto::types::ReplyTo;
 
 use super::Message;
-use crate::api::process::Input;
-use crate::driver::calls::OpenCall;
 
-/// An entry in a mailbox. It is as small as a message, the most frequent entry, because all others
-/// are boxed.
+/// An entry in a mailbox. Signals are rare and large, so they are boxed.
 #[derive(Debug)]
 pub(crate) enum Entry {
     Message(Message),
-    /// A call and its request. Once the receiver has taken the entry, the
-    /// mailbox has the call.
-    Call(Option<Arc<OpenCall>>, Bytes),
-    /// A request that came through the event loop, or a signal.
-    Other(Box<Input>),
+    Request(ReplyTo, Bytes),
+    Signal(Box<Signal>),
 }
 
 impl Entry {
-    /// The call, if this is one.
-    pub(super) fn call(&self) -> Option<&Arc<OpenCall>> {
-        match self {
-            Self::Call(call, _) => call.as_ref(),
-            Self::Message(_) | Self::Other(_) => None,
-        }
-    }
-
-    /// Takes the call out of the entry, if this is one.
-    pub(super) fn take_call(&mut self) -> Option<Arc<OpenCall>> {
-        match self {
-            Self::Call(call, _) => call.take(),
-            Self::Message(_) | Self::Other(_) => None,
-        }
+    /// Whether this is the signal with this number.
+    pub(crate) fn is_signal(&self, number: u64) -> bool {
+        matches!(self, Self::Signal(signal) if signal.number() == Some(number))
     }
 
     /// The bytes that count against the limit. `None` for signals, which a process receives only on
@@ -42,8 +25,8 @@ impl Entry {
     pub(super) fn bytes(&self) -> Option<usize> {
         match self {
             Self::Message(message) => Some(message.payload.len()),
-            Self::Call(_, request) => Some(request.len()),
-            Self::Other(input) => input.payload().map(Bytes::len),
+            Self::Request(_, payload) => Some(payload.len()),
+            Self::Signal(_) => None,
         }
     }
 }

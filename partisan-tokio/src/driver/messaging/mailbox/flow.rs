@@ -11,15 +11,11 @@ use partisan_proto::wire::ReceiverId;
 use partisan_proto::{Epoch, Event, NodeId};
 use tokio::sync::mpsc;
 
-use super::calls::TimeLimits;
-
-/// What the mailboxes of a node share: one limit for all that they hold beyond their own limits, and the
-/// watch over the time limits of calls.
+/// What the mailboxes of a node share: one limit for all that they hold beyond their own limits.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
     most: usize,
     taken: AtomicUsize,
-    pub(crate) time_limits: TimeLimits,
     /// Events for the event loop. A mailbox sends at most two for each peer: full, then ready.
     events: OnceLock<mpsc::UnboundedSender<Event>>,
 }

@@ -7,7 +7,6 @@ use partisan_proto::processes::Actor;
 use partisan_proto::processes::host::{Queued, urgent_signal};
 
 use super::{Entry, MailboxQueue};
-use crate::api::process::Input;
 
 impl MailboxQueue {
     /// Waits for a signal that passes the work in `taken` and in the mailbox, and moves it to the
@@ -19,17 +18,10 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
-        let calls = self.taken_calls.lock();
-        let mut callers = calls.iter().flat_map(|calls| calls.callers());
-        let queued = taken.iter().chain(&state.entries).map_while(|entry| match entry {
-            Entry::Message(message) => Some(Queued::Work(message.from)),
-            Entry::Call(Some(call), _) => Some(Queued::Work(call.reply_to.node)),
-            Entry::Call(None, _) => callers.next().map(Queued::Work),
-            Entry::Other(input) => Some(match &**input {
-                Input::Message(message) => Queued::Work(message.from),
-                Input::Request(request) => Queued::Work(request.reply_to.node),
-                Input::Signal(signal) => Queued::Signal(signal),
-            }),
+        let queued = taken.iter().chain(&state.entries).map(|entry| match entry {
+            Entry::Message(message) => Queued::Work(message.from),
+            Entry::Request(reply_to, _) => Queued::Work(reply_to.node),
+            Entry::Signal(signal) => Queued::Signal(signal),
         });
         let signal = urgent_signal(actor, queued).and_then(|position| {
             match position.checked_sub(taken.len()) {

@@ -1,0 +1,163 @@
+//! What the rules of calls use of this driver: a table, queues of connections, mailboxes, functions.
+
+use std::borrow::Cow;
+use std::ops::DerefMut;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::interface::{Lane, Request, Servant};
+use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Deadline};
+use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId};
+use partisan_proto::wire::{Frame, ServerAt};
+use partisan_proto::{
+    Action, CommandError, ConnectionId, Instance, Instant, NodeId, Serial, Signal,
+};
+use tokio::sync::oneshot;
+
+use super::tables::Shard;
+use crate::driver::connections::{Driver, Outgoing, QueuePermit};
+use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::driver::processes::ProcessState;
+
+/// Where the outcome of a call goes.
+#[derive(Debug)]
+pub(crate) enum Caller {
+    /// To a [`PendingCall`](super::PendingCall).
+    Task(oneshot::Sender<Result<Bytes, CallError>>),
+    /// Into the mailbox of an actor, as a signal.
+    Actor(Arc<ProcessState>),
+}
+
+/// The driver, for one use of the rules on one of its tables.
+pub(super) struct Port<'a> {
+    driver: &'a Arc<Driver>,
+    shard: &'a Shard,
+    /// The mailbox of the server, once it is found.
+    pub(super) mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
+    /// Takes the requests for built-in functions. Only the event loop has it.
+    pub(super) actions: Option<&'a mut Vec<Action>>,
+}
+
+impl<'a> Port<'a> {
+    /// For the main table.
+    #[inline]
+    pub(super) fn new(driver: &'a Arc<Driver>) -> Self {
+        Self { driver, shard: &driver.shared.calls.main, mailbox: None, actions: None }
+    }
+
+    /// For this table.
+    #[inline]
+    pub(super) fn on(self, shard: &'a Shard) -> Self {
+        Self { shard, ..self }
+    }
+
+    /// For the table of a call that this node has made.
+    #[inline]
+    pub(super) fn of(self, request: RequestId) -> Self {
+        let shard = self.driver.shared.calls.of_request(request);
+        self.on(shard)
+    }
+
+    /// For the table of a call that any node has made.
+    #[inline]
+    pub(super) fn at(self, reply_to: &ReplyTo) -> Self {
+        if reply_to.node == self.driver.me { self.of(reply_to.request) } else { self }
+    }
+}
+
+impl CallDriver for Port<'_> {
+    type Caller = Caller;
+
+    #[inline]
+    fn instance(&self) -> Instance {
+        Instance { node: self.driver.me, incarnation: self.driver.mailboxes.birth() }
+    }
+
+    fn now(&self) -> Instant {
+        self.driver.shared.clock()
+    }
+
+    #[inline]
+    fn table(&mut self) -> impl DerefMut<Target = CallTable<Caller>> {
+        self.shard.table.lock()
+    }
+
+    fn find(&mut self, address: &ServerAt) -> Option<Serial> {
+        self.mailbox.insert(Cow::Owned(self.driver.mailboxes.server(address)?)).owner
+    }
+
+    #[inline]
+    fn serve(&mut self, request: Request) -> Result<(), Failure> {
+        match (&request.servant, &mut self.actions) {
+            (Servant::Process(_), _) => {
+                let mailbox = self.mailbox.as_ref().ok_or(Failure::NoProcess)?;
+                mailbox.push_request(request.reply_to, request.payload)
+            }
+            (Servant::Function(name), Some(actions)) if name.is_reserved() => {
+                actions.push(Action::Serve(request));
+                Ok(())
+            }
+            (Servant::Function(name), _) => {
+                self.driver.functions.run(name, request.payload, request.reply_to, self.driver)
+            }
+        }
+    }
+
+    #[inline]
+    fn complete(&mut self, caller: Caller, call: ReplyTo, result: Result<Bytes, CallError>) {
+        match caller {
+            // This fails when the task ignores the answer.
+            Caller::Task(task) => _ = task.send(result),
+            Caller::Actor(actor) => {
+                actor.signal(Signal::Answer { number: call.request.number, result });
+            }
+        }
+    }
+
+    fn ends_with_process(caller: &Caller) -> bool {
+        matches!(caller, Caller::Actor(_))
+    }
+
+    fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
+        Ok(self.driver.shared.published.load().lane(to, lane.channel, lane.key, bytes)?.id)
+    }
+
+    fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
+        let closed = || CommandError::NoSuchConnection(route.connection);
+        let published = self.driver.shared.published.load();
+        let connection = published.connections.get(&route.connection).ok_or_else(closed)?;
+        let (bytes, most) = (frame.payload_frame_len(), connection.max_frame());
+        if connection.is_cut() {
+            return Err(CommandError::Partitioned(route.peer));
+        }
+        if bytes > most {
+            return Err(CommandError::PayloadTooLarge { bytes, most });
+        }
+        if connection.queue.is_almost_full() {
+            return Err(CommandError::QueueFull(route.peer));
+        }
+        let frame = Outgoing::Frame(&frame, QueuePermit::NONE);
+        self.driver.put(connection, frame).map_err(|_| closed())
+    }
+
+    fn on_blocked(&mut self, route: CallRoute) {
+        let shared = &self.driver.shared;
+        let mut blocked = shared.calls.blocked.lock();
+        if !blocked.contains(&route) {
+            blocked.push(route);
+            if let Some(connection) = shared.published.load().connections.get(&route.connection) {
+                connection.queue.set_calls_waiting(true);
+            }
+        }
+        drop(blocked);
+        // The connection may have drained since it refused the frame.
+        self.driver.operations.wake();
+    }
+
+    #[inline]
+    fn on_deadline(&mut self, deadline: Deadline) {
+        if self.driver.shared.calls.note(deadline, || self.now()) {
+            self.driver.operations.wake();
+        }
+    }
+}
