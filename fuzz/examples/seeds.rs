@@ -46,6 +46,7 @@ fn main() -> std::io::Result<()> {
     write(corpora.join("references"), references(&mut XorShift::of("references")))?;
     write(corpora.join("messages"), messages())?;
     write_scripts(&corpora, "processes", 40, processes)?;
+    write_scripts(&corpora, "calls", 12, |random, _| random.bytes(2048))?;
     write_scripts(&corpora, "deliveries", 40, deliveries)?;
     write_scripts(&corpora, "statem", 60, |random, i| random.bytes(128 + i * 16))?;
     let frames = erlang_frames();

@@ -9,6 +9,7 @@
 
 mod arena;
 mod broadcasts;
+mod calls;
 mod deliveries;
 mod erlang;
 mod handshake;
@@ -22,6 +23,7 @@ mod wire;
 
 use arbitrary::{Arbitrary, Unstructured};
 
+pub use calls::calls;
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use messages::messages;
@@ -32,7 +34,7 @@ pub use wire::{wire_decode, wire_round_trip};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
     ("wire_decode", wire_decode),
     ("wire_round_trip", wire_round_trip),
     ("handshake", handshake),
@@ -43,6 +45,7 @@ pub const TARGETS: [Target; 14] = [
     ("references", references),
     ("messages", messages),
     ("processes", processes),
+    ("calls", calls),
     ("deliveries", deliveries),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
