@@ -2,6 +2,7 @@
 
 pub mod broadcast;
 pub mod delivery;
+pub mod fast_path;
 pub mod interposition;
 pub mod partitions;
 pub mod relay;

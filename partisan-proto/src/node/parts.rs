@@ -10,6 +10,7 @@ use crate::interface::{
     ProcessAct, QuestionId, Response, Send, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
+use crate::messaging::fast_path::SendPath;
 use crate::processes::Late;
 use crate::processes::call::CallRoute;
 use crate::types::{
@@ -282,21 +283,17 @@ impl Parts<'_> {
 
     fn send(&mut self, cx: &mut Context<'_>, send: Send) -> Result<Answer, CommandError> {
         let (to, channel) = (send.to, send.channel);
-        if cx.config.channels.name(channel).is_none() {
-            return Err(CommandError::UnknownChannel(channel.0));
-        }
-        if channel == ChannelId::MEMBERSHIP {
-            return Err(CommandError::ReservedChannel);
-        }
-        if to == cx.me.instance.node {
-            let Send { destination, payload, .. } = send;
-            let relayed = false;
-            let delivery = Delivery { from: to, channel, relayed, destination, payload };
-            cx.act(Action::Deliver(delivery));
-            return Ok(Answer::Done);
-        }
-        if cx.config.channels.is_monotonic(channel) {
-            return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
+        match SendPath::of(cx.me.instance.node, to, channel, &cx.config.channels)? {
+            SendPath::Local => {
+                let Send { destination, payload, .. } = send;
+                let delivery = Delivery { from: to, channel, relayed: false, destination, payload };
+                cx.act(Action::Deliver(delivery));
+                return Ok(Answer::Done);
+            }
+            SendPath::Monotonic => {
+                return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
+            }
+            SendPath::Lane => {}
         }
         let connected = match send.relay {
             // There may be no lane: a peer that is only probed has the membership connection alone.

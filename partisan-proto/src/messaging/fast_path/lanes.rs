@@ -1,0 +1,118 @@
+//! Which lane the messages of one thread take.
+
+use crate::interface::Routes;
+use crate::types::{ChannelId, CommandError, ConnectionId, NodeId};
+
+/// Lanes whose loads differ by less than this many bytes count as equally loaded. So small messages
+/// of many senders share a lane and its writes, instead of causing a write on each.
+const LOAD_STEP: usize = 4 << 10;
+
+/// How many bytes a thread sends on a lane before it compares the lanes again.
+const STAY: usize = 8 << 10;
+
+/// Picks the lanes for the messages of one thread.
+///
+/// A thread stays with the lane of its last small message for a while, and moves only to a lane with
+/// less than half the load. So the threads use different lanes. Threads that compared the lanes for
+/// every small message would spend more time on that than on sending, and would meet on one lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LanePicker(Option<Last>);
+
+/// The lane of the last small message that had a choice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Last {
+    to: NodeId,
+    channel: ChannelId,
+    lane: ConnectionId,
+    /// How many more bytes go there before the lanes are compared again.
+    stay: usize,
+}
+
+impl LanePicker {
+    /// A picker that prefers no lane.
+    pub const NEW: Self = Self(None);
+
+    /// As [`Routes::lane`]. `load` says how many bytes wait on a lane.
+    ///
+    /// # Errors
+    /// As [`Routes::lane`].
+    #[inline]
+    pub fn pick(
+        &mut self,
+        routes: &Routes,
+        to: NodeId,
+        channel: ChannelId,
+        key: Option<u64>,
+        frame: usize,
+        load: impl Fn(ConnectionId) -> usize,
+    ) -> Result<ConnectionId, CommandError> {
+        let is_small = frame < LOAD_STEP;
+        let last = self.0.filter(|last| is_small && (last.to, last.channel) == (to, channel));
+        let staying = last.filter(|last| last.stay >= frame);
+        let mut has_choice = false;
+        let lane = routes.lane(to, channel, key, frame, |lane| {
+            has_choice = true;
+            match (staying, last) {
+                (Some(last), _) => usize::from(lane != last.lane),
+                (None, Some(last)) if lane != last.lane => load(lane) / LOAD_STEP * 2 + 1,
+                _ => load(lane) / LOAD_STEP,
+            }
+        })?;
+        if is_small && has_choice {
+            let stay = staying.map_or(STAY, |last| last.stay - frame);
+            self.0 = Some(Last { to, channel, lane, stay });
+        }
+        Ok(lane)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::interface::PeerRoutes;
+    use crate::types::{Epoch, Incarnation, Instance};
+
+    /// Adds frames of `size` bytes to the loads of four lanes until these have `total` bytes.
+    fn fill(picker: &mut LanePicker, loads: &mut [usize; 4], size: usize, total: usize) {
+        let (node, anchor) = (NodeId::from_u64(1), ConnectionId::from_u64(9));
+        let lanes = (0..4).map(|lane| Some(ConnectionId::from_u64(lane))).collect();
+        let mut channels = vec![vec![Some(anchor)]; 2];
+        channels[usize::from(ChannelId::DEFAULT.0)] = lanes;
+        let peer = PeerRoutes {
+            instance: Instance { node, incarnation: Incarnation(1) },
+            epoch: Epoch(1),
+            max_frame: 1 << 20,
+            reads_lz4: false,
+            anchor,
+            channels: channels.into(),
+        };
+        let mut routes = Routes::new(false);
+        routes.up(peer, 0);
+        while loads.iter().sum::<usize>() < total {
+            let load = |lane: ConnectionId| loads[lane.as_u64() as usize];
+            let lane = picker.pick(&routes, node, ChannelId::DEFAULT, None, size, load).unwrap();
+            loads[lane.as_u64() as usize] += size;
+        }
+    }
+
+    #[test]
+    fn a_thread_moves_to_a_lane_with_less_than_half_the_load() {
+        let (mut picker, mut loads) = (LanePicker::NEW, [0; 4]);
+        fill(&mut picker, &mut loads, 100, STAY);
+        assert_eq!(loads.iter().filter(|load| **load > 0).count(), 1);
+        fill(&mut picker, &mut loads, 100, 8 * STAY);
+        loads.sort_unstable();
+        assert!(loads[3] <= 2 * loads[0] + STAY + 2 * LOAD_STEP, "{loads:?}");
+    }
+
+    #[test]
+    fn long_messages_take_the_least_loaded_lane() {
+        let (mut picker, mut loads) = (LanePicker::NEW, [0; 4]);
+        fill(&mut picker, &mut loads, 100, STAY);
+        fill(&mut picker, &mut loads, LOAD_STEP, 5 * STAY);
+        loads.sort_unstable();
+        assert!(loads[3] - loads[0] <= 2 * LOAD_STEP, "{loads:?}");
+    }
+}

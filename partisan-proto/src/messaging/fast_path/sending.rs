@@ -1,0 +1,100 @@
+//! Which way a message leaves, and what it must not overtake.
+
+use crate::interface::ProcessAct;
+use crate::types::{ChannelId, Channels, CommandError, NodeId};
+use crate::wire::Destination;
+
+/// The way on which a plain message leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendPath {
+    /// Into a mailbox of this node.
+    Local,
+    /// On a lane to the peer, or by relay if there is none and the sender allows that.
+    Lane,
+    /// Through the node, which keeps the newest message of a monotonic channel.
+    Monotonic,
+}
+
+impl SendPath {
+    /// The way of a message from the node `me` to the node `to`.
+    ///
+    /// # Errors
+    /// [`CommandError::UnknownChannel`] or [`CommandError::ReservedChannel`].
+    #[inline]
+    pub fn of(
+        me: NodeId,
+        to: NodeId,
+        channel: ChannelId,
+        channels: &Channels,
+    ) -> Result<Self, CommandError> {
+        match channels.options(channel) {
+            None => Err(CommandError::UnknownChannel(channel.0)),
+            Some(_) if channel == ChannelId::MEMBERSHIP => Err(CommandError::ReservedChannel),
+            Some(_) if to == me => Ok(Self::Local),
+            Some(options) if options.monotonic => Ok(Self::Monotonic),
+            Some(_) => Ok(Self::Lane),
+        }
+    }
+}
+
+/// The senders that keep off the fast path until the event loop has performed an act of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fence {
+    /// The process or handle that did it.
+    Sender,
+    /// All senders of the node. An application may set a monitor with one handle and send with
+    /// another.
+    Node,
+}
+
+impl Fence {
+    /// The fence of an act that goes to the event loop. `None` if no other process can notice when
+    /// it is performed.
+    #[must_use]
+    pub const fn of(act: &ProcessAct) -> Option<Self> {
+        match act {
+            ProcessAct::Monitor { .. }
+            | ProcessAct::Link(_)
+            | ProcessAct::Unlink(_)
+            | ProcessAct::Exit { .. } => Some(Self::Node),
+            ProcessAct::Call { .. } | ProcessAct::Reply { .. } => Some(Self::Sender),
+            _ => None,
+        }
+    }
+
+    /// Whether a message for this destination waits at a fence. The inbox belongs to no process, so
+    /// it has no order with signals and calls.
+    #[inline]
+    #[must_use]
+    pub const fn stops(destination: &Destination) -> bool {
+        !matches!(destination, Destination::Inbox)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{ChannelName, ChannelOptions, Incarnation, ProcessId, Serial};
+
+    #[test]
+    fn the_channel_and_the_receiver_decide_the_way_of_a_message() {
+        let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
+        let channels = Channels::new([(ChannelName::new("news").unwrap(), monotonic)]).unwrap();
+        let (me, peer) = (NodeId::from_u64(1), NodeId::from_u64(2));
+        let path = |to, channel| SendPath::of(me, to, channel, &channels);
+        assert_eq!(path(peer, ChannelId::DEFAULT), Ok(SendPath::Lane));
+        assert_eq!(path(peer, ChannelId(2)), Ok(SendPath::Monotonic));
+        assert_eq!(path(me, ChannelId(2)), Ok(SendPath::Local));
+        assert_eq!(path(me, ChannelId::MEMBERSHIP), Err(CommandError::ReservedChannel));
+        assert_eq!(path(me, ChannelId(3)), Err(CommandError::UnknownChannel(3)));
+    }
+
+    #[test]
+    fn a_link_stops_the_messages_of_all_senders_but_not_those_for_an_inbox() {
+        let (node, birth, serial) = (NodeId::from_u64(2), Incarnation(1), Serial(1));
+        let link = ProcessAct::Link(ProcessId { node, birth, serial });
+        assert_eq!(Fence::of(&link), Some(Fence::Node));
+        assert!(Fence::stops(&Destination::name("server").unwrap()));
+        assert!(!Fence::stops(&Destination::Inbox));
+    }
+}
