@@ -1,20 +1,20 @@
-//! Sending messages: directly from the caller to the queue of a connection, without the event loop.
+//! Sending plain messages: the options, serialization, and the wait while a message is blocked.
 
 use std::cell::RefCell;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::types::append;
-use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
+use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target};
 use serde::Serialize;
 
 use crate::api::Node;
-use crate::driver::connections::{Connection, Lane, Outgoing, Payload, PutError};
-use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::driver::connections::{Outgoing, Payload};
+use crate::driver::sending::{Envelope, SendBlocked};
 use crate::types::error::{NodeError, SendError};
 
 /// The capacity, in bytes, that the serialization buffer of a thread keeps.
@@ -47,11 +47,9 @@ impl From<&NodeName> for Recipient {
 /// without a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendOptions {
-    channel: ChannelId,
-    key: Option<u64>,
+    envelope: Envelope,
     relay: bool,
     deadline: Option<Duration>,
-    header: AppHeader,
 }
 
 impl Default for SendOptions {
@@ -64,7 +62,7 @@ impl SendOptions {
     /// Sends on this channel. [`Node::channel`](crate::Node::channel) finds a channel by its name.
     #[must_use]
     pub const fn channel(mut self, channel: ChannelId) -> Self {
-        self.channel = channel;
+        self.envelope.channel = channel;
         self
     }
 
@@ -72,7 +70,7 @@ impl SendOptions {
     /// the channel has.
     #[must_use]
     pub const fn key(mut self, key: u64) -> Self {
-        self.key = Some(key);
+        self.envelope.key = Some(key);
         self
     }
 
@@ -99,11 +97,15 @@ impl SendOptions {
     }
 
     pub(crate) fn from_parts(channel: ChannelId, key: Option<u64>, relay: bool) -> Self {
-        Self { channel, key, relay, deadline: None, header: AppHeader::default() }
+        Self {
+            envelope: Envelope { channel, key, header: AppHeader::default() },
+            relay,
+            deadline: None,
+        }
     }
 
     pub(crate) fn with_destination(mut self, destination: Destination) -> Self {
-        self.header = AppHeader { destination };
+        self.envelope.header = AppHeader { destination };
         self
     }
 
@@ -113,37 +115,8 @@ impl SendOptions {
     /// [`NodeError::BadDestination`] unless the name has 1 to 255 bytes.
     pub fn destination(mut self, name: &str) -> Result<Self, NodeError> {
         let destination = Destination::name(name).ok_or(NodeError::BadDestination)?;
-        self.header = AppHeader { destination };
+        self.envelope.header = AppHeader { destination };
         Ok(self)
-    }
-}
-
-/// Why a message is not queued yet.
-enum SendBlocked {
-    /// This connection has no room.
-    Full(Arc<Connection>),
-    /// A mailbox of this node has no room.
-    MailboxFull(Arc<MailboxQueue>),
-    /// The lane is being dialed again.
-    LaneDown,
-    /// The receiver has asked its senders to pause, or earlier calls wait for the lane.
-    Held,
-    /// The message must be relayed, and only the event loop knows the next hop.
-    NotConnected(CommandError),
-    /// The channel is monotonic, and only the event loop knows the newest message.
-    Monotonic,
-    Failed(SendError),
-}
-
-impl From<CommandError> for SendBlocked {
-    fn from(error: CommandError) -> Self {
-        match error {
-            CommandError::LaneDown(_) => Self::LaneDown,
-            CommandError::UnknownNode(_)
-            | CommandError::NotYetConnected(_)
-            | CommandError::Disconnected(_) => Self::NotConnected(error),
-            other => Self::Failed(other.into()),
-        }
     }
 }
 
@@ -264,12 +237,12 @@ impl Node {
     /// Whether a message for this destination could overtake what the event loop must perform first.
     #[inline]
     pub(crate) fn could_overtake(&self, destination: &Destination) -> bool {
-        *destination != Destination::Inbox && self.is_behind()
+        Fence::stops(destination) && self.is_behind()
     }
 
     /// Before a message to a process, waits for what the event loop must perform first.
     async fn keep_order(&self, options: &SendOptions) {
-        if self.could_overtake(&options.header.destination) {
+        if self.could_overtake(&options.envelope.header.destination) {
             // On the heap because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;
         }
@@ -289,7 +262,7 @@ impl Node {
             // A monotonic channel takes each message at once. A deadline could only end the wait for
             // the event loop, which would send the message all the same.
             let is_monotonic =
-                to != self.id && self.config().channels.is_monotonic(options.channel);
+                to != self.id && self.config().channels.is_monotonic(options.envelope.channel);
             let Some(deadline) = options.deadline.filter(|_| !is_monotonic) else {
                 return self.send_with_retries(to, payload, options).await;
             };
@@ -314,7 +287,7 @@ impl Node {
                 Ok(()) => return Ok(()),
                 Err(blocked) if blocked.is_final(options) => return Err(refused(to, blocked)),
                 Err(SendBlocked::Failed(error)) => return Err(error),
-                Err(SendBlocked::Held) => {
+                Err(SendBlocked::Paused) => {
                     version.changed().await.map_err(|_| SendError::Stopped)?;
                 }
                 Err(SendBlocked::LaneDown) if !options.relay => {
@@ -335,13 +308,14 @@ impl Node {
                 }
                 Err(SendBlocked::MailboxFull(mailbox)) => mailbox.room().await,
                 Err(SendBlocked::Full(connection)) => {
-                    let bytes = frame_bytes(options, payload.len());
+                    let bytes = options.envelope.frame_bytes(payload.len());
                     // A closed connection disappears from the routes soon; then the next attempt
                     // decides.
                     if let Ok(room) = connection.queue.reserve(bytes).await {
                         let payload = Payload::Shared(&payload);
-                        let frame = Outgoing::App { header: &options.header, payload, room };
-                        if self.driver.put(&connection, frame).is_ok() {
+                        let frame =
+                            Outgoing::App { header: &options.envelope.header, payload, room };
+                        if self.driver.enqueue(&connection, frame).is_ok() {
                             return Ok(());
                         }
                     }
@@ -371,7 +345,7 @@ impl Node {
         payload: Bytes,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        let SendOptions { channel, key, relay, header, .. } = options.clone();
+        let (Envelope { channel, key, header }, relay) = (options.envelope.clone(), options.relay);
         let destination = header.destination;
         let send = partisan_proto::Send { to, channel, key, destination, relay, payload };
         match self.command(Command::Send(send)).await {
@@ -384,7 +358,13 @@ impl Node {
     /// Waits until the full queue to a neighbor has room.
     pub(crate) async fn relieved(&self, hop: NodeId, options: &SendOptions) {
         let published = self.shared.published.load_full();
-        let id = published.view.routes().lane(hop, options.channel, options.key, 0, |_| 0);
+        let id = published.view.routes().lane(
+            hop,
+            options.envelope.channel,
+            options.envelope.key,
+            0,
+            |_| 0,
+        );
         if let Some(connection) = id.ok().and_then(|id| published.connections.get(&id)) {
             connection.queue.relieved().await;
         }
@@ -426,53 +406,7 @@ impl Node {
         payload: Payload<'_>,
         options: &SendOptions,
     ) -> Result<(), SendBlocked> {
-        if self.shared.has_stopped() {
-            return Err(SendBlocked::Failed(SendError::Stopped));
-        }
-        if to == self.id {
-            return self.deliver_here(payload, options);
-        }
-        if self.config().channels.is_monotonic(options.channel) {
-            return Err(SendBlocked::Monotonic);
-        }
-        let published = self.shared.published.load();
-        let bytes = frame_bytes(options, payload.len());
-        // The peer's limit does not count the four bytes of the length prefix.
-        let (channel, key, frame) = (options.channel, options.key, bytes - 4);
-        let mut connection = published.lane(to, channel, key, frame)?;
-        if published.view.routes().is_held(to, &options.header.destination)
-            || connection.queue.has_calls_waiting()
-        {
-            return Err(SendBlocked::Held);
-        }
-        let put = |connection: &Arc<Connection>| {
-            let room = connection.queue.room_for(bytes);
-            self.driver.put(connection, Outgoing::App { header: &options.header, payload, room })
-        };
-        let mut result = put(connection);
-        if let Err(PutError::Full) = result
-            && let Some(other) = published.lane_besides(connection, to, channel, key, frame)
-        {
-            connection = other;
-            result = put(other);
-        }
-        result.map_err(|error| match error {
-            PutError::Full => SendBlocked::Full(Arc::clone(connection)),
-            PutError::Closed => SendBlocked::LaneDown,
-        })
-    }
-
-    fn deliver_here(&self, payload: Payload<'_>, options: &SendOptions) -> Result<(), SendBlocked> {
-        if self.config().channels.name(options.channel).is_none() {
-            return Err(CommandError::UnknownChannel(options.channel.0).into());
-        }
-        if options.channel == ChannelId::MEMBERSHIP {
-            return Err(CommandError::ReservedChannel.into());
-        }
-        let lane = Lane::local(self.id, options.channel);
-        let (destination, payload) = (&options.header.destination, payload.to_bytes());
-        let delivered = self.shared.mailboxes.deliver_local(lane, destination, payload);
-        delivered.map_err(SendBlocked::MailboxFull)
+        self.driver.try_send(to, &options.envelope, payload)
     }
 
     /// Serializes `message` into a buffer of this thread, and passes the bytes to `then`.
@@ -488,9 +422,8 @@ impl Node {
         // new buffer.
         let mut buffer = BUFFER.take();
         buffer.clear();
-        let buffer = append(buffer, message).map_err(SendError::Encode)?;
+        let mut buffer = append(buffer, message).map_err(SendError::Encode)?;
         let result = then(&buffer);
-        let mut buffer = buffer;
         buffer.clear();
         buffer.shrink_to(KEEP);
         BUFFER.set(buffer);
@@ -507,19 +440,15 @@ impl SendBlocked {
             Self::Full(_)
             | Self::MailboxFull(_)
             | Self::LaneDown
-            | Self::Held
+            | Self::Paused
             | Self::Monotonic => false,
         }
     }
 }
 
-fn frame_bytes(options: &SendOptions, payload: usize) -> usize {
-    FRAME_PREFIX + options.header.encoded_len() + payload
-}
-
 fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
     match blocked {
-        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
+        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Paused => {
             CommandError::QueueFull(to).into()
         }
         SendBlocked::LaneDown => CommandError::LaneDown(to).into(),

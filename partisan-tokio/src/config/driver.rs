@@ -5,6 +5,8 @@ use std::time::Duration;
 use partisan_proto::ConfigError;
 use partisan_proto::config::duration_text;
 use partisan_proto::connections::{FLUSH_DEADLINE, QueueLimits};
+use partisan_proto::messaging::interposition::DELAYED_MESSAGES;
+use partisan_proto::processes::mailbox::{Load, OVERFLOW_BYTES};
 use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;
@@ -97,9 +99,9 @@ impl Default for DriverConfig {
             lane_queue_bytes: queue.payload_bytes,
             control_queue_frames: queue.control_frames,
             signal_queue_bytes: queue.signal_bytes,
-            mailbox_messages: 1 << 16,
-            mailbox_bytes: 16 << 20,
-            overflow_bytes: 256 << 20,
+            mailbox_messages: Load::MAILBOX.messages,
+            mailbox_bytes: Load::MAILBOX.bytes,
+            overflow_bytes: OVERFLOW_BYTES,
             loop_bytes: 16 << 20,
             flush_deadline: FLUSH_DEADLINE,
             shutdown_grace: Duration::from_secs(12),
@@ -107,7 +109,7 @@ impl Default for DriverConfig {
             answer_deadline: Duration::from_secs(5),
             process_grace: Duration::from_secs(5),
             running_functions: 4096,
-            delayed_messages: 1 << 16,
+            delayed_messages: DELAYED_MESSAGES,
             read_chunk: 64 << 10,
             event_queue: 1024,
             tcp_timeout: Duration::from_secs(30),
@@ -156,6 +158,11 @@ impl DriverConfig {
             control_frames: self.control_queue_frames,
             signal_bytes: self.signal_queue_bytes,
         }
+    }
+
+    /// The limit of a mailbox.
+    pub(crate) const fn mailbox(&self) -> Load {
+        Load { messages: self.mailbox_messages, bytes: self.mailbox_bytes }
     }
 }
 

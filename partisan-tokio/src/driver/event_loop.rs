@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::TlsBinding;
+use partisan_proto::processes::mailbox::INBOX_GRACE;
 use partisan_proto::wire::{Frame, ReliableRun};
 use partisan_proto::{
     Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
@@ -41,10 +41,6 @@ const OPERATIONS_A_TURN: usize = 256;
 /// How many requests are handled in one turn at most.
 const REQUESTS_A_TURN: usize = 128;
 
-/// How long after its start a node keeps senders waiting for an inbox that the application has not
-/// opened. After that, messages that find it full are dropped.
-const INBOX_PATIENCE: Duration = Duration::from_secs(60);
-
 /// The events that the tasks of a node send to its event loop.
 #[derive(Debug)]
 pub(crate) enum LoopEvent {
@@ -64,6 +60,8 @@ pub(crate) enum LoopEvent {
     Frame {
         connection: Arc<Connection>,
         frame: Frame,
+        /// Its number in the order of the connection; 0 if an interposer has delayed it.
+        number: u64,
         /// Reserved room for the payload, held until the core has handled the frame and all its
         /// actions are performed.
         room: Option<OwnedSemaphorePermit>,
@@ -72,6 +70,7 @@ pub(crate) enum LoopEvent {
     Reliable {
         connection: Arc<Connection>,
         run: Box<ReliableRun>,
+        number: u64,
         room: [OwnedSemaphorePermit; 2],
     },
     Closed {
@@ -280,7 +279,7 @@ impl EventLoop {
     fn watch_mailboxes(&mut self) {
         let mailboxes = Arc::clone(&self.shared.mailboxes);
         self.helpers.spawn(async move {
-            tokio::time::sleep(INBOX_PATIENCE).await;
+            tokio::time::sleep(INBOX_GRACE).await;
             mailboxes.abandon_inbox();
         });
     }
@@ -365,7 +364,7 @@ impl EventLoop {
     /// Performs all actions, and publishes the counters.
     pub(crate) fn settle(&mut self) {
         self.perform_all();
-        self.shared.mailboxes.end_reprieve();
+        self.shared.mailboxes.on_promises_kept();
         *self.shared.protocol_counters.lock() = self.core.counters();
     }
 

@@ -48,18 +48,18 @@ impl EventLoop {
             LoopEvent::Secured { connection, binding } => {
                 self.feed(Event::Secured { connection, binding });
             }
-            LoopEvent::Frame { connection, frame, room } => {
+            LoopEvent::Frame { connection, frame, number, room } => {
                 self.held.extend(room.map(Held::room));
                 let id = connection.id;
-                handled.add(connection, 1);
+                handled.add(connection, number);
                 if self.connections.contains_key(&id) {
                     self.feed(Event::Received { connection: id, frame });
                 }
             }
-            LoopEvent::Reliable { connection, run, room } => {
+            LoopEvent::Reliable { connection, run, number, room } => {
                 self.held.extend(room.map(Held::room));
                 let id = connection.id;
-                handled.add(connection, run.count);
+                handled.add(connection, number);
                 if self.connections.contains_key(&id) {
                     self.take_run(id, run.frames);
                 }
@@ -120,22 +120,22 @@ impl EventLoop {
     }
 }
 
-/// How many frames of which connections the core has handled in one turn.
+/// The connections whose frames the core has handled in one turn, each with the last number.
 #[derive(Debug, Default)]
-pub(super) struct Handled(Vec<(Arc<Connection>, usize)>);
+pub(super) struct Handled(Vec<(Arc<Connection>, u64)>);
 
 impl Handled {
-    fn add(&mut self, connection: Arc<Connection>, frames: usize) {
+    fn add(&mut self, connection: Arc<Connection>, number: u64) {
         match self.0.last_mut() {
-            Some((last, count)) if Arc::ptr_eq(last, &connection) => *count += frames,
-            _ => self.0.push((connection, frames)),
+            Some((last, known)) if Arc::ptr_eq(last, &connection) => *known = number.max(*known),
+            _ => self.0.push((connection, number)),
         }
     }
 
     /// Tells the connections, once all actions of the turn are performed.
     pub(super) fn tell(self) {
-        for (connection, frames) in self.0 {
-            connection.frames_handled(frames as u64);
+        for (connection, number) in self.0 {
+            connection.on_handled(number);
         }
     }
 }

@@ -9,7 +9,7 @@ use tracing::Instrument;
 
 use crate::api::events::NodeEvent;
 use crate::driver::calls::Ended;
-use crate::driver::connections::{Congestion, Lane, Outgoing, PutError, QueuePermit};
+use crate::driver::connections::{Congestion, EnqueueError, Lane, Outgoing, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::message_tickets::Asker;
 use crate::driver::messaging::mailboxes::Arrived;
@@ -86,10 +86,10 @@ impl EventLoop {
             return;
         };
         let outgoing = Outgoing::Frame(frame, QueuePermit::NONE);
-        match self.driver.interception.outgoing(connection, outgoing, &self.driver.events) {
-            Ok(Congestion::Unchanged) | Err(PutError::Closed) => {}
+        match self.driver.intercept_and_enqueue(connection, outgoing) {
+            Ok(Congestion::Unchanged) | Err(EnqueueError::Closed) => {}
             Ok(Congestion::Congested) => self.feedback.push(Event::Congested { connection: id }),
-            Err(PutError::Full) => {
+            Err(EnqueueError::Full) => {
                 let reason = CloseReason::Stalled;
                 self.shared.counters.stalled.fetch_add(1, Ordering::Relaxed);
                 self.close(id, reason, false);

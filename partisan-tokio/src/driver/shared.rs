@@ -242,7 +242,7 @@ impl Shared {
         serial: Serial,
         mailbox: Option<(usize, usize)>,
     ) -> Arc<ProcessState> {
-        let (messages, bytes) = mailbox.unwrap_or_else(|| self.mailboxes.most());
+        let (messages, bytes) = mailbox.unwrap_or_else(|| self.mailboxes.limits());
         let id = ProcessId { node, birth: self.mailboxes.birth(), serial };
         let flow = Arc::clone(self.mailboxes.flow());
         Arc::new(ProcessState::controlled(id, (messages, bytes), flow))

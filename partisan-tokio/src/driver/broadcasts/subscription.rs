@@ -1,19 +1,20 @@
-//! Streams of broadcasts.
+//! Streams of broadcasts: the lock and the wakers around each [`Subscription`] of the core.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
-use partisan_proto::wire::{BroadcastMessage, ReceiverId};
+use partisan_proto::processes::mailbox::{Load, Next, Subscription};
+use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{HandlerId, MessageId, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::Lane;
-use crate::driver::messaging::mailbox::{Backpressure, FlowControl};
+use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
 use crate::types::sync::Mutex;
 
@@ -157,119 +158,48 @@ enum Taken {
 #[derive(Debug)]
 struct Queue {
     handler: HandlerId,
-    overflow: Overflow,
-    most_messages: usize,
-    most_bytes: usize,
-    flow: Arc<FlowControl>,
-    state: Mutex<State>,
+    flow: Arc<NodeFlow>,
+    subscription: Mutex<Subscription>,
     readable: Notify,
-    room: Notify,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    messages: VecDeque<Arc<BroadcastMessage>>,
-    bytes: usize,
-    missed: u64,
-    pressure: Backpressure,
-    closed: bool,
-}
-
-impl State {
-    fn pop(&mut self) -> Option<Arc<BroadcastMessage>> {
-        let message = self.messages.pop_front()?;
-        self.bytes -= message.payload.len();
-        Some(message)
-    }
+    /// Wakes the connections that wait until the subscriber has taken a broadcast.
+    taken: Notify,
 }
 
 impl Queue {
-    fn has_room(&self, state: &State) -> bool {
-        state.closed || (state.messages.len() < self.most_messages && state.bytes < self.most_bytes)
-    }
-
     fn push(&self, message: &Arc<BroadcastMessage>) {
-        let mut state = self.state.lock();
-        if state.closed {
-            return;
-        }
-        if self.overflow == Overflow::DropOldest {
-            while !self.has_room(&state) && state.pop().is_some() {
-                state.missed += 1;
-            }
-        }
-        state.bytes += message.payload.len();
-        state.messages.push_back(Arc::clone(message));
-        self.weigh(&mut state);
-        drop(state);
+        self.subscription.lock().push(Arc::clone(message), &mut &*self.flow);
         self.readable.notify_one();
     }
 
     fn take(&self) -> Taken {
-        let mut state = self.state.lock();
-        if state.missed > 0 {
-            return Taken::Some(Broadcast::Missed(std::mem::take(&mut state.missed)));
-        }
-        let Some(message) = state.pop() else {
-            return if state.closed { Taken::Closed } else { Taken::Nothing };
+        let mut subscription = self.subscription.lock();
+        let Some(next) = subscription.pop(&mut &*self.flow) else {
+            return if subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
-        let room = self.has_room(&state);
-        self.weigh(&mut state);
-        if room {
-            state.pressure.relieve(&self.flow);
-        }
-        drop(state);
-        if room && self.overflow == Overflow::Wait {
-            self.room.notify_waiters();
-        }
-        Taken::Some(Broadcast::Message(ReceivedBroadcast(message)))
+        drop(subscription);
+        self.taken.notify_waiters();
+        Taken::Some(match next {
+            Next::Message(message) => Broadcast::Message(ReceivedBroadcast(message)),
+            Next::Missed(count) => Broadcast::Missed(count),
+        })
     }
 
-    /// Adds the bytes beyond this queue's limit to the total of all mailboxes.
-    fn weigh(&self, state: &mut State) {
-        let excess = state.bytes.saturating_sub(self.most_bytes);
-        state.pressure.set_excess(&self.flow, excess);
-    }
-
-    /// Whether a broadcast of this neighbor is accepted, because there is room or in excess of the
-    /// limit. In the second case the neighbor is asked to stop sending.
-    fn admits(&self, lane: Lane) -> bool {
-        let mut state = self.state.lock();
-        if self.has_room(&state) {
-            return true;
-        }
-        let Some(session) = lane.session.filter(|_| self.flow.has_room()) else {
-            return false;
-        };
-        let receiver = ReceiverId::of_handler(self.handler);
-        state.pressure.ask(&self.flow, (lane.peer, session), receiver);
-        true
-    }
-
-    async fn room(&self) {
+    /// Waits until the subscription admits a broadcast from this lane.
+    async fn admit(&self, lane: Lane) {
         loop {
-            let mut room = std::pin::pin!(self.room.notified());
-            room.as_mut().enable();
-            if self.has_room(&self.state.lock()) {
+            // This notices `notify_waiters` from its creation on.
+            let taken = self.taken.notified();
+            if self.subscription.lock().admits(self.handler, lane.sender(), &mut &*self.flow) {
                 return;
             }
-            room.await;
+            taken.await;
         }
     }
 
     fn close(&self) {
-        let mut state = self.state.lock();
-        state.closed = true;
-        state.pressure.relieve(&self.flow);
-        drop(state);
+        self.subscription.lock().close(&mut &*self.flow);
         self.readable.notify_one();
-        self.room.notify_waiters();
-    }
-}
-
-impl Drop for Queue {
-    fn drop(&mut self) {
-        self.state.lock().pressure.set_excess(&self.flow, 0);
+        self.taken.notify_waiters();
     }
 }
 
@@ -278,8 +208,7 @@ type Queues = HashMap<HandlerId, Vec<Arc<Queue>>, BuildFixedHasher>;
 /// The subscribers of each handler.
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
-    most_messages: usize,
-    most_bytes: usize,
+    max: Load,
     /// `None` once the node has stopped.
     queues: Mutex<Option<Queues>>,
     /// Broadcasts that no subscriber or not every subscribed process received.
@@ -289,8 +218,7 @@ pub(crate) struct Subscriptions {
 impl Subscriptions {
     pub(crate) fn new(config: &DriverConfig) -> Self {
         Self {
-            most_messages: config.mailbox_messages,
-            most_bytes: config.mailbox_bytes,
+            max: config.mailbox(),
             queues: Mutex::new(Some(Queues::default())),
             unreceived: AtomicU64::new(0),
         }
@@ -301,17 +229,18 @@ impl Subscriptions {
         self: &Arc<Self>,
         handler: HandlerId,
         overflow: Overflow,
-        flow: &Arc<FlowControl>,
+        flow: &Arc<NodeFlow>,
     ) -> Option<Broadcasts> {
+        let subscription = match overflow {
+            Overflow::DropOldest => Subscription::lossy(self.max),
+            Overflow::Wait => Subscription::lossless(self.max),
+        };
         let queue = Arc::new(Queue {
             handler,
-            overflow,
-            most_messages: self.most_messages,
-            most_bytes: self.most_bytes,
             flow: Arc::clone(flow),
-            state: Mutex::default(),
+            subscription: Mutex::new(subscription),
             readable: Notify::new(),
-            room: Notify::new(),
+            taken: Notify::new(),
         });
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
@@ -340,13 +269,10 @@ impl Subscriptions {
         !queues.is_empty()
     }
 
-    /// Waits until all subscribers with [`Overflow::Wait`] have room for a message of this handler.
-    /// Does not wait if the neighbor that sends it can be asked to stop sending.
-    pub(crate) async fn room(&self, lane: Lane, handler: HandlerId) {
+    /// Waits until all subscriptions to this handler admit a broadcast from this lane.
+    pub(crate) async fn admit(&self, lane: Lane, handler: HandlerId) {
         for queue in self.of(handler) {
-            if queue.overflow == Overflow::Wait && !queue.admits(lane) {
-                queue.room().await;
-            }
+            queue.admit(lane).await;
         }
     }
 
@@ -414,7 +340,7 @@ mod tests {
         (1..=3).for_each(|sequence| _ = all.deliver(&message(sequence)));
         let waiting = {
             let all = Arc::clone(&all);
-            tokio::spawn(async move { all.room(lane(), handler()).await })
+            tokio::spawn(async move { all.admit(lane(), handler()).await })
         };
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
@@ -433,7 +359,7 @@ mod tests {
         all.deliver(&message(1));
         let waiting = {
             let all = Arc::clone(&all);
-            tokio::spawn(async move { all.room(lane(), handler()).await })
+            tokio::spawn(async move { all.admit(lane(), handler()).await })
         };
         tokio::task::yield_now().await;
         drop(careful);

@@ -3,12 +3,13 @@
 use std::mem;
 
 use partisan_proto::interface::Call;
+use partisan_proto::messaging::fast_path::is_of_call;
 use partisan_proto::processes::call::{CallRoute, Calls, Deadline};
 use partisan_proto::types::RequestId;
 use partisan_proto::wire::Frame;
 use partisan_proto::{ConnectionId, Event, ExitReason, ProcessAct, Serial};
 
-use super::{Caller, Port, is_of_call, on_frame};
+use super::{Caller, Port, on_frame};
 use crate::driver::event_loop::EventLoop;
 
 /// Something whose calls end once the core's signals about it are performed. A caller so gets the
@@ -101,7 +102,8 @@ impl EventLoop {
     }
 
     fn on_call_frame(&mut self, connection: ConnectionId, frame: Frame) -> Option<Event> {
-        let Some(lane) = self.connections.get(&connection)?.lane().filter(|lane| !lane.is_anchor())
+        let Some(lane) =
+            self.connections.get(&connection)?.lane().filter(|lane| !lane.is_membership())
         else {
             // The protocol allows no call here. The core decides what follows.
             return Some(Event::Received { connection, frame });

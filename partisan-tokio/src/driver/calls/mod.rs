@@ -27,15 +27,6 @@ pub(crate) use self::tables::CallTables;
 use super::connections::{Connection, Driver};
 use super::processes::{Sender, Stopped};
 
-/// Whether a frame belongs to a call.
-pub(crate) fn is_of_call(frame: &Frame) -> bool {
-    match frame {
-        Frame::Request { .. } | Frame::Reply { .. } => true,
-        Frame::Signal(message) => matches!(**message, ProcessMessage::Abandon { .. }),
-        _ => false,
-    }
-}
-
 impl Driver {
     /// Handles a frame of a call that has arrived. Returns it if only the event loop can handle it.
     pub(crate) fn take_call(self: &Arc<Self>, from: &Connection, frame: Frame) -> Option<Frame> {
@@ -47,7 +38,7 @@ impl Driver {
         let mut frame = Some(frame);
         // A connection that has ended must not deliver anything any more.
         _ = from.while_open(|lane| {
-            if let Some(frame) = frame.take_if(|_| !lane.is_anchor()) {
+            if let Some(frame) = frame.take_if(|_| !lane.is_membership()) {
                 let route = CallRoute { peer: lane.peer, connection: from.id };
                 on_frame(Port::new(self), route, frame);
             }

@@ -137,7 +137,7 @@ impl CallDriver for Port<'_> {
             return Err(CommandError::QueueFull(route.peer));
         }
         let frame = Outgoing::Frame(&frame, QueuePermit::NONE);
-        self.driver.put(connection, frame).map_err(|_| closed())
+        self.driver.enqueue(connection, frame).map_err(|_| closed())
     }
 
     fn on_blocked(&mut self, route: CallRoute) {

@@ -27,7 +27,7 @@ pub(super) fn watch(
         let send = |renewal: RenewedCertificate| {
             let frame = Frame::Control(ControlMessage::Certificate(renewal.into()));
             // This fails only for a connection that has ended or is stalled.
-            _ = driver.put(&connection, Outgoing::Frame(&frame, QueuePermit::NONE));
+            _ = driver.enqueue(&connection, Outgoing::Frame(&frame, QueuePermit::NONE));
         };
         connection.until_shaken().await;
         tokio::select! {

@@ -5,16 +5,19 @@ use bytes::Bytes;
 use partisan_proto::wire::{self, COMPRESS_FROM, FRAME_PREFIX};
 
 use super::Connection;
-use super::queue::{Congestion, Outgoing, PutError};
+use super::queue::{Congestion, EnqueueError, Outgoing};
 
 impl Connection {
     /// Queues a frame. It is compressed if the peer agreed to that and if it becomes shorter.
-    pub(crate) fn put(&self, outgoing: Outgoing<'_>) -> Result<Congestion, PutError> {
+    pub(crate) fn compress_and_enqueue(
+        &self,
+        outgoing: Outgoing<'_>,
+    ) -> Result<Congestion, EnqueueError> {
         let agreed = self.lane.get().is_some_and(|(_, terms)| terms.compressed);
         if agreed && let Some(encoded) = compressed(&outgoing) {
-            return self.queue.put(&Outgoing::Encoded(&encoded, outgoing.into_room()));
+            return self.queue.enqueue(&Outgoing::Encoded(&encoded, outgoing.into_room()));
         }
-        self.queue.put(&outgoing)
+        self.queue.enqueue(&outgoing)
     }
 }
 
@@ -59,7 +62,7 @@ mod tests {
 
     /// Queues a message and a frame of the core with a payload of `length` bytes each. Returns how
     /// many bytes wait in the queue, and the payloads read back from them.
-    fn put(compressed: bool, length: usize) -> (usize, Vec<Bytes>) {
+    fn round_trip(compressed: bool, length: usize) -> (usize, Vec<Bytes>) {
         let id = ConnectionId::accepted(1);
         let connection = Connection::new(id, &DriverConfig::default(), None);
         let lane = Lane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
@@ -68,9 +71,11 @@ mod tests {
         let header = AppHeader::default();
         let room = connection.queue.room_for(length + 6);
         let shared = Payload::Shared(&payload);
-        connection.put(Outgoing::App { header: &header, payload: shared, room }).unwrap();
+        connection
+            .compress_and_enqueue(Outgoing::App { header: &header, payload: shared, room })
+            .unwrap();
         let frame = Frame::App { destination: header.destination, payload };
-        connection.put(Outgoing::Frame(&frame, QueuePermit::NONE)).unwrap();
+        connection.compress_and_enqueue(Outgoing::Frame(&frame, QueuePermit::NONE)).unwrap();
         let load = connection.queue.load();
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(connection.queue.take(&mut control, &mut app));
@@ -89,15 +94,15 @@ mod tests {
     #[test]
     fn compressed_frames_are_shorter_and_read_back_unchanged() {
         let long = vec![Bytes::from(vec![7; 10_000]); 2];
-        assert_eq!(put(false, 10_000), (20_012, long.clone()));
-        let (load, read) = put(true, 10_000);
+        assert_eq!(round_trip(false, 10_000), (20_012, long.clone()));
+        let (load, read) = round_trip(true, 10_000);
         assert!(load < 300, "{load}");
         assert!(read == long);
     }
 
     #[test]
     fn short_messages_are_not_compressed() {
-        let (load, read) = put(true, 100);
+        let (load, read) = round_trip(true, 100);
         assert_eq!((load, read.len()), (212, 2));
     }
 }

@@ -11,13 +11,15 @@ mod serve;
 mod writer;
 
 pub(crate) use batch::Payload;
-pub(crate) use queue::{Congestion, Outgoing, PutError, QueuePermit};
+pub(crate) use queue::{Congestion, EnqueueError, Outgoing, QueuePermit};
 pub(crate) use reliable::MAX_IN_RUNS;
 pub(crate) use serve::{Driver, serve};
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use partisan_proto::messaging::fast_path::Progress;
+use partisan_proto::processes::mailbox::Sender;
 use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
@@ -73,8 +75,13 @@ impl Lane {
         Self { peer, channel, session: None }
     }
 
+    /// The peer, as a mailbox knows it.
+    pub(crate) const fn sender(self) -> Sender {
+        Sender { node: self.peer, session: self.session }
+    }
+
     /// Whether this is a membership connection, which carries no application messages.
-    pub(crate) fn is_anchor(self) -> bool {
+    pub(crate) fn is_membership(self) -> bool {
         self.channel == ChannelId::MEMBERSHIP
     }
 }
@@ -95,7 +102,7 @@ pub(crate) struct Connection {
     cut: AtomicBool,
     /// The connection has turned to TLS.
     encrypted: AtomicBool,
-    /// How many frames the core has handled.
+    /// The number of the last frame that the core has handled.
     handled: AtomicU64,
     progress: Notify,
     /// The permit that counts this connection among the accepted ones whose handshake is
@@ -228,24 +235,24 @@ impl Connection {
         self.phase.subscribe()
     }
 
-    /// The core has handled more frames, and all resulting actions are performed.
-    pub(crate) fn frames_handled(&self, count: u64) {
-        self.handled.fetch_add(count, Ordering::Release);
+    /// The core has handled the frame with this number, and all resulting actions are performed.
+    pub(crate) fn on_handled(&self, number: u64) {
+        self.handled.fetch_max(number, Ordering::Release);
         self.progress.notify_waiters();
     }
 
-    /// Whether the core has handled `count` frames.
-    fn has_handled(&self, count: u64) -> bool {
-        self.handled.load(Ordering::Acquire) >= count
+    /// How far the event loop is with this connection.
+    fn progress(&self) -> Progress {
+        // Read before the gate, which opens before the frame that opens it counts as handled.
+        let handled = self.handled.load(Ordering::Acquire);
+        Progress { handled, channel: self.while_open(|lane| lane.channel).ok() }
     }
 
-    /// Waits until the core has handled `count` frames, or until the gate has changed.
-    async fn until_handled(&self, count: u64) {
-        let gate = *self.gate.lock();
+    /// Waits until the core has handled the frame with this number.
+    async fn until_handled(&self, number: u64) {
         loop {
-            let mut progress = std::pin::pin!(self.progress.notified());
-            progress.as_mut().enable();
-            if self.has_handled(count) || *self.gate.lock() != gate {
+            let progress = self.progress.notified();
+            if self.handled.load(Ordering::Acquire) >= number {
                 return;
             }
             progress.await;

@@ -24,7 +24,7 @@ pub(crate) enum Outgoing<'a> {
 
 impl Outgoing<'_> {
     /// Reserves the room for the frame, if that is not done yet.
-    pub(crate) fn reserve(&mut self, queue: &Queue) -> Result<(), PutError> {
+    pub(crate) fn reserve(&mut self, queue: &Queue) -> Result<(), EnqueueError> {
         let (Self::App { room, .. } | Self::Frame(_, room) | Self::Encoded(_, room)) = self;
         *room = QueuePermit::Reserved(queue.state.lock().take_room(room, &queue.room)?);
         Ok(())
@@ -60,7 +60,7 @@ impl QueuePermit {
 
 /// Why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PutError {
+pub(crate) enum EnqueueError {
     /// There is no room.
     Full,
     /// The connection is closed or being closed.
@@ -118,18 +118,22 @@ struct State {
 
 impl State {
     /// Takes room for a frame. Returns how much, in bytes.
-    fn take_room(&mut self, room: &QueuePermit, waited_for: &Semaphore) -> Result<u32, PutError> {
+    fn take_room(
+        &mut self,
+        room: &QueuePermit,
+        waited_for: &Semaphore,
+    ) -> Result<u32, EnqueueError> {
         let need = match *room {
             QueuePermit::Reserved(room) => return Ok(room),
             QueuePermit::Wanted(need) => need,
         };
         if self.closed {
-            return Err(PutError::Closed);
+            return Err(EnqueueError::Closed);
         }
         if need > self.room {
             self.keep_rest(waited_for);
         }
-        self.room = self.room.checked_sub(need).ok_or(PutError::Full)?;
+        self.room = self.room.checked_sub(need).ok_or(EnqueueError::Full)?;
         Ok(need)
     }
 
@@ -192,7 +196,7 @@ impl Queue {
     }
 
     /// Waits for room, in the order of the requests. Fails when the connection closes.
-    pub(crate) async fn reserve(&self, frame: usize) -> Result<QueuePermit, PutError> {
+    pub(crate) async fn reserve(&self, frame: usize) -> Result<QueuePermit, EnqueueError> {
         let need = self.need(frame);
         let mut acquiring = std::pin::pin!(self.room.acquire_many(need));
         let permit = poll_fn(|context| {
@@ -203,7 +207,7 @@ impl Queue {
             state.keep_rest(&self.room);
             acquired
         });
-        permit.await.map_err(|_| PutError::Closed)?.forget();
+        permit.await.map_err(|_| EnqueueError::Closed)?.forget();
         Ok(QueuePermit::Reserved(need))
     }
 
@@ -212,10 +216,10 @@ impl Queue {
     /// Frames with payloads that the core sends need no reservation: the core is told `Congested`
     /// before the queue is full. It may exceed the limit by what it sends in the turn in which it
     /// is told.
-    pub(crate) fn put(&self, frame: &Outgoing<'_>) -> Result<Congestion, PutError> {
+    pub(crate) fn enqueue(&self, frame: &Outgoing<'_>) -> Result<Congestion, EnqueueError> {
         let mut state = self.state.lock();
         if state.closed {
-            return Err(PutError::Closed);
+            return Err(EnqueueError::Closed);
         }
         match frame {
             Outgoing::App { header, payload, room } => {
@@ -238,7 +242,7 @@ impl Queue {
                     control.bytes() - before
                 };
                 if !gauge.admit_control(frame, enqueue) {
-                    return Err(PutError::Full);
+                    return Err(EnqueueError::Full);
                 }
             }
         }
@@ -380,11 +384,11 @@ mod tests {
     const LIMITS: QueueLimits =
         QueueLimits { payload_bytes: 1024, control_frames: 16, signal_bytes: 100 };
 
-    fn put(queue: &Queue, payload: &Bytes) -> Result<Congestion, PutError> {
+    fn enqueue(queue: &Queue, payload: &Bytes) -> Result<Congestion, EnqueueError> {
         let header = AppHeader::default();
         let room = queue.room_for(payload.len() + 6);
         let payload = Payload::Shared(payload);
-        queue.put(&Outgoing::App { header: &header, payload, room })
+        queue.enqueue(&Outgoing::App { header: &header, payload, room })
     }
 
     fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
@@ -396,29 +400,29 @@ mod tests {
         let queue = Queue::new(LIMITS);
         let message = Bytes::from(vec![0; 250]);
         for _ in 0..4 {
-            put(&queue, &message).unwrap();
+            enqueue(&queue, &message).unwrap();
         }
         assert_eq!(queue.load(), 1024);
-        assert_eq!(put(&queue, &message), Err(PutError::Full));
+        assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app));
-        assert_eq!(put(&queue, &message), Err(PutError::Full), "not written yet");
+        assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full), "not written yet");
         queue.written(256, 256);
-        put(&queue, &message).unwrap();
-        assert_eq!(put(&queue, &message), Err(PutError::Full));
+        enqueue(&queue, &message).unwrap();
+        assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
     }
 
     #[test]
     fn a_frame_longer_than_the_queue_is_queued_alone() {
         let queue = Queue::new(LIMITS);
-        put(&queue, &Bytes::from(vec![0; 5000])).unwrap();
-        assert_eq!(put(&queue, &Bytes::from_static(b"x")), Err(PutError::Full));
+        enqueue(&queue, &Bytes::from(vec![0; 5000])).unwrap();
+        assert_eq!(enqueue(&queue, &Bytes::from_static(b"x")), Err(EnqueueError::Full));
     }
 
     #[test]
     fn waiting_senders_get_room_in_order_and_may_cancel_safely() {
         let queue = Queue::new(LIMITS);
-        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut first = pin!(queue.reserve(900));
         let mut third = pin!(queue.reserve(100));
         assert!(poll(first.as_mut()).is_pending());
@@ -427,22 +431,22 @@ mod tests {
             assert!(poll(second.as_mut()).is_pending());
         }
         assert!(poll(third.as_mut()).is_pending());
-        assert_eq!(put(&queue, &Bytes::new()), Err(PutError::Full));
+        assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Full));
         queue.written(1024, 1024);
         assert!(poll(third.as_mut()).is_ready() && poll(first.as_mut()).is_ready());
-        assert_eq!(put(&queue, &Bytes::from(vec![0; 19])), Err(PutError::Full));
-        put(&queue, &Bytes::from(vec![0; 18])).unwrap();
+        assert_eq!(enqueue(&queue, &Bytes::from(vec![0; 19])), Err(EnqueueError::Full));
+        enqueue(&queue, &Bytes::from(vec![0; 18])).unwrap();
     }
 
     #[test]
     fn closing_fails_waiting_and_later_senders() {
         let queue = Queue::new(LIMITS);
-        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut waiting = pin!(queue.reserve(10));
         assert!(poll(waiting.as_mut()).is_pending());
         queue.close();
-        assert!(matches!(poll(waiting.as_mut()), Poll::Ready(Err(PutError::Closed))));
-        assert_eq!(put(&queue, &Bytes::new()), Err(PutError::Closed));
+        assert!(matches!(poll(waiting.as_mut()), Poll::Ready(Err(EnqueueError::Closed))));
+        assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
     }
@@ -450,16 +454,19 @@ mod tests {
     #[test]
     fn control_frames_have_their_own_queue_and_limit() {
         let queue = Queue::new(LIMITS);
-        put(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+        enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         for _ in 0..16 {
-            queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+            queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
         }
-        assert_eq!(queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)), Err(PutError::Full));
+        assert_eq!(
+            queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)),
+            Err(EnqueueError::Full)
+        );
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app));
         assert!(!control.is_empty() && !app.is_empty());
-        queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
     }
 
     #[test]
@@ -469,7 +476,7 @@ mod tests {
         let seen = ProcessMessage::DownSeen { monitor };
         let seen = Frame::Control(ControlMessage::Process(seen.into()));
         let mut count = 0;
-        while queue.put(&Outgoing::Frame(&seen, QueuePermit::NONE)).is_ok() {
+        while queue.enqueue(&Outgoing::Frame(&seen, QueuePermit::NONE)).is_ok() {
             count += 1;
             assert_eq!(poll(pin!(queue.signal_room())).is_ready(), 2 * count * 9 < 100);
         }
@@ -477,9 +484,9 @@ mod tests {
         let mut waiting = pin!(queue.signal_room());
         assert!(poll(waiting.as_mut()).is_pending());
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
-        queue.put(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
         assert!(queue.take(&mut Batch::default(), &mut Batch::default()));
         assert!(poll(waiting.as_mut()).is_ready());
-        queue.put(&Outgoing::Frame(&seen, QueuePermit::NONE)).unwrap();
+        queue.enqueue(&Outgoing::Frame(&seen, QueuePermit::NONE)).unwrap();
     }
 }

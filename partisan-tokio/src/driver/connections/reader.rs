@@ -1,5 +1,5 @@
-//! Reads one connection. Plain application messages go directly to their mailboxes, everything else
-//! to the core.
+//! Reads one connection. Plain messages go to their mailboxes and calls to their table; all other
+//! frames go to the event loop. The core's [`ReceiveOrder`] decides which, and keeps the order.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -8,42 +8,27 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use partisan_proto::CloseReason;
+use partisan_proto::connections::HEARD_EVERY;
+use partisan_proto::messaging::fast_path::{ReceiveOrder, ReceivePath};
+use partisan_proto::processes::mailbox::{Arrival, Patience};
 use partisan_proto::types::{DecodeError, TlsError};
 use partisan_proto::wire::{
     self, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Duration, Instant, Sleep, sleep};
+use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::read_buffer::ReadBuffer;
 use super::reliable::{hand_over_run, take_run};
-use super::{Connection, Driver, Gate, Lane};
-use crate::driver::calls::is_of_call;
+use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
-use crate::driver::messaging::interception::Arrival;
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::messaging::mailboxes::Arrived;
 use crate::io::tls::{Renewal, close_reason};
 use crate::types::watch;
 
-/// After this many bytes of messages in a row, their receivers run.
+/// The reader yields after this many bytes of messages, so that receivers can run.
 const LONG_BURST: usize = 64 << 10;
-
-/// The core is told at most this often about arriving bytes that it does not see itself.
-const HEARD_EVERY: Duration = Duration::from_millis(500);
-
-/// How long a full mailbox may hold up the connection that fills it. A receiver that is at work makes
-/// room sooner, and TCP alone slows the sender, which costs nothing. A receiver that makes no room
-/// within this time has paused: then the sender is asked to pause, too.
-const PATIENCE: Duration = Duration::from_millis(100);
-
-/// A connection waits for a paused receiver only once in this time, however many there are.
-const PATIENT_EVERY: Duration = Duration::from_secs(1);
-
-/// At most this many messages follow a call through the core, one after the other. Otherwise a long stream
-/// of messages would never get past it again.
-const FOLLOWERS: usize = 64;
 
 /// The state of reading one connection.
 #[derive(Debug)]
@@ -55,28 +40,24 @@ pub(crate) struct Reader {
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
-    /// How many frames were passed to the core.
-    handed_over: u64,
-    /// How many frames the core must have handled before messages may go past it: they must not overtake
-    /// an earlier call or signal.
-    barrier: u64,
-    /// How many messages were passed to the core because of that, one after the other.
-    followed: usize,
+    order: ReceiveOrder,
     /// Messages that the core does not see have arrived since it was last told that the peer is
     /// alive.
     unseen: bool,
     /// When the core was last told that the peer is alive.
-    told: Instant,
+    reported: Instant,
     /// The last frame of the handshake has arrived. Before that, long frames are not allowed.
     shaken: bool,
     /// The hello of the peer, if the connection may turn to TLS.
     greeting: Option<Box<Hello>>,
     /// Takes the renewed certificates of the peer, if this node has a certificate.
     pub(super) renewals: Option<watch::Sender<Renewal>>,
-    /// When this connection last waited in vain for a full mailbox.
-    in_vain: Option<Instant>,
-    /// Ends the wait for a full mailbox.
-    patience: Option<Pin<Box<Sleep>>>,
+    patience: Patience,
+    /// The origin of the time of `patience`.
+    started: Instant,
+    /// Ends the wait for a full mailbox. A receiver at work makes room very often, so one timer serves
+    /// all waits: moving its deadline is cheaper than a new one.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Messages that arrived one after the other without a wait.
@@ -101,16 +82,15 @@ impl Reader {
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
-            handed_over: 0,
-            barrier: 0,
-            followed: 0,
+            order: ReceiveOrder::default(),
             unseen: false,
-            told: Instant::now(),
+            reported: Instant::now(),
             shaken: false,
             greeting: None,
             renewals: None,
-            in_vain: None,
-            patience: None,
+            patience: Patience::default(),
+            started: Instant::now(),
+            timer: None,
         }
     }
 
@@ -129,7 +109,7 @@ impl Reader {
             }
             let established = connection.lane().is_some();
             if established && (self.unseen || !self.buffer.bytes.is_empty()) {
-                self.tell_heard(connection, driver);
+                self.report_heard(connection, driver);
             }
             if self.burst.is_long() {
                 // The receivers get their messages while these are in the cache, and before there are more.
@@ -175,15 +155,15 @@ impl Reader {
         greeting: Box<Hello>,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
-        self.hand_over(connection, Frame::Hello(greeting), None, driver).await
+        self.pass_to_loop(connection, Frame::Hello(greeting), driver).await
     }
 
     /// Tells the core from time to time that bytes arrive which it does not see itself.
-    fn tell_heard(&mut self, connection: &Connection, driver: &Driver) {
-        if self.told.elapsed() >= HEARD_EVERY {
+    fn report_heard(&mut self, connection: &Connection, driver: &Driver) {
+        if self.reported.elapsed() >= HEARD_EVERY {
             // If the event loop is busy, a later read tells it.
             if driver.events.try_send(LoopEvent::Heard(connection.id)).is_ok() {
-                (self.told, self.unseen) = (Instant::now(), false);
+                (self.reported, self.unseen) = (Instant::now(), false);
             }
         }
     }
@@ -228,11 +208,11 @@ impl Reader {
                     if waits {
                         return Ok(0);
                     }
-                    self.hand_over(connection, Frame::Hello(hello), None, driver).await?;
+                    self.pass_to_loop(connection, Frame::Hello(hello), driver).await?;
                 }
                 // The most frequent frame needs neither a decision nor a wait.
                 Ok(Decoded::Frame(Frame::App { destination, payload }))
-                    if self.barrier == 0 && !driver.interception.is_active() =>
+                    if self.order.is_clear() && !driver.interception.is_active() =>
                 {
                     frames += 1;
                     self.keep(Arrived { destination, payload });
@@ -245,19 +225,9 @@ impl Reader {
                 }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;
-                    match driver.interception.incoming(connection, frame) {
-                        Arrival::Now(frame, times) => {
-                            self.take_in(connection, frame, times, driver).await?;
-                        }
-                        Arrival::Later(frame, times, delay) => {
-                            let (connection, all) = (Arc::clone(connection), Arc::clone(driver));
-                            driver.interception.spawn(async move {
-                                if delay.passes(&connection).await {
-                                    Self::take_in_late(&connection, frame, times, &all).await;
-                                }
-                            });
-                        }
-                        Arrival::Dropped => {}
+                    match driver.interception.is_active() {
+                        false => self.route(connection, frame, driver).await?,
+                        true => self.intercept(connection, frame, driver).await?,
                     }
                 }
                 Ok(Decoded::Skipped) => {}
@@ -280,9 +250,7 @@ impl Reader {
         driver: &Driver,
     ) -> Result<(), CloseReason> {
         self.deliver(connection, driver).await?;
-        self.handed_over += run.count as u64;
-        self.barrier = self.handed_over;
-        hand_over_run(connection, run, driver).await
+        hand_over_run(connection, run, self.order.number_run(), driver).await
     }
 
     /// Keeps an application message until all frames of the read are decoded.
@@ -293,88 +261,62 @@ impl Reader {
         self.unseen = true;
     }
 
-    /// Handles a frame `times` times.
-    async fn take_in(
+    /// Sends a frame on its way: by the fast path if it may take that, or else to the event loop.
+    async fn route(
         &mut self,
         connection: &Arc<Connection>,
         frame: Frame,
-        times: u8,
         driver: &Arc<Driver>,
     ) -> Result<(), CloseReason> {
-        for _ in 1..times {
-            self.take_in_once(connection, frame.clone(), driver).await?;
+        let is_fast = loop {
+            match self.order.path(&frame, || connection.progress()) {
+                ReceivePath::Wait(number) => connection.until_handled(number).await,
+                path => break path == ReceivePath::Fast,
+            }
+        };
+        if is_fast && let Frame::App { destination, payload } = frame {
+            self.keep(Arrived { destination, payload });
+            return Ok(());
         }
-        self.take_in_once(connection, frame, driver).await
+        if ReceiveOrder::is_ordered(&frame) && !self.arrived.is_empty() {
+            self.deliver(connection, driver).await?;
+        }
+        self.unseen |= is_fast;
+        let left = if is_fast { driver.take_call(connection, frame) } else { Some(frame) };
+        match left {
+            Some(frame) => self.pass_to_loop(connection, frame, driver).await,
+            None => Ok(()),
+        }
     }
 
-    async fn take_in_once(
+    /// Shows a frame to the interposers, and routes what they leave of it. A delayed frame has lost
+    /// its place in the order, and goes to the event loop.
+    async fn intercept(
         &mut self,
         connection: &Arc<Connection>,
         frame: Frame,
         driver: &Arc<Driver>,
     ) -> Result<(), CloseReason> {
-        match frame {
-            Frame::App { destination, payload } => {
-                if self.barrier == 0 || self.has_passed(connection).await {
-                    self.keep(Arrived { destination, payload });
-                    return Ok(());
+        match driver.interception.incoming(connection, frame) {
+            None => {}
+            Some((passage, None)) => {
+                for frame in passage.into_frames() {
+                    self.route(connection, frame, driver).await?;
                 }
-                self.hand_over_payload(connection, Frame::App { destination, payload }, driver)
-                    .await
             }
-            frame @ (Frame::Relayed { .. } | Frame::Broadcast(_)) => {
-                self.hand_over_payload(connection, frame, driver).await
-            }
-            mut frame if frame.has_payload() => {
-                // Calls and signals of processes must not overtake messages that were sent
-                // before them, nor the other way round.
-                if !self.arrived.is_empty() {
-                    self.deliver(connection, driver).await?;
-                }
-                if is_of_call(&frame) && (self.barrier == 0 || self.has_passed(connection).await) {
-                    self.unseen = true;
-                    match driver.take_call(connection, frame) {
-                        None => return Ok(()),
-                        Some(left) => frame = left,
+            Some((passage, Some(delay))) => {
+                let (connection, shared) = (Arc::clone(connection), Arc::clone(driver));
+                driver.interception.spawn(async move {
+                    if delay.passes(&connection).await {
+                        for frame in passage.into_frames() {
+                            // This fails when the node has stopped.
+                            _ = send_to_loop(&connection, frame, 0, &shared).await;
+                        }
                     }
-                }
-                self.hand_over_payload(connection, frame, driver).await?;
-                self.barrier = self.handed_over;
-                Ok(())
+                });
             }
-            frame => self.hand_over(connection, frame, None, driver).await,
         }
-    }
-
-    /// Whether the core has handled all calls and signals that have arrived, so that messages may go past
-    /// it. Otherwise they follow through the core; when many have done so, this waits.
-    async fn has_passed(&mut self, connection: &Connection) -> bool {
-        if self.followed >= FOLLOWERS {
-            connection.until_handled(self.barrier).await;
-        }
-        let passed = connection.has_handled(self.barrier);
-        if passed {
-            (self.barrier, self.followed) = (0, 0);
-        } else {
-            self.followed += 1;
-            // The message that follows is the next one to be passed to the core.
-            self.barrier = self.handed_over + 1;
-        }
-        passed
-    }
-
-    /// Handles a frame that was delayed, after those that have arrived since.
-    async fn take_in_late(
-        connection: &Arc<Connection>,
-        frame: Frame,
-        times: u8,
-        driver: &Arc<Driver>,
-    ) {
-        let mut reader = Self::new();
-        // An error does not matter here: the reader of the connection notices it as well.
-        if reader.take_in(connection, frame, times, driver).await.is_ok() {
-            _ = reader.deliver(connection, driver).await;
-        }
+        Ok(())
     }
 
     /// The next frame. All frames of one read are decoded together, except those of the handshake.
@@ -388,129 +330,77 @@ impl Reader {
         wire::missing(&self.buffer.bytes, max_frame).map(Decoded::Incomplete)
     }
 
-    async fn hand_over(
+    async fn pass_to_loop(
         &mut self,
         connection: &Arc<Connection>,
         frame: Frame,
-        room: Option<OwnedSemaphorePermit>,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
-        self.handed_over += 1;
         if matches!(&frame, Frame::Control(message) if message.is_handshake()) {
             self.shaken = true;
             self.greeting = None;
         }
-        let connection = Arc::clone(connection);
-        let event = LoopEvent::Frame { connection, frame, room };
-        let sent = driver.events.send(event).await;
-        sent.map_err(|_| CloseReason::Stopped)
-    }
-
-    /// Passes a frame with a payload to the core. This connection waits until the core has room for
-    /// the payload. It also waits for room in the mailbox of a relayed message for this node or of
-    /// a reliable message, and for subscribers that must not miss a broadcast.
-    async fn hand_over_payload(
-        &mut self,
-        connection: &Arc<Connection>,
-        frame: Frame,
-        driver: &Driver,
-    ) -> Result<(), CloseReason> {
-        let destination = match &frame {
-            Frame::Relayed { header, .. } if header.target == driver.me => {
-                Some(&header.destination)
-            }
-            Frame::App { destination, .. } => Some(destination),
-            Frame::Reliable { header, .. } => Some(&header.destination),
-            Frame::Newest { header, .. } => Some(&header.destination),
-            _ => None,
-        };
-        if let Some(lane) = connection.lane() {
-            match (destination, &frame) {
-                (Some(destination), _) => driver.mailboxes.room(lane, destination).await,
-                (None, Frame::Broadcast(message)) => {
-                    driver.subscriptions.room(lane, message.handler).await;
-                }
-                (None, _) => {}
-            }
-        }
-        let room = driver.room_in_loop(frame.payload_frame_len()).await?;
-        self.hand_over(connection, frame, Some(room), driver).await
+        let number = self.order.number(&frame);
+        send_to_loop(connection, frame, number, driver).await
     }
 
     /// Delivers the messages that have arrived. Waits while a mailbox is full, which delays only
     /// this connection.
     async fn deliver(
         &mut self,
-        connection: &Arc<Connection>,
+        connection: &Connection,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
         while !self.arrived.is_empty() {
-            if connection.lane().is_some_and(Lane::is_anchor) {
-                self.judge_next(connection, driver).await?;
-                continue;
-            }
-            let delivered =
-                connection.while_open(|lane| driver.mailboxes.deliver(lane, &mut self.arrived));
-            match delivered {
+            match connection.while_open(|lane| driver.mailboxes.deliver(lane, &mut self.arrived)) {
                 Ok(Ok(())) => {}
                 Ok(Err(full)) => self.wait_for_room(&full).await,
-                Err(Gate::Handshaking) => self.judge(connection, driver).await?,
                 Err(_) => return Err(CloseReason::Stopped),
             }
         }
         Ok(())
     }
 
-    /// Waits for room in a full mailbox, or until its receiver counts as paused.
+    /// Waits for room in a full mailbox, as long as the patience of this connection lasts.
     async fn wait_for_room(&mut self, full: &MailboxQueue) {
-        let began = Instant::now();
-        // A paused mailbox that accepts nothing more waits for memory that all mailboxes share.
-        if !full.is_paused() && self.in_vain.is_some_and(|then| began < then + PATIENT_EVERY) {
-            return full.pause();
-        }
-        // One timer for many waits, since a receiver at work makes room very often: when it fires too
-        // early for this wait, it is set again.
-        let patience = self.patience.get_or_insert_with(|| Box::pin(sleep(PATIENCE)));
-        let mut room = pin!(full.room());
-        loop {
-            tokio::select! {
-                biased;
-                () = &mut room => return,
-                () = patience.as_mut() => patience.as_mut().reset(began + PATIENCE),
-            }
-            if began.elapsed() >= PATIENCE {
-                self.in_vain = Some(Instant::now());
-                return full.pause();
-            }
-        }
-    }
-
-    /// Handles application messages during the handshake. The core may not have handled the last
-    /// frame of the handshake yet, so this waits for it. If the handshake is still unfinished then,
-    /// the messages violate the protocol, and the core decides what to do.
-    async fn judge(
-        &mut self,
-        connection: &Arc<Connection>,
-        driver: &Driver,
-    ) -> Result<(), CloseReason> {
-        connection.until_handled(self.handed_over).await;
-        if connection.while_open(|_| ()) != Err(Gate::Handshaking) {
-            return Ok(());
-        }
-        self.judge_next(connection, driver).await
-    }
-
-    /// Passes a message to the core where the protocol does not allow one. The core decides what to
-    /// do.
-    async fn judge_next(
-        &mut self,
-        connection: &Arc<Connection>,
-        driver: &Driver,
-    ) -> Result<(), CloseReason> {
-        let Some(Arrived { destination, payload }) = self.arrived.pop_front() else {
-            return Ok(());
+        let Self { patience, started, timer, .. } = self;
+        let now = || partisan_proto::Instant::ZERO + started.elapsed();
+        let Some(deadline) = full.update(|full, _| patience.begin(now(), full)) else {
+            return;
         };
-        let frame = Frame::App { destination, payload };
-        self.hand_over(connection, frame, None, driver).await
+        let deadline = *started + Duration::from_nanos(deadline.as_nanos());
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        tokio::select! {
+            biased;
+            () = full.room() => {}
+            () = timer => full.update(|full, _| patience.expire(now(), full)),
+        }
     }
+}
+
+/// Gives a frame to the event loop, once its receiver admits it and the loop has room for its payload.
+async fn send_to_loop(
+    connection: &Arc<Connection>,
+    frame: Frame,
+    number: u64,
+    driver: &Driver,
+) -> Result<(), CloseReason> {
+    // The core must see a message that breaks the protocol even if its mailbox is full.
+    let lane = connection.lane().filter(|lane| !lane.is_membership());
+    match lane.zip(Arrival::of(&frame, driver.me)) {
+        Some((lane, Arrival::Plain(destination) | Arrival::Indirect(destination))) => {
+            driver.mailboxes.admit(lane, destination).await;
+        }
+        Some((lane, Arrival::Broadcast(handler))) => {
+            driver.subscriptions.admit(lane, handler).await
+        }
+        None => {}
+    }
+    let room = match frame.has_payload() {
+        true => Some(driver.room_in_loop(frame.payload_frame_len()).await?),
+        false => None,
+    };
+    let event = LoopEvent::Frame { connection: Arc::clone(connection), frame, number, room };
+    driver.events.send(event).await.map_err(|_| CloseReason::Stopped)
 }

@@ -32,16 +32,17 @@ pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
 pub(super) async fn hand_over_run(
     connection: &Arc<Connection>,
     run: ReliableRun,
+    number: u64,
     driver: &Driver,
 ) -> Result<(), CloseReason> {
     if let Some(lane) = connection.lane() {
-        driver.mailboxes.room(lane, &run.destination).await;
+        driver.mailboxes.admit(lane, &run.destination).await;
     }
     let for_bytes = driver.room_in_loop(run.bytes).await?;
     let for_frames = Arc::clone(&driver.run_room).acquire_many_owned(run.count as u32).await;
     let room = [for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?];
     let (connection, run) = (Arc::clone(connection), Box::new(run));
-    let sent = driver.events.send(LoopEvent::Reliable { connection, run, room }).await;
+    let sent = driver.events.send(LoopEvent::Reliable { connection, run, number, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }
 
@@ -80,7 +81,7 @@ mod tests {
         wire::encode(&plain, &mut bytes);
         let published = sender.shared.published.load_full();
         let lane = published.lane(receiver.id(), ChannelId::DEFAULT, None, 0).unwrap();
-        lane.queue.put(&Outgoing::Encoded(&bytes.into(), QueuePermit::NONE)).unwrap();
+        lane.queue.enqueue(&Outgoing::Encoded(&bytes.into(), QueuePermit::NONE)).unwrap();
 
         tokio::time::timeout(deadline, lane.ended()).await.unwrap();
         assert_eq!(receiver.counters().protocol.malformed, 1);

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::reader::Reader;
 use super::writer::Writer;
-use super::{Congestion, Connection, Outgoing, Phase, PutError, certified};
+use super::{Connection, Phase, certified};
 use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::Subscriptions;
 use crate::driver::event_loop::LoopEvent;
@@ -69,24 +69,6 @@ impl Driver {
 
 /// A panic of the application leaves nothing here half changed: see [`sync`](crate::types::sync).
 impl RefUnwindSafe for Driver {}
-
-impl Driver {
-    /// Queues a frame that does not come from the event loop, and tells that loop if the queue is almost full.
-    pub(crate) fn put(
-        &self,
-        connection: &Arc<Connection>,
-        frame: Outgoing<'_>,
-    ) -> Result<(), PutError> {
-        let pressure = self.interception.outgoing(connection, frame, &self.events)?;
-        if pressure == Congestion::Congested {
-            let congested = LoopEvent::Congested(connection.id);
-            if self.events.try_send(congested).is_err() {
-                connection.queue.retry_congestion_notice();
-            }
-        }
-        Ok(())
-    }
-}
 
 /// Why a connection stopped running.
 enum End {
@@ -278,7 +260,7 @@ impl Drop for FinishOnDrop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::connections::{Lane, MAX_IN_RUNS, QueuePermit, Terms};
+    use crate::driver::connections::{Lane, MAX_IN_RUNS, Outgoing, QueuePermit, Terms};
     use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
@@ -382,7 +364,7 @@ mod tests {
         assert_eq!(frame, step);
         assert!(inbox.try_recv().is_none());
         establish(&connection);
-        connection.frames_handled(1);
+        connection.on_handled(1);
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
         assert!(all.told.try_recv().is_err(), "nothing else went to the core");
@@ -395,7 +377,7 @@ mod tests {
         all.peer.write_all(&encoded(&[accept])).await.unwrap();
         all.told.recv().await.unwrap();
         establish(&all.connection);
-        all.connection.frames_handled(1);
+        all.connection.on_handled(1);
     }
 
     fn reliable(sequence: u64) -> Frame {
@@ -466,7 +448,7 @@ mod tests {
     async fn a_flushing_end_writes_everything_and_waits_for_the_peer_to_close() {
         let mut all = served().await;
         let goodbye = Frame::Control(ControlMessage::Ping { id: 9 });
-        all.connection.queue.put(&Outgoing::Frame(&goodbye, QueuePermit::NONE)).unwrap();
+        all.connection.queue.enqueue(&Outgoing::Frame(&goodbye, QueuePermit::NONE)).unwrap();
         all.connection.end(true);
         // Data that the peer still sends must not reset the connection before it has read
         // everything.

@@ -1,20 +1,19 @@
-//! Passes every frame that is sent or received to the interposers, whichever path it takes.
+//! The lock around the interposers of a node, and the tasks of the frames that they delay.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use partisan_proto::Instant;
 use partisan_proto::messaging::interposition::{
-    Fate, Interposer, Interposers, Kind, Passing, Side, rewrite,
+    Fate, Interposer, Interposers, Kind, Passage, Passing, Side,
 };
 use partisan_proto::wire::{AppHeader, Frame};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::driver::connections::{Congestion, Connection, Outgoing, PutError, QueuePermit};
+use crate::driver::connections::{Congestion, Connection, EnqueueError, Outgoing, QueuePermit};
 use crate::driver::event_loop::LoopEvent;
 use crate::types::sync::Mutex;
 
@@ -28,7 +27,7 @@ pub(crate) struct Interception {
     closed: AtomicBool,
     interposers: Mutex<Interposers>,
     /// One permit for each message that may be delayed at a time.
-    places: Arc<Semaphore>,
+    delays: Arc<Semaphore>,
     /// How many verdicts could not be applied: there was no room to delay the message, its new
     /// payload was too long, or an interposer panicked.
     refused: AtomicU64,
@@ -37,29 +36,19 @@ pub(crate) struct Interception {
     started: tokio::time::Instant,
 }
 
-/// What happens to a frame that has arrived.
-pub(crate) enum Arrival {
-    /// It is handled now, this many times.
-    Now(Frame, u8),
-    /// It is handled after a delay, this many times.
-    Later(Frame, u8, Delay),
-    /// It is dropped.
-    Dropped,
-}
-
 /// A permit to delay one message, and for how long.
 pub(crate) struct Delay {
     span: Duration,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Interception {
-    pub(crate) fn new(places: usize, started: tokio::time::Instant) -> Self {
+    pub(crate) fn new(max_delayed: usize, started: tokio::time::Instant) -> Self {
         Self {
             active: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             interposers: Mutex::default(),
-            places: Arc::new(Semaphore::new(places)),
+            delays: Arc::new(Semaphore::new(max_delayed)),
             refused: AtomicU64::new(0),
             runtime: Handle::current(),
             started,
@@ -96,16 +85,13 @@ impl Interception {
         self.active.load(Ordering::Acquire)
     }
 
-    /// Every frame to be sent passes here, from the core and from senders.
+    /// Shows a frame to the interposers, and queues what they leave of it.
     pub(crate) fn outgoing(
         &self,
         connection: &Arc<Connection>,
         mut outgoing: Outgoing<'_>,
         events: &mpsc::Sender<LoopEvent>,
-    ) -> Result<Congestion, PutError> {
-        if !self.is_active() {
-            return connection.put(outgoing);
-        }
+    ) -> Result<Congestion, EnqueueError> {
         outgoing.reserve(&connection.queue)?;
         let shown = match &outgoing {
             Outgoing::App { header, payload, .. } => {
@@ -115,44 +101,44 @@ impl Interception {
             Outgoing::Encoded(..) => None,
         };
         let fate = self.fate(connection, Side::Sending, shown);
-        let Fate::Passes { rewritten, delay, copies } = fate else {
-            outgoing.release(&connection.queue);
-            return Ok(Congestion::Unchanged);
+        let touched = (fate != Fate::UNTOUCHED).then(|| outgoing.to_frame());
+        let Some(frame) = touched.flatten() else {
+            return connection.compress_and_enqueue(outgoing);
         };
-        let touched = rewritten.is_some() || !delay.is_zero() || copies > 0;
-        let Some(frame) = outgoing.to_frame().filter(|_| touched) else {
-            return connection.put(outgoing);
-        };
-        let frame = self.rewritten(connection, frame, rewritten);
         outgoing.release(&connection.queue);
-        match self.place(delay) {
-            Some(delay) => {
-                let (connection, events) = (Arc::clone(connection), events.clone());
-                self.runtime.spawn(send_later(connection, frame, copies, delay, events));
+        match self.apply(fate, frame, connection.max_frame()) {
+            None => Ok(Congestion::Unchanged),
+            Some((passage, None)) => enqueue(connection, passage),
+            Some((passage, Some(delay))) => {
+                self.spawn(send_later(Arc::clone(connection), passage, delay, events.clone()));
                 Ok(Congestion::Unchanged)
             }
-            None => put(connection, &frame, copies),
         }
     }
 
-    /// Every frame that arrives passes here, for the core and for mailboxes.
-    pub(crate) fn incoming(&self, connection: &Connection, frame: Frame) -> Arrival {
-        if !self.is_active() {
-            return Arrival::Now(frame, 1);
-        }
+    /// Shows a frame that has arrived to the interposers. `None` if they drop it.
+    pub(crate) fn incoming(
+        &self,
+        connection: &Connection,
+        frame: Frame,
+    ) -> Option<(Passage, Option<Delay>)> {
         let fate = self.fate(connection, Side::Receiving, Kind::of(&frame));
-        let Fate::Passes { rewritten, delay, copies } = fate else {
-            return Arrival::Dropped;
-        };
-        let frame = match rewritten {
-            Some(payload) => rewrite(frame, payload),
-            None => frame,
-        };
-        let times = copies.saturating_add(1);
-        match self.place(delay) {
-            Some(delay) => Arrival::Later(frame, times, delay),
-            None => Arrival::Now(frame, times),
-        }
+        self.apply(fate, frame, usize::MAX)
+    }
+
+    fn apply(
+        &self,
+        fate: Fate,
+        frame: Frame,
+        max_frame: usize,
+    ) -> Option<(Passage, Option<Delay>)> {
+        let is_delayed = matches!(fate, Fate::Passes { delay, .. } if !delay.is_zero());
+        let permit =
+            is_delayed.then(|| Arc::clone(&self.delays).try_acquire_owned().ok()).flatten();
+        let passage = fate.apply(frame, max_frame, permit.is_some())?;
+        self.refused.fetch_add(passage.refused.into(), Ordering::Relaxed);
+        let delay = permit.map(|permit| Delay { span: passage.delay, _permit: permit });
+        Some((passage, delay))
     }
 
     fn fate(&self, connection: &Connection, side: Side, shown: Option<(Kind<'_>, &[u8])>) -> Fate {
@@ -184,34 +170,6 @@ impl Interception {
         drop(interposers);
     }
 
-    /// The frame with the new payload, or the old frame if the peer does not accept one that long.
-    fn rewritten(&self, connection: &Connection, frame: Frame, with: Option<Bytes>) -> Frame {
-        let Some(payload) = with else {
-            return frame;
-        };
-        let rewritten = rewrite(frame.clone(), payload);
-        if rewritten.payload_frame_len() > connection.max_frame() {
-            self.refused.fetch_add(1, Ordering::Relaxed);
-            return frame;
-        }
-        rewritten
-    }
-
-    /// A permit to delay a message. `None` when there is no delay, or when too many messages are
-    /// delayed.
-    fn place(&self, span: Duration) -> Option<Delay> {
-        if span.is_zero() {
-            return None;
-        }
-        match Arc::clone(&self.places).try_acquire_owned() {
-            Ok(place) => Some(Delay { span, _place: place }),
-            Err(_) => {
-                self.refused.fetch_add(1, Ordering::Relaxed);
-                None
-            }
-        }
-    }
-
     /// Runs a task that handles a delayed frame.
     pub(crate) fn spawn(&self, later: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(later);
@@ -229,20 +187,21 @@ impl Delay {
     }
 }
 
-fn put(connection: &Connection, frame: &Frame, copies: u8) -> Result<Congestion, PutError> {
-    let mut pressure = connection.put(Outgoing::Frame(frame, QueuePermit::NONE))?;
-    for _ in 0..copies {
-        if connection.put(Outgoing::Frame(frame, QueuePermit::NONE))? == Congestion::Congested {
-            pressure = Congestion::Congested;
+fn enqueue(connection: &Connection, passage: Passage) -> Result<Congestion, EnqueueError> {
+    let mut congestion = Congestion::Unchanged;
+    for frame in passage.into_frames() {
+        if connection.compress_and_enqueue(Outgoing::Frame(&frame, QueuePermit::NONE))?
+            == Congestion::Congested
+        {
+            congestion = Congestion::Congested;
         }
     }
-    Ok(pressure)
+    Ok(congestion)
 }
 
 async fn send_later(
     connection: Arc<Connection>,
-    frame: Frame,
-    copies: u8,
+    passage: Passage,
     delay: Delay,
     events: mpsc::Sender<LoopEvent>,
 ) {
@@ -250,7 +209,7 @@ async fn send_later(
         return;
     }
     // A frame that finds no room is lost, as if the connection had broken.
-    if let Ok(Congestion::Congested) = put(&connection, &frame, copies) {
+    if let Ok(Congestion::Congested) = enqueue(&connection, passage) {
         // This fails when the event loop has ended; then no task needs the result.
         _ = events.send(LoopEvent::Congested(connection.id)).await;
     }

@@ -1,11 +1,15 @@
-//! The bounded queue of messages for one receiver.
+//! The queue of messages for one receiver.
+//!
+//! The core's [`Admission`] decides what the queue accepts and which sender waits. This file adds
+//! the entries, the lock and the wakers.
 
 mod entry;
 mod flow;
 mod signals;
 
-pub(crate) use entry::{Entry, Load, Taken};
-pub(crate) use flow::{Backpressure, FlowControl};
+pub(crate) use entry::{Entry, Taken};
+pub(crate) use flow::NodeFlow;
+pub(crate) use partisan_proto::processes::mailbox::Load;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,8 +20,9 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use parking_lot::MutexGuard;
+use partisan_proto::processes::mailbox::{Admission, Arrival};
 use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::wire::{Destination, ReceiverId};
+use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, Serial, Signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
@@ -129,212 +134,138 @@ impl Drop for Mailbox {
 pub(crate) struct MailboxQueue {
     /// The process that owns the queue, if it belongs to one.
     pub(crate) owner: Option<Serial>,
-    most: Load,
-    flow: Arc<FlowControl>,
+    flow: Arc<NodeFlow>,
     state: Mutex<State>,
     room: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
-    /// The load of the entries, and of inputs that the receiver has skipped and still holds.
-    load: Load,
+    /// Counts the entries, and the inputs that the receiver has skipped and still holds.
+    admission: Admission,
     /// The receiver, if it found nothing and waits.
     receiver: Option<Waker>,
     /// A task waits for room.
-    awaited: bool,
-    /// A connection waited in vain for room, and there has been none since.
-    paused: bool,
-    /// The application has not opened the inbox in time. Messages that find no room are dropped.
-    abandoned: bool,
-    /// How many messages were dropped.
-    dropped: u64,
-    pressure: Backpressure,
-    closed: bool,
+    is_awaited: bool,
 }
 
 impl State {
-    /// Adds an entry with this payload, unless the mailbox is closed.
+    /// Adds an entry with a payload of `bytes`, even if there is no room.
     #[inline]
-    fn push_with(&mut self, payload: Bytes, entry: impl FnOnce(Bytes) -> Entry) {
-        if !self.closed {
-            self.load.add(payload.len());
-            self.entries.push_back(entry(payload));
+    fn push(&mut self, bytes: usize, entry: Entry, mut flow: &NodeFlow) {
+        if self.admission.add(bytes, &mut flow) {
+            self.entries.push_back(entry);
+        } else if self.admission.dropped() == 1 && !self.admission.is_closed() {
+            warn_of_unopened_inbox();
         }
     }
 
-    /// Drops a message because the inbox was never opened. Logs a warning for the first one.
-    fn drop_message(&mut self) {
-        if self.dropped == 0 {
-            tracing::warn!(
-                "the inbox is full and was never opened: messages are dropped until it is; \
-                 call `Node::inbox` and receive, or send to registered names"
-            );
-        }
-        self.dropped += 1;
-    }
-
-    fn push_message(&mut self, lane: Lane, relayed: bool, payload: Bytes) {
+    #[inline]
+    fn push_message(&mut self, lane: Lane, relayed: bool, payload: Bytes, flow: &NodeFlow) {
         let Lane { peer: from, channel, .. } = lane;
-        self.push_with(payload, |payload| {
-            Entry::Message(Message { from, channel, relayed, payload })
-        });
+        self.push(payload.len(), Entry::Message(Message { from, channel, relayed, payload }), flow);
     }
+
+    /// Whether tasks wait for room, and may go on now. They are then no longer awaited.
+    fn releases_senders(&mut self) -> bool {
+        self.admission.admits_local() && mem::take(&mut self.is_awaited)
+    }
+}
+
+#[cold]
+fn warn_of_unopened_inbox() {
+    tracing::warn!(
+        "the inbox is full and was never opened: messages are dropped until it is; \
+         call `Node::inbox` and receive, or send to registered names"
+    );
 }
 
 impl MailboxQueue {
     pub(crate) fn new(
         owner: Option<Serial>,
         (messages, bytes): (usize, usize),
-        flow: Arc<FlowControl>,
+        flow: Arc<NodeFlow>,
     ) -> Self {
-        Self {
-            owner,
-            most: Load { messages, bytes },
-            flow,
-            state: Mutex::default(),
-            room: Notify::new(),
-        }
+        Self::with_admission(owner, Admission::new(Load { messages, bytes }), flow)
     }
 
-    #[inline]
-    fn has_room(&self, state: &State) -> bool {
-        let Load { messages, bytes } = state.load;
-        state.closed || (messages < self.most.messages && bytes < self.most.bytes)
+    pub(super) fn with_admission(
+        owner: Option<Serial>,
+        admission: Admission,
+        flow: Arc<NodeFlow>,
+    ) -> Self {
+        let state = Mutex::new(State {
+            entries: VecDeque::new(),
+            admission,
+            receiver: None,
+            is_awaited: false,
+        });
+        Self { owner, flow, state, room: Notify::new() }
     }
 
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the
-    /// first one and there is room. Returns `false` if the mailbox is full.
-    ///
-    /// If the receiver has paused, a peer that understands flow control is asked to pause, too.
-    /// Messages that it has sent already are accepted beyond the limit.
+    /// first one. Returns `false` if the mailbox does not admit the next one.
     pub(crate) fn push_run(&self, lane: Lane, arrived: &mut VecDeque<Arrived>) -> bool {
-        let mut state = self.state.lock();
-        let session = lane.session.filter(|_| state.paused);
+        let (mut state, mut flow) = (self.state.lock(), &*self.flow);
         let mut last: Option<Destination> = None;
-        let mut fits = true;
-        while let Some(next) = arrived.front()
-            && last.as_ref().is_none_or(|last| *last == next.destination)
+        let mut is_admitted = true;
+        while is_admitted
+            && let Some(Arrived { destination, .. }) = arrived.front()
+            && last.as_ref().is_none_or(|last| last == destination)
         {
-            let room = self.has_room(&state);
-            fits = room || state.abandoned || (session.is_some() && self.flow.has_room());
-            if !fits {
-                break;
-            }
-            if let Some(Arrived { destination, payload }) = arrived.pop_front() {
-                if room || !state.abandoned {
-                    state.push_message(lane, false, payload);
-                } else {
-                    state.drop_message();
-                }
+            let arrival = Arrival::Plain(destination);
+            is_admitted = state.admission.admits(arrival, lane.sender(), &mut flow);
+            if is_admitted && let Some(Arrived { destination, payload }) = arrived.pop_front() {
+                state.push_message(lane, false, payload, flow);
                 last = Some(destination);
             }
         }
-        if let Some(session) = session
-            && !self.has_room(&state)
-            && !state.abandoned
-            && let Some(receiver) = last.or_else(|| Some(arrived.front()?.destination.clone()))
-        {
-            self.weigh(&mut state);
-            let receiver = ReceiverId::of(&receiver);
-            state.pressure.ask(&self.flow, (lane.peer, session), receiver);
-        }
         self.wake(state);
-        fits
-    }
-
-    /// Adds what this mailbox holds beyond its limit to the total of all mailboxes.
-    fn weigh(&self, state: &mut State) {
-        let Load { messages, bytes } = state.load;
-        let entries = messages.saturating_sub(self.most.messages) * size_of::<Entry>();
-        let excess = bytes.saturating_sub(self.most.bytes) + entries;
-        state.pressure.set_excess(&self.flow, excess);
+        is_admitted
     }
 
     /// Adds a message of this node. Returns it if there is no room, or if the process has ended.
     pub(crate) fn push_local(&self, lane: Lane, payload: Bytes) -> Result<(), Bytes> {
         let mut state = self.state.lock();
-        if state.closed && self.owner.is_some() {
+        let has_ended = state.admission.is_closed() && self.owner.is_some();
+        if has_ended || !state.admission.admits_local() {
             return Err(payload);
         }
-        if self.has_room(&state) {
-            state.push_message(lane, false, payload);
-        } else if state.abandoned {
-            state.drop_message();
-        } else {
-            return Err(payload);
-        }
+        state.push_message(lane, false, payload, &self.flow);
         self.wake(state);
         Ok(())
     }
 
-    /// Whether a message that the core will deliver is accepted, because there is room or in excess
-    /// of the limit. In the second case the peer is asked to pause.
-    pub(crate) fn admits(&self, lane: Lane, destination: &Destination) -> bool {
-        let mut state = self.state.lock();
-        if self.has_room(&state) || state.abandoned {
-            return true;
-        }
-        let Some(session) = lane.session.filter(|_| self.flow.has_room()) else {
-            return false;
-        };
-        let receiver = ReceiverId::of(destination);
-        state.pressure.ask(&self.flow, (lane.peer, session), receiver);
-        true
-    }
-
-    /// Stops the wait for the application to open the inbox. From now on, messages that find no
-    /// room are dropped, and no sender waits.
-    pub(crate) fn abandon(&self) {
-        let mut state = self.state.lock();
-        state.abandoned = true;
-        state.pressure.relieve(&self.flow);
-        drop(state);
-        self.room.notify_waiters();
-    }
-
-    /// The application has opened the inbox.
-    pub(crate) fn adopt(&self) {
-        self.state.lock().abandoned = false;
-    }
-
-    /// How many messages wait, and how many bytes they have.
-    pub(crate) fn waiting(&self) -> (usize, usize) {
-        let Load { messages, bytes } = self.state.lock().load;
-        (messages, bytes)
-    }
-
-    /// How many messages were dropped because the inbox was never opened.
-    pub(crate) fn dropped(&self) -> u64 {
-        self.state.lock().dropped
-    }
-
-    /// Adds a message even if there is no room, because the connection that brought it has waited
-    /// for room.
+    /// Adds a message even if there is no room, because its sender has waited for room.
     pub(crate) fn push_waited(&self, lane: Lane, relayed: bool, payload: Bytes) {
         let mut state = self.state.lock();
-        if state.abandoned && !self.has_room(&state) {
-            return state.drop_message();
-        }
-        state.push_message(lane, relayed, payload);
-        if !self.has_room(&state) {
-            self.weigh(&mut state);
-        }
+        state.push_message(lane, relayed, payload, &self.flow);
         self.wake(state);
+    }
+
+    /// Calls `change` with the rules of this mailbox, and wakes the senders that may go on then.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Admission, &mut &NodeFlow) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state.admission, &mut &*self.flow);
+        if state.releases_senders() {
+            drop(state);
+            self.room.notify_waiters();
+        }
+        result
     }
 
     /// Adds a request if there is room, and if the process has not ended.
     #[inline]
     pub(crate) fn push_request(&self, reply_to: ReplyTo, payload: Bytes) -> Result<(), Failure> {
         let mut state = self.state.lock();
-        if state.closed {
+        if state.admission.is_closed() {
             return Err(Failure::NoProcess);
         }
-        if !self.has_room(&state) {
+        if !state.admission.has_room() {
             return Err(Failure::Overloaded);
         }
-        state.push_with(payload, |payload| Entry::Request(reply_to, payload));
+        state.push(payload.len(), Entry::Request(reply_to, payload), &self.flow);
         self.wake(state);
         Ok(())
     }
@@ -342,7 +273,7 @@ impl MailboxQueue {
     /// Adds a signal even if there is no room.
     pub(crate) fn push_signal(&self, signal: Signal) {
         let mut state = self.state.lock();
-        if !state.closed {
+        if !state.admission.is_closed() {
             state.entries.push_back(Entry::Signal(Box::new(signal)));
         }
         self.wake(state);
@@ -365,25 +296,13 @@ impl MailboxQueue {
             room.as_mut().enable();
             {
                 let mut state = self.state.lock();
-                if self.has_room(&state) || state.abandoned {
+                if state.admission.admits_local() {
                     return;
                 }
-                state.awaited = true;
+                state.is_awaited = true;
             }
             room.await;
         }
-    }
-
-    /// A connection has waited in vain for room: from now on the receiver counts as paused, until there
-    /// is room again.
-    pub(crate) fn pause(&self) {
-        let mut state = self.state.lock();
-        state.paused = !self.has_room(&state);
-    }
-
-    /// Whether the receiver has paused, so that the mailbox accepts messages beyond its limit.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.state.lock().paused
     }
 
     /// Takes what there is. Returns `false` when no more can come.
@@ -414,26 +333,17 @@ impl MailboxQueue {
     ) -> Taken {
         let mut state = self.state.lock();
         mem::swap(&mut state.entries, taken);
-        if taken.is_empty() && state.load == held && !state.closed {
+        let closed = state.admission.is_closed();
+        if taken.is_empty() && state.admission.load() == held && !closed {
             // Nothing has changed since the receiver last took something.
             state.receiver = receiver.cloned();
             return Taken::Nothing;
         }
         state.receiver = receiver.filter(|_| taken.is_empty()).cloned();
-        state.load = held;
-        let closed = state.closed;
-        let room = self.has_room(&state);
-        let relieved = state.awaited && room;
-        state.awaited &= !relieved;
-        if !room || state.pressure.is_on() {
-            self.weigh(&mut state);
-            if room {
-                state.pressure.relieve(&self.flow);
-            }
-        }
-        state.paused &= !room;
+        state.admission.set_load(held, &mut &*self.flow);
+        let releases_senders = state.releases_senders();
         drop(state);
-        if relieved {
+        if releases_senders {
             self.room.notify_waiters();
         }
         match (taken.is_empty(), closed) {
@@ -450,24 +360,26 @@ impl MailboxQueue {
 
     fn give_back(&self, taken: VecDeque<Entry>) {
         let mut state = self.state.lock();
-        for entry in taken.into_iter().rev() {
-            if let Some(bytes) = entry.bytes() {
-                state.load.add(bytes);
-            }
-            state.entries.push_front(entry);
-        }
+        let mut load = state.admission.load();
+        taken.iter().filter_map(Entry::bytes).for_each(|bytes| load.add(bytes));
+        state.admission.set_load(load, &mut &*self.flow);
+        taken.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
+    }
+
+    /// What waits, without signals.
+    pub(crate) fn load(&self) -> Load {
+        self.state.lock().admission.load()
     }
 
     /// How many messages and requests wait.
     pub(crate) fn len(&self) -> usize {
-        self.state.lock().load.messages
+        self.load().messages
     }
 
     /// Accepts no more messages. Those that wait can still be received.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
-        state.closed = true;
-        state.pressure.relieve(&self.flow);
+        state.admission.close(&mut &*self.flow);
         let receiver = state.receiver.take();
         drop(state);
         if let Some(receiver) = receiver {
@@ -479,6 +391,6 @@ impl MailboxQueue {
 
 impl Drop for MailboxQueue {
     fn drop(&mut self) {
-        self.state.lock().pressure.set_excess(&self.flow, 0);
+        self.state.lock().admission.close(&mut &*self.flow);
     }
 }

@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use partisan_proto::messaging::delivery::Receivers;
+use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{CommandError, Incarnation, ProcessName, Serial, Target};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::Lane;
-use crate::driver::messaging::mailbox::{FlowControl, Mailbox, MailboxQueue};
+use crate::driver::messaging::mailbox::{Mailbox, MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::{BuildFixedHasher, BuildIdHasher};
-use crate::types::sync::{Mutex, RwLock};
+use crate::types::sync::RwLock;
 
 /// A message that has arrived and is not delivered yet.
 #[derive(Debug)]
@@ -34,7 +35,7 @@ pub(crate) struct Waiting {
 impl Waiting {
     fn of<'a>(queues: impl Iterator<Item = &'a Arc<MailboxQueue>>) -> Self {
         queues.fold(Self::default(), |sum, queue| {
-            let (messages, bytes) = queue.waiting();
+            let Load { messages, bytes } = queue.load();
             Self {
                 mailboxes: sum.mailboxes + 1,
                 messages: sum.messages + messages,
@@ -44,51 +45,33 @@ impl Waiting {
     }
 }
 
-/// Whether the application uses the inbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InboxUse {
-    /// It may still open it, so senders wait for room.
-    Awaited,
-    /// It has opened it at some time since the start.
-    Opened,
-    /// It has not opened it in time, so messages that find no room are dropped.
-    Abandoned,
-    /// As `Abandoned`, but the core has acknowledged messages that are not delivered yet. Until they
-    /// are, none is dropped.
-    Reprieved,
-}
-
 /// All mailboxes of a node, including those of its processes.
 #[derive(Debug)]
 pub(crate) struct Mailboxes {
-    most_messages: usize,
-    most_bytes: usize,
+    max: Load,
     /// The incarnation in which the node was started.
     birth: Incarnation,
     inbox: Arc<MailboxQueue>,
     inbox_taken: AtomicBool,
-    inbox_use: Mutex<InboxUse>,
     /// Names refer to mailboxes, or to processes, whose queues have an owner.
     named: RwLock<HashMap<Box<str>, Arc<MailboxQueue>, BuildFixedHasher>>,
     processes: RwLock<HashMap<u64, Arc<MailboxQueue>, BuildIdHasher>>,
     closed: AtomicBool,
-    flow: Arc<FlowControl>,
+    flow: Arc<NodeFlow>,
     /// Messages for a name that is not registered, or for a process that has ended.
     pub(crate) undeliverable: AtomicU64,
 }
 
 impl Mailboxes {
     pub(crate) fn new(config: &DriverConfig, birth: Incarnation) -> Self {
-        let (most_messages, most_bytes) = (config.mailbox_messages, config.mailbox_bytes);
-        let flow = Arc::new(FlowControl::new(config.overflow_bytes));
-        let most = (most_messages, most_bytes);
+        let max = config.mailbox();
+        let flow = Arc::new(NodeFlow::new(config.overflow_bytes));
+        let inbox = MailboxQueue::with_admission(None, Admission::inbox(max), Arc::clone(&flow));
         Self {
-            most_messages,
-            most_bytes,
+            max,
             birth,
-            inbox: Arc::new(MailboxQueue::new(None, most, Arc::clone(&flow))),
+            inbox: Arc::new(inbox),
             inbox_taken: AtomicBool::new(false),
-            inbox_use: Mutex::new(InboxUse::Awaited),
             named: RwLock::default(),
             processes: RwLock::default(),
             closed: AtomicBool::new(false),
@@ -104,37 +87,29 @@ impl Mailboxes {
     }
 
     /// How many messages and bytes a mailbox holds at most.
-    pub(crate) const fn most(&self) -> (usize, usize) {
-        (self.most_messages, self.most_bytes)
+    pub(crate) const fn limits(&self) -> (usize, usize) {
+        (self.max.messages, self.max.bytes)
     }
 
     /// The flow control that all mailboxes of the node share.
-    pub(crate) const fn flow(&self) -> &Arc<FlowControl> {
+    pub(crate) const fn flow(&self) -> &Arc<NodeFlow> {
         &self.flow
     }
 
     /// Called some time after the start. If the application has not opened the inbox, senders stop
     /// waiting for it.
     pub(crate) fn abandon_inbox(&self) {
-        let mut inbox_use = self.inbox_use.lock();
-        if *inbox_use == InboxUse::Awaited {
-            *inbox_use = InboxUse::Abandoned;
-            self.inbox.abandon();
-        }
+        self.inbox.update(|inbox, flow| inbox.abandon(flow));
     }
 
     /// Called when the event loop has delivered all messages that the core has acknowledged.
-    pub(crate) fn end_reprieve(&self) {
-        let mut inbox_use = self.inbox_use.lock();
-        if *inbox_use == InboxUse::Reprieved {
-            *inbox_use = InboxUse::Abandoned;
-            self.inbox.abandon();
-        }
+    pub(crate) fn on_promises_kept(&self) {
+        self.inbox.update(|inbox, flow| inbox.on_promises_kept(flow));
     }
 
     /// How many messages were dropped because the inbox was never opened.
     pub(crate) fn unopened(&self) -> u64 {
-        self.inbox.dropped()
+        self.inbox.update(|inbox, _| inbox.dropped())
     }
 
     /// Opens the node's inbox, which has one receiver at a time.
@@ -142,8 +117,7 @@ impl Mailboxes {
         if self.inbox_taken.swap(true, Ordering::AcqRel) {
             return Err(NodeError::InboxTaken);
         }
-        *self.inbox_use.lock() = InboxUse::Opened;
-        self.inbox.adopt();
+        self.inbox.update(|inbox, _| inbox.open());
         let queue = Arc::clone(&self.inbox);
         Ok(Mailbox::new(queue, None, Arc::downgrade(self)))
     }
@@ -151,7 +125,7 @@ impl Mailboxes {
     /// Creates a mailbox for the destination `name`.
     pub(crate) fn register(self: &Arc<Self>, name: &str) -> Result<Mailbox, NodeError> {
         Destination::name(name).ok_or(NodeError::BadDestination)?;
-        let queue = Arc::new(MailboxQueue::new(None, self.most(), Arc::clone(&self.flow)));
+        let queue = Arc::new(MailboxQueue::new(None, self.limits(), Arc::clone(&self.flow)));
         self.name(name, &queue)?;
         Ok(Mailbox::new(queue, Some(name.into()), Arc::downgrade(self)))
     }
@@ -327,11 +301,12 @@ impl Mailboxes {
         mailbox.is_some()
     }
 
-    /// Waits until the mailbox of a destination has room, if it exists. A peer that understands
-    /// flow control is asked to pause instead.
-    pub(crate) async fn room(&self, lane: Lane, destination: &Destination) {
+    /// Waits until the mailbox of a destination, if it exists, admits a message that the event loop
+    /// will deliver.
+    pub(crate) async fn admit(&self, lane: Lane, destination: &Destination) {
+        let (arrival, sender) = (Arrival::Indirect(destination), lane.sender());
         if let Some(mailbox) = self.find(destination)
-            && !mailbox.admits(lane, destination)
+            && !mailbox.update(|mailbox, flow| mailbox.admits(arrival, sender, flow))
         {
             mailbox.room().await;
         }
@@ -355,20 +330,10 @@ impl Mailboxes {
 
 impl Receivers for Mailboxes {
     fn accepts(&self, destination: &Destination) -> bool {
-        if *destination != Destination::Inbox {
-            return self.find(destination).is_some();
+        match destination {
+            Destination::Inbox => self.inbox.update(|inbox, _| inbox.promise()),
+            _ => self.find(destination).is_some(),
         }
-        let mut inbox_use = self.inbox_use.lock();
-        if matches!(*inbox_use, InboxUse::Awaited | InboxUse::Opened) {
-            return true;
-        }
-        let (messages, bytes) = self.inbox.waiting();
-        let has_room = messages < self.most_messages && bytes < self.most_bytes;
-        if has_room {
-            *inbox_use = InboxUse::Reprieved;
-            self.inbox.adopt();
-        }
-        has_room
     }
 }
 
@@ -443,7 +408,7 @@ mod tests {
         let full = all.deliver(lane, &mut batch).unwrap_err();
         assert_eq!(batch.len(), 1);
 
-        full.pause();
+        full.update(|full, _| full.pause());
         all.deliver(lane, &mut batch).unwrap();
         all.deliver(lane, &mut arrived(&[("", "4"), ("", "5")])).unwrap();
         assert_eq!(received(&mut inbox), ["1", "2", "3", "4", "5"]);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use partisan_proto::interface::Call;
+use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::{Answer, Command, CommandError, ProcessAct, ProcessName, Serial};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -178,15 +179,10 @@ impl LoopPermit<'_> {
         process: Serial,
         act: ProcessAct,
     ) -> Result<(), Stopped> {
-        let under_way = match &act {
-            ProcessAct::Monitor { .. }
-            | ProcessAct::Link(_)
-            | ProcessAct::Unlink(_)
-            | ProcessAct::Exit { .. } => Some(self.operations.0.signals.begin()),
-            ProcessAct::Call { .. } | ProcessAct::Reply { .. } => Some(sender.begin()),
-            // Nobody but the process itself notices the others.
-            _ => None,
-        };
+        let under_way = Fence::of(&act).map(|fence| match fence {
+            Fence::Node => self.operations.0.signals.begin(),
+            Fence::Sender => sender.begin(),
+        });
         self.send(Operation::Act(process, Box::new(act)), under_way)
     }
 

@@ -1,9 +1,7 @@
-//! The order of what one sender does.
+//! Counts the operations that senders must not overtake on the fast path.
 //!
-//! Messages, calls and answers go straight to where they belong. The call of an actor, a call to a
-//! built-in function and an answer behind a signal pass through the event loop. A sender that made one waits
-//! until the loop has performed it before it sends anything straight. For monitors, links and exit signals, all senders of the
-//! node wait: `OperationSender` counts them.
+//! [`Fence`](partisan_proto::messaging::fast_path::Fence) says which operations these are, and which
+//! senders wait for them. Each handle has a counter, and `OperationSender` has one for the whole node.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

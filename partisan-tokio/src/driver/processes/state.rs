@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use partisan_proto::{CommandError, ProcessId, Serial, Signal};
 use tokio::sync::oneshot;
 
-use crate::driver::messaging::mailbox::{FlowControl, MailboxQueue};
+use crate::driver::messaging::mailbox::{MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
@@ -64,7 +64,7 @@ impl ProcessState {
         Self::controlled(id, (messages, bytes), Arc::default())
     }
 
-    pub(crate) fn controlled(id: ProcessId, most: (usize, usize), flow: Arc<FlowControl>) -> Self {
+    pub(crate) fn controlled(id: ProcessId, most: (usize, usize), flow: Arc<NodeFlow>) -> Self {
         Self {
             id,
             mailbox: Arc::new(MailboxQueue::new(Some(id.serial), most, flow)),

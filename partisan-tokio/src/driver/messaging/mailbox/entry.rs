@@ -38,17 +38,3 @@ pub(crate) enum Taken {
     Nothing,
     Closed,
 }
-
-/// The amount of messages that wait in a mailbox.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Load {
-    pub(super) messages: usize,
-    pub(super) bytes: usize,
-}
-
-impl Load {
-    pub(crate) const fn add(&mut self, bytes: usize) {
-        self.messages += 1;
-        self.bytes += bytes;
-    }
-}

@@ -31,7 +31,7 @@ impl MailboxQueue {
         });
         match signal {
             Some(signal) => taken.push_front(signal),
-            None if state.closed => return Poll::Ready(false),
+            None if state.admission.is_closed() => return Poll::Ready(false),
             None => {
                 state.receiver = Some(cx.waker().clone());
                 return Poll::Pending;
