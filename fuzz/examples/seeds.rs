@@ -48,6 +48,9 @@ fn main() -> std::io::Result<()> {
     write_scripts(&corpora, "processes", 40, processes)?;
     write_scripts(&corpora, "calls", 12, |random, _| random.bytes(2048))?;
     write_scripts(&corpora, "deliveries", 40, deliveries)?;
+    for target in ["admission", "order"] {
+        write_scripts(&corpora, target, 12, |random, i| random.bytes(256 + i * 128))?;
+    }
     write_scripts(&corpora, "statem", 60, |random, i| random.bytes(128 + i * 16))?;
     let frames = erlang_frames();
     write(corpora.join("erlang_term"), frames.iter().cloned())?;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod admission;
 mod arena;
 mod broadcasts;
 mod calls;
@@ -14,6 +15,7 @@ mod deliveries;
 mod erlang;
 mod handshake;
 mod messages;
+mod order;
 mod processes;
 mod references;
 mod settings;
@@ -23,10 +25,12 @@ mod wire;
 
 use arbitrary::{Arbitrary, Unstructured};
 
+pub use admission::admission;
 pub use calls::calls;
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use messages::messages;
+pub use order::order;
 pub use references::references;
 pub use wire::{wire_decode, wire_round_trip};
 
@@ -34,7 +38,7 @@ pub use wire::{wire_decode, wire_round_trip};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 17] = [
     ("wire_decode", wire_decode),
     ("wire_round_trip", wire_round_trip),
     ("handshake", handshake),
@@ -47,6 +51,8 @@ pub const TARGETS: [Target; 15] = [
     ("processes", processes),
     ("calls", calls),
     ("deliveries", deliveries),
+    ("admission", admission),
+    ("order", order),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
     ("erlang_machine", erlang_machine),
