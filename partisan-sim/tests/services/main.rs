@@ -3,6 +3,7 @@
 mod calls;
 mod everything;
 mod faults;
+mod flow;
 mod machines;
 mod runner;
 mod service_faults;

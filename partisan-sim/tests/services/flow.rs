@@ -1,0 +1,60 @@
+//! Receivers that pause: their senders wait, and go on afterwards without a loss.
+
+use std::error::Error;
+use std::time::Duration;
+
+use partisan_proto::types::planted::Bug;
+use partisan_sim::services::{FailureKind, Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{DriverConfig, LocalCluster, SendOptions};
+use tokio::time::timeout;
+
+use crate::{MINUTE, pass};
+
+const MESSAGES: u64 = 100;
+
+/// Two nodes send to a small inbox, whose receiver pauses for a time that the seed decides: shorter
+/// or longer than the patience of a connection.
+async fn a_receiver_pauses(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+    let driver = DriverConfig { mailbox_messages: 4, ..simulation.driver() };
+    let cluster = LocalCluster::builder(3).driver(driver).start().await?;
+    cluster.join_all(MINUTE).await?;
+    let (to, mut inbox) = (cluster.node(0).id(), cluster.node(0).inbox()?);
+    for sender in 0..2_usize {
+        let node = cluster.node(1 + sender).clone();
+        tokio::spawn(async move {
+            for number in 0..MESSAGES {
+                node.send(to, &(sender, number), &SendOptions::default()).await.unwrap();
+                pass(Duration::from_millis(10)).await;
+            }
+        });
+    }
+    let mut expected = [0; 2];
+    for count in 0..2 * MESSAGES {
+        if count == 20 {
+            pass(Duration::from_millis(50 * simulation.seed())).await;
+        }
+        let message = timeout(MINUTE, inbox.recv()).await.map_err(|_| "a sender still waits")?;
+        let (sender, number): (usize, u64) = message.ok_or("stopped")?.decode()?;
+        assert_eq!(number, expected[sender]);
+        expected[sender] += 1;
+    }
+    Ok(())
+}
+
+#[test]
+fn senders_go_on_in_order_after_a_pause_of_their_receiver() {
+    Sweep::new(0..tier::pick(6, 20)).once().run(a_receiver_pauses);
+}
+
+#[test]
+fn a_mailbox_that_never_resumes_its_senders_is_found() {
+    let with_bug = async |simulation| {
+        let _planted = Bug::NeverResumes.plant_until_dropped();
+        a_receiver_pauses(simulation).await
+    };
+    let found = Sweep::new(0..6).once().first_failure(with_bug).expect("a seed shows the bug");
+    println!("NeverResumes: {} seeds", found.seed + 1);
+    assert_eq!(found.kind, FailureKind::Error, "{found}");
+    assert!(found.explanation.contains("a sender still waits"), "{found}");
+}
