@@ -25,7 +25,7 @@ use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
 use crate::driver::calls::CallTables;
-use crate::driver::connections::{Driver, MAX_IN_RUNS};
+use crate::driver::connections::Driver;
 use crate::driver::event_loop::{EventLoop, Store};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
@@ -236,7 +236,6 @@ fn run(
         events,
         me: core.instance().node,
         loop_room,
-        run_room: Arc::new(Semaphore::new(MAX_IN_RUNS)),
         traffic: Arc::clone(&shared.traffic),
         operations: shared.operations.clone(),
         functions: Arc::clone(&shared.functions),

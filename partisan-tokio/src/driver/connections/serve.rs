@@ -46,8 +46,6 @@ pub(crate) struct Driver {
     pub(crate) me: NodeId,
     /// One permit for each byte of payload that the event loop may be given.
     pub(crate) loop_room: Arc<Semaphore>,
-    /// One permit for each acknowledged message that the event loop may be given in a run.
-    pub(crate) run_room: Arc<Semaphore>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) operations: OperationSender,
     pub(crate) functions: Arc<Functions>,
@@ -260,8 +258,8 @@ impl Drop for FinishOnDrop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::connections::{Lane, MAX_IN_RUNS, Outgoing, QueuePermit, Terms};
-    use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
+    use crate::driver::connections::{Lane, Outgoing, QueuePermit, Terms};
+    use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
@@ -294,7 +292,6 @@ mod tests {
             events,
             me: NodeId::from_u64(2),
             loop_room: Arc::new(Semaphore::new(1 << 20)),
-            run_room: Arc::new(Semaphore::new(MAX_IN_RUNS)),
             traffic: Arc::default(),
             operations: OperationSender::new(
                 mpsc::unbounded_channel().0,
@@ -386,52 +383,19 @@ mod tests {
         Frame::Reliable { header: Box::new(header), payload: "payload".into() }
     }
 
-    /// The frames of an event, and the room in bytes that it holds.
-    fn frames_and_room(event: Option<LoopEvent>) -> (Vec<Decoded>, usize) {
-        match event {
-            Some(LoopEvent::Frame { frame, room: Some(room), .. }) => {
-                (vec![Decoded::Frame(frame)], room.num_permits())
-            }
-            Some(LoopEvent::Reliable { run, room: [bytes, _], .. }) => {
-                (run.frames.map(Result::unwrap).collect(), bytes.num_permits())
-            }
-            other => panic!("{other:?}"),
-        }
-    }
-
     #[tokio::test]
-    async fn acknowledged_messages_share_their_room_and_no_later_message_overtakes_them() {
+    async fn no_later_message_overtakes_an_acknowledged_one() {
         let mut all = served().await;
         shake_hands(&mut all).await;
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
         all.peer.write_all(&encoded(&frames)).await.unwrap();
-        let (first, plain, last) = (&frames[..2], &frames[2..3], &frames[3..]);
-        let rooms = [encoded(first).len(), plain[0].payload_frame_len(), encoded(last).len()];
-        for (frames, room) in [first, plain, last].into_iter().zip(rooms) {
-            let frames = frames.iter().cloned().map(Decoded::Frame).collect();
-            assert_eq!(frames_and_room(all.told.recv().await), (frames, room));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_connection_waits_while_the_event_loop_has_many_acknowledged_messages() {
-        let mut all = served().await;
-        shake_hands(&mut all).await;
-        let frames: Vec<_> = (1..=MAX_IN_RUNS as u64 + 1).map(reliable).collect();
-        all.peer.write_all(&encoded(&frames)).await.unwrap();
-        let (mut held, mut count) = (Vec::new(), 0);
-        while count < MAX_IN_RUNS {
-            let Some(LoopEvent::Reliable { run, room, .. }) = all.told.recv().await else {
-                panic!("no run");
+        for sent in frames {
+            let Some(LoopEvent::Frame { frame, room: Some(room), .. }) = all.told.recv().await
+            else {
+                panic!("no frame");
             };
-            count += run.count;
-            held.push(room);
+            assert_eq!((room.num_permits(), frame), (sent.payload_frame_len(), sent));
         }
-        tokio::task::yield_now().await;
-        assert!(count == MAX_IN_RUNS && all.told.is_empty());
-        held.clear();
-        let last = Decoded::Frame(frames[MAX_IN_RUNS].clone());
-        assert_eq!(frames_and_room(all.told.recv().await).0, [last]);
     }
 
     #[tokio::test]
