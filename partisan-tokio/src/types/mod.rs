@@ -2,7 +2,6 @@
 
 pub(crate) mod error;
 pub(crate) mod id_hasher;
-pub(crate) mod payloads;
 pub(crate) mod scheduling;
 pub(crate) mod sync;
 pub(crate) mod watch;
