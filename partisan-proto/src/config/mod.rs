@@ -121,6 +121,7 @@ impl Config {
             ManagerConfig::Static(fixed) => fixed.validate(),
             ManagerConfig::ClientServer(client_server) => client_server.validate(),
             ManagerConfig::HyParView(hyparview) => hyparview.validate(),
+            ManagerConfig::Custom => Ok(()),
         }
     }
 }
@@ -287,6 +288,14 @@ pub enum ManagerConfig {
     /// process can share them.
     #[serde(rename = "hyparview")]
     HyParView(Arc<HyParViewConfig>),
+    /// A manager of the application with partial views, which is given in
+    /// [`NodeOptions::manager`](crate::NodeOptions::manager). A settings file cannot select it.
+    ///
+    /// The other parts of a node read from this setting what kind of overlay they run on. With this
+    /// variant, broadcasts use every neighbor and the node watches every peer closely. Keep the
+    /// default for a custom manager that builds a full mesh.
+    #[serde(skip_deserializing)]
+    Custom,
 }
 
 impl ManagerConfig {
@@ -300,7 +309,8 @@ impl ManagerConfig {
     /// SCAMP. A node that stops being a member may then be running and still be in the cluster.
     #[must_use]
     pub fn has_partial_view(&self) -> bool {
-        matches!(self, Self::Pluggable(_) | Self::HyParView(_)) && !self.is_full_mesh()
+        matches!(self, Self::Pluggable(_) | Self::HyParView(_) | Self::Custom)
+            && !self.is_full_mesh()
     }
 }
 

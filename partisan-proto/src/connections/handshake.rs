@@ -31,8 +31,8 @@ use crate::config::Config;
 use crate::interface::Me;
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
-    FEATURE_FLOW, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ORDER, FEATURE_TLS, Hello, Nonce, Proof,
-    Role, VersionRange,
+    FEATURE_CUSTOM, FEATURE_FLOW, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ORDER, FEATURE_TLS, Hello,
+    Nonce, Proof, Role, VersionRange,
 };
 
 /// The present step of a handshake.
@@ -73,6 +73,7 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
     Hello {
         versions: VersionRange::OURS,
         features: FEATURE_LZ4
+            | FEATURE_CUSTOM
             | FEATURE_FLOW
             | FEATURE_ORDER
             | FEATURE_LEASES

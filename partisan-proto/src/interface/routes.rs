@@ -36,10 +36,8 @@ enum Route {
     /// This node wants a session with the peer and had one before.
     Lost,
     /// There is a session. `anchor` is a copy of [`PeerRoutes::anchor`], because every control
-    /// message needs it. `flow` is `true` if the peer supports flow control: it waits when a
-    /// receiver asks for that. `order` is `true` if it accepts signals on lanes, and `leases` if it
-    /// accepts the messages of lease servers.
-    Up { flow: bool, order: bool, leases: bool, anchor: ConnectionId, routes: Arc<PeerRoutes> },
+    /// message needs it. `features` are the low bits of those in the peer's hello.
+    Up { features: u16, anchor: ConnectionId, routes: Arc<PeerRoutes> },
 }
 
 const _: () = assert!(size_of::<(NodeId, Route)>() <= 32);
@@ -357,9 +355,7 @@ impl Routes {
     pub(crate) fn up(&mut self, routes: PeerRoutes, features: u64) {
         let (node, anchor) = (routes.instance.node, routes.anchor);
         self.held.forget(node);
-        let has = |feature| features & feature != 0;
-        let (flow, order, leases) = (has(FEATURE_FLOW), has(FEATURE_ORDER), has(FEATURE_LEASES));
-        self.set(node, Route::Up { flow, order, leases, anchor, routes: Arc::new(routes) });
+        self.set(node, Route::Up { features: features as u16, anchor, routes: Arc::new(routes) });
     }
 
     pub(crate) fn down(&mut self, node: NodeId) {
@@ -373,24 +369,33 @@ impl Routes {
         self.peers.remove(node);
     }
 
+    /// Whether there is a session with the peer, and its hello has this bit.
+    pub(crate) fn has_feature(&self, node: NodeId, feature: u64) -> bool {
+        debug_assert!(feature <= u64::from(u16::MAX), "routes keep only 16 bits");
+        match self.peers.get(node) {
+            Some(Route::Up { features, .. }) => u64::from(*features) & feature != 0,
+            _ => false,
+        }
+    }
+
     /// Whether the peer supports flow control: it waits when a receiver of this node asks for that.
     /// Otherwise, the only way to slow the peer down is to stop reading the lanes that carry the
     /// messages.
     #[must_use]
     pub fn controls_flow(&self, node: NodeId) -> bool {
-        matches!(self.peers.get(node), Some(Route::Up { flow: true, .. }))
+        self.has_feature(node, FEATURE_FLOW)
     }
 
     /// Whether the peer keeps the signals of processes in order with their messages: it accepts them on all
     /// lanes.
     #[must_use]
     pub fn orders_signals(&self, node: NodeId) -> bool {
-        matches!(self.peers.get(node), Some(Route::Up { order: true, .. }))
+        self.has_feature(node, FEATURE_ORDER)
     }
 
     /// Whether this peer has announced [`FEATURE_LEASES`].
     pub(crate) fn takes_lease_messages(&self, node: NodeId) -> bool {
-        matches!(self.peers.get(node), Some(Route::Up { leases: true, .. }))
+        self.has_feature(node, FEATURE_LEASES)
     }
 
     /// Whether the receiver for this destination asked its senders to wait.

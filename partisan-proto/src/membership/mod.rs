@@ -4,12 +4,16 @@
 //! to stay connected to. `connections` opens the connections and reports which peers are up and
 //! down. A manager can be tested alone, with nothing but a [`Context`].
 //!
-//! `examples/custom_manager.rs` is a complete custom manager, a ring, with a program that drives
-//! it. To change only how news of members spreads, write a strategy for the pluggable manager,
-//! which is less work: [`pluggable::strategy`].
+//! An application may bring its own manager, with its own messages and stored state ([`custom`]).
+//! The example `ring` of `partisan-sim` is a complete one. To change only how news of members
+//! spreads, write a strategy for the pluggable manager: [`pluggable::strategy`].
+//!
+//! A manager is a boxed trait object, so that custom and built-in ones start in the same way. The
+//! price is a virtual call, and that states are compared by fingerprints instead of `derive(Hash)`.
 
 pub mod client_server;
 mod commands;
+pub mod custom;
 pub mod fixed;
 mod former;
 pub mod hyparview;

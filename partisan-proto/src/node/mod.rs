@@ -86,7 +86,7 @@ impl Node {
     ///
     /// # Errors
     /// [`ConfigError`] for an invalid configuration, a spec with other channels, an incarnation of
-    /// zero, or a snapshot of another node.
+    /// zero, a snapshot of another node, or a custom manager that is not given.
     pub fn start(
         now: Instant,
         birth: NodeOptions,
@@ -118,6 +118,7 @@ impl Node {
             (None, ManagerConfig::HyParView(hyparview)) => {
                 Box::new(HyParView::new(&me, hyparview.clone(), &seed, snapshot)?)
             }
+            (None, ManagerConfig::Custom) => return Err(ConfigError::NoManager),
         };
         let mut node = Self {
             now,

@@ -228,6 +228,9 @@ pub enum ConfigError {
     /// The incarnation is 0, which stands for "none".
     #[error("the incarnation is 0, which means none; use 1 or more, such as the time in ms")]
     NoIncarnation,
+    /// The configuration selects a custom manager, and the node is started without one.
+    #[error("the manager is `Custom`, but none is given; start the node with your manager")]
+    NoManager,
     /// The stored membership cannot be used.
     #[error("the stored membership cannot be used: {0}")]
     Snapshot(#[from] SnapshotError),

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acknowledgement, Bounded, DecodeError, FlowMessage, HyParViewMessage, LeaseMessage,
-    PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage, RenewedCertificate,
-    ScampMessage, StarMessage,
+    Acknowledgement, Bounded, CustomMessage, DecodeError, FlowMessage, HyParViewMessage,
+    LeaseMessage, PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage,
+    RenewedCertificate, ScampMessage, StarMessage,
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
 
@@ -87,6 +87,9 @@ pub enum ControlMessage {
     /// [`tls_protocol`](super::tls_protocol).
     #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     Certificate(Box<RenewedCertificate>),
+    /// A message of a custom manager or strategy. Sent only to peers with
+    /// [`FEATURE_CUSTOM`](super::FEATURE_CUSTOM).
+    Custom(Box<CustomMessage>),
 }
 
 /// See [`ControlMessage::Confirm`].

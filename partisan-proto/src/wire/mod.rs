@@ -29,6 +29,7 @@ mod broadcast;
 mod call;
 mod compress;
 mod control;
+mod custom;
 mod delivery;
 mod flow;
 mod frame;
@@ -61,6 +62,10 @@ pub use compress::{COMPRESS_FROM, FEATURE_LZ4};
 pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,
     MAX_CONTROL_FRAME, MAX_DELTA, MAX_SUMMARY, Presence, Proof, Request, Summary, SummaryEntry,
+};
+pub(crate) use custom::write_custom;
+pub use custom::{
+    Custom, CustomError, CustomMessage, FEATURE_CUSTOM, MAX_CUSTOM_MESSAGE, MAX_CUSTOM_NAME,
 };
 pub use delivery::{
     Acknowledgement, CausalHeader, Dependency, Elsewhere, InOrder, MAX_DEPENDENCIES, MAX_RANGES,

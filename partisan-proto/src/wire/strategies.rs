@@ -451,6 +451,10 @@ fn control() -> BoxedStrategy<ControlMessage> {
                 let content = Bounded::from_first(content);
                 ControlMessage::Lease(Box::new(LeaseMessage { round, is_answer, content }))
             }),
+            any::<(Vec<u8>, Vec<u8>)>().prop_map(|(name, content)| {
+                let (name, content) = (Bounded::from_first(name), Bounded::from_first(content));
+                ControlMessage::Custom(Box::new(CustomMessage { name, content }))
+            }),
             any::<u64>().prop_map(|id| ControlMessage::Silent { node: NodeId::from_u64(id) }),
             (proof(), any::<Box<Proof>>()).prop_map(|(proof, previous)| {
                 let confirm = Box::new(Confirm { proof, spec: None, known: None });

@@ -6,7 +6,8 @@
 //! node as [`Outcome`]s.
 //!
 //! The full mesh, both versions of SCAMP, and the rules of the static and the client-server manager
-//! are strategies. `examples/custom_strategy.rs` shows a custom one.
+//! are strategies. `examples/custom_strategy.rs` shows a custom one. It may have
+//! [messages and stored state of its own](crate::membership::custom).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

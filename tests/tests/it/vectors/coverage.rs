@@ -42,7 +42,7 @@ kinds! {
     Frame { Hello App Control Refuse Broadcast Relayed Signal Reliable Newest Request Reply }
     ControlMessage {
         Confirm Accept Ping Pong Goodbye Gossip HyParView Scamp Star Plumtree Relay Partition
-        Process Acknowledge Flow Silent ConfirmEither Lease Certificate
+        Process Acknowledge Flow Silent ConfirmEither Lease Certificate Custom
     }
     Role { Connector Acceptor }
     GoodbyeReason { Left Removed Stopping Requested NotWanted OtherManager }
@@ -131,6 +131,7 @@ fn kinds_in_control(message: &ControlMessage) -> Vec<Kind> {
         | ControlMessage::Acknowledge(_)
         | ControlMessage::Lease(_)
         | ControlMessage::Certificate(_)
+        | ControlMessage::Custom(_)
         | ControlMessage::Silent { .. }
         | ControlMessage::ConfirmEither { .. } => {}
     }

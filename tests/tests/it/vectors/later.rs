@@ -3,12 +3,19 @@
 //! All other vectors contain messages as the first release writes them.
 
 use partisan_proto::wire::{
-    Bounded, Confirm, ControlMessage, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
+    Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
     ReceiverId, RenewedCertificate, Role,
 };
 use partisan_proto::{NodeId, Refusal};
 
 use super::{Vector, control, hello};
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Hops(u16);
+
+impl Custom for Hops {
+    const NAME: &str = "ring";
+}
 
 pub(super) fn vectors() -> Vec<Vector> {
     let flow = |message| control(ControlMessage::Flow(message));
@@ -17,6 +24,7 @@ pub(super) fn vectors() -> Vec<Vector> {
     let turning = Hello { role, features, expected: None, ..hello() };
     let confirm = Box::new(Confirm { proof: Some([0x5a; 32]), spec: None, known: None });
     let previous = Box::new([0xa5; 32]);
+    let custom = ControlMessage::custom(&Hops(300)).unwrap();
     vec![
         ("flow_hold", "send nothing more to a receiver", flow(FlowMessage::Hold(receiver))),
         ("flow_resume", "send to it again", flow(FlowMessage::Resume(receiver))),
@@ -63,6 +71,7 @@ pub(super) fn vectors() -> Vec<Vector> {
                 signature: Bounded::from_first([0x5a; 4]),
             }))),
         ),
+        ("custom", "a message of a custom manager", control(custom)),
         (
             "refuse_unencrypted",
             "refused: one node requires encryption",

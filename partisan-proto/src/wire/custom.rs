@@ -1,0 +1,179 @@
+//! The messages of custom managers and strategies, which this crate carries without reading them.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{Bounded, ControlMessage, read_whole};
+use crate::types::{NodeId, NotWritten, write_whole};
+
+/// The bit of [`Hello::features`](super::Hello::features) of nodes that accept a [`CustomMessage`].
+pub const FEATURE_CUSTOM: u64 = 1 << 5;
+
+/// The longest [`Custom::NAME`], in bytes.
+pub const MAX_CUSTOM_NAME: usize = 32;
+/// The longest content of a [`CustomMessage`], in bytes.
+pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
+
+/// A type that a custom manager or strategy sends to its peers, or stores.
+///
+/// It is encoded with postcard, which is positional: append variants, and never change the fields
+/// of one that is deployed. Bound its collections with [`Bounded`], since peers are not trusted.
+///
+/// ```
+/// use partisan_proto::wire::{ControlMessage, Custom};
+/// use partisan_proto::{Context, Instance};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// enum Message {
+///     Ask,
+///     Answer(u64),
+/// }
+///
+/// impl Custom for Message {
+///     const NAME: &str = "my overlay";
+/// }
+///
+/// /// The body of `Manager::receive`.
+/// fn receive(
+///     cx: &mut Context<'_>,
+///     from: Instance,
+///     message: ControlMessage,
+/// ) -> Result<(), Box<ControlMessage>> {
+///     match message.into_custom()? {
+///         // The peer asks again in its next session, if this one has ended.
+///         Message::Ask => _ = cx.send_custom(from.node, &Message::Answer(42)),
+///         Message::Answer(number) => println!("{number}"),
+///     }
+///     Ok(())
+/// }
+/// ```
+pub trait Custom: Serialize + DeserializeOwned {
+    /// The name that goes with each value, so that another overlay never reads it as its own. At
+    /// most [`MAX_CUSTOM_NAME`] bytes; a longer one does not compile.
+    const NAME: &'static str;
+}
+
+/// An encoded [`Custom`] value on its way to the manager of a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct CustomMessage {
+    /// The [`Custom::NAME`] of the value's type.
+    pub name: Bounded<u8, MAX_CUSTOM_NAME>,
+    /// The value.
+    pub content: Bounded<u8, MAX_CUSTOM_MESSAGE>,
+}
+
+/// Why a [`Custom`] value was not sent or stored.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CustomError {
+    /// There is no session with the peer.
+    #[error("there is no session with node {0}; send after `Change::PeerUp`")]
+    NotConnected(NodeId),
+    /// The peer has not announced [`FEATURE_CUSTOM`].
+    #[error("node {0} runs a release without custom messages; upgrade it")]
+    Unsupported(NodeId),
+    /// The encoded value is too long.
+    #[error("the value takes {len} bytes, and the limit is {max}; make it smaller")]
+    TooLarge {
+        /// Its length in bytes.
+        len: usize,
+        /// The limit in bytes.
+        max: usize,
+    },
+    /// The value cannot be encoded.
+    #[error("{}", NotWritten(.0))]
+    Encode(postcard::Error),
+}
+
+impl ControlMessage {
+    /// The message that carries a value of a custom manager or strategy.
+    ///
+    /// # Errors
+    /// [`CustomError`] `TooLarge` beyond [`MAX_CUSTOM_MESSAGE`], or `Encode`.
+    pub fn custom<T: Custom>(value: &T) -> Result<Self, CustomError> {
+        let content = Bounded::from_first(write_custom(value, MAX_CUSTOM_MESSAGE)?);
+        let name = Bounded::from_first(T::NAME.bytes());
+        Ok(Self::Custom(Box::new(CustomMessage { name, content })))
+    }
+
+    /// Decodes the value of a custom manager or strategy.
+    ///
+    /// # Errors
+    /// The message itself, if it is anything but a `T`. A manager returns that from
+    /// [`receive`](crate::Manager::receive), and the session ends.
+    pub fn into_custom<T: Custom>(self) -> Result<T, Box<Self>> {
+        if let Self::Custom(message) = &self
+            && *message.name == *T::NAME.as_bytes()
+            && let Ok(value) = read_whole(&message.content)
+        {
+            return Ok(value);
+        }
+        Err(Box::new(self))
+    }
+}
+
+/// Encodes a value in at most `max` bytes.
+pub(crate) fn write_custom<T: Custom>(value: &T, max: usize) -> Result<Bytes, CustomError> {
+    const { assert!(T::NAME.len() <= MAX_CUSTOM_NAME, "`Custom::NAME` is too long") };
+    let bytes = write_whole(value).map_err(CustomError::Encode)?;
+    match bytes.len() {
+        len if len > max => Err(CustomError::TooLarge { len, max }),
+        _ => Ok(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::wire::MAX_CONTROL_FRAME;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct List(Vec<u8>);
+
+    impl Custom for List {
+        const NAME: &str = "list";
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Pair(Bounded<u8, 2>);
+
+    impl Custom for Pair {
+        const NAME: &str = "list";
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Other(Vec<u8>);
+
+    impl Custom for Other {
+        const NAME: &str = "other";
+    }
+
+    #[test]
+    fn a_value_is_read_only_under_its_name_and_within_its_bounds() {
+        let message = ControlMessage::custom(&List(vec![1, 2, 3])).unwrap();
+        assert_eq!(message.clone().into_custom(), Ok(List(vec![1, 2, 3])));
+        assert_eq!(message.clone().into_custom::<Other>(), Err(message.clone().into()));
+        assert_eq!(message.clone().into_custom::<Pair>(), Err(message.into()));
+        assert!(ControlMessage::Ping { id: 1 }.into_custom::<List>().is_err());
+    }
+
+    #[test]
+    fn the_longest_value_fits_a_control_frame_and_a_longer_one_is_refused() {
+        // The length of the list takes three bytes.
+        let message = |len: usize| ControlMessage::custom(&List(vec![7; len - 3]));
+        let (max, mut body) = (MAX_CUSTOM_MESSAGE, Vec::new());
+        message(max).unwrap().encode(&mut body);
+        assert!(body.len() + MAX_CUSTOM_NAME < MAX_CONTROL_FRAME as usize);
+        assert_eq!(ControlMessage::decode(&body).ok(), message(max).ok());
+        assert_eq!(message(max + 1), Err(CustomError::TooLarge { len: max + 1, max }));
+    }
+}
