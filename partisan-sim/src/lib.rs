@@ -1,7 +1,12 @@
-//! A deterministic simulator of Partisan clusters: one process, virtual time, faults from a seed.
+//! Two deterministic simulators of Partisan clusters: one process, virtual time, faults from a seed.
 //!
-//! It performs the actions of the same [`partisan_proto::Node`] that runs on real networks. One
-//! seed gives one run, identical to the bit. Hours of cluster time pass in seconds.
+//! - *The protocol simulator* ([`World`]) performs the actions of the same [`partisan_proto::Node`]
+//!   that runs on real networks. It runs state machines: actors, behaviors and managers. Hours of
+//!   cluster time pass in seconds, and a cluster may have very many nodes.
+//! - *The service simulator* (`services`, with the feature of that name) runs real nodes of
+//!   `partisan-tokio`, and ordinary async code on them.
+//!
+//! One seed gives one run, identical to the bit. A test in the protocol simulator:
 //!
 //! ```
 //! use partisan_proto::{ChannelId, Duration};
@@ -36,9 +41,14 @@
 //! | the rules that checkers enforce | [`check`] |
 //! | the properties of an overlay in numbers | [`measure`] |
 //! | pictures, and the report of a run | [`picture`] |
-//! | your async service, from a seed | `services` (feature `services`) |
+//! | your own overlay in all of these | [`CustomOverlay`] |
+//! | the service simulator | `services` (feature `services`) |
 //! | the experiments of the papers | [`paper`] |
 //! | whole applications, whose code also runs on tokio | [`applications`] |
+//!
+//! The modules lie in layers, and each imports only from those below it. From the bottom: `world`
+//! and `network`; `measure`; `check`; `run`; `picture`; `applications`, `explore`, `paper` and
+//! `services`.
 
 #![forbid(unsafe_code)]
 
@@ -71,7 +81,7 @@ pub use run::sparse::Sparse;
 #[doc(inline)]
 pub use run::story::Story;
 #[doc(inline)]
-pub use run::{Report, Scenario};
+pub use run::{CustomOverlay, Report, Scenario};
 #[doc(inline)]
 pub use world::{Restart, Wire, World, WorldOptions};
 

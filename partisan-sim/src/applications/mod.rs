@@ -1,4 +1,4 @@
-//! Whole applications, written as state machines. The examples of `partisan-tokio` run them over
+//! Whole applications, written as state machines. The examples of this crate run them over
 //! TCP. Here a [`Scenario`](crate::Scenario) tests them with simulated users and faults.
 //!
 //! | application | modeled on | what it shows |
@@ -12,8 +12,10 @@
 //! | [`leases`] | | users of the leases of `partisan-proto` |
 //! | [`streams`] | | users of the streams of `partisan-proto` |
 //!
-//! Each application has servers, which do not depend on the simulator, and an [`Application`] that
-//! tests them: it acts as the users and checks what the application promises to them.
+//! Each application has servers, which know nothing of a [`World`], and an [`Application`] that
+//! tests them: it acts as the users and checks what the application promises to them. Both live
+//! here, since a crate for the servers would be one more with the same dependencies. The price: a
+//! program that runs them on real nodes depends on this crate.
 
 pub mod actors;
 pub mod cache;

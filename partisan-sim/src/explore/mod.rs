@@ -10,6 +10,11 @@
 //! | Messages of one sender stay in order. | Only the first of each can arrive next; that one on another connection overtakes it is a fault. |
 //! | Timers wait. | Time passes only when no message is on its way. That a message is late is a fault. |
 //! | A step of one node is computed once. | Most states of the whole differ in other nodes. |
+//!
+//! The explorer drives nodes by itself, without a [`World`](crate::World). A node cannot be copied,
+//! so it keeps what each node experienced, and a state of the whole is a list of small numbers. A
+//! cluster has a hundred times more states than its nodes have. The price: the checkers of
+//! [`check`](crate::check) watch a world, so the explorer has promises of its own.
 
 mod choices;
 pub mod cluster;

@@ -75,6 +75,9 @@ pub(super) fn span(span: Duration) -> String {
 
 /// The name of the manager that every node uses.
 pub(super) fn manager_name(scenario: &Scenario) -> String {
+    if let Some(overlay) = scenario.overlay {
+        return overlay.name.into();
+    }
     let value = serde_json::to_value(&scenario.manager).unwrap_or_default();
     let name = match &value {
         Value::String(name) => name.as_str(),

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use partisan_proto::wire::Frame;
+use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, ConnectionId, Instant};
 use svg::node::element::{Circle, Group, Polygon};
 
@@ -121,6 +121,9 @@ pub(crate) fn name(frame: &Frame) -> String {
         Frame::Reliable { .. } => "Reliable".into(),
         Frame::Request { .. } => "Request".into(),
         Frame::Reply { .. } => "Reply".into(),
+        Frame::Control(ControlMessage::Custom(message)) => {
+            format!("Custom {}", String::from_utf8_lossy(&message.name))
+        }
         Frame::Control(message) => {
             let text = format!("{message:?}");
             let words = text.split(|letter: char| !letter.is_alphanumeric());

@@ -32,6 +32,10 @@ pub(super) fn add_node(
     number: usize,
 ) {
     let config = &specs::config(scenario, world, config, number);
+    if let Some(overlay) = scenario.overlay {
+        world.add_custom(config.clone(), overlay.create);
+        return;
+    }
     match &scenario.manager {
         ManagerConfig::Static(fixed) => {
             let peers = listed(scenario, number);

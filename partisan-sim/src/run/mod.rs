@@ -19,6 +19,7 @@ use crate::world::trace::Trace;
 use crate::world::{Wire, World, WorldOptions};
 
 mod broadcasts;
+mod custom;
 pub mod fault;
 mod managers;
 mod processes;
@@ -27,7 +28,11 @@ pub mod shrink;
 pub mod sparse;
 mod specs;
 pub mod story;
+mod sweep;
 pub mod workload;
+
+pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
+pub use sweep::{Swept, sweep};
 
 /// Clusters above this size are checked by samples only, since the cost of checking a full mesh is
 /// quadratic.
@@ -48,6 +53,8 @@ pub struct Scenario {
     pub nodes: usize,
     /// The manager of each node.
     pub manager: ManagerConfig,
+    /// A custom manager that runs in its place. See [`CustomOverlay::scenario`].
+    pub overlay: Option<CustomOverlay>,
     /// How long the first part of the run lasts, in which the cluster forms, works and has faults.
     pub span: Duration,
     /// Which faults may happen.
@@ -93,6 +100,7 @@ impl Default for Scenario {
             seed: 0,
             nodes: 5,
             manager: ManagerConfig::default(),
+            overlay: None,
             span: Duration::from_secs(60),
             faults: Vec::new(),
             load: Load::Traffic,
@@ -180,6 +188,14 @@ impl Scenario {
         let (mut plan, sends) = self.plan_and_sends();
         plan.add(sends);
         plan
+    }
+
+    /// The planned faults that strike: all but those of [`Scenario::without_faults`].
+    #[must_use]
+    pub fn faults_left(&self) -> Vec<(Instant, Fault)> {
+        let faults = self.plan_and_sends().0.faults.into_iter().enumerate();
+        let left = faults.filter(|(number, _)| !self.without_faults.contains(number));
+        left.map(|(_, fault)| fault).collect()
     }
 
     /// Like [`Scenario::plan`], with the sends returned separately.

@@ -1,7 +1,7 @@
 //! A workload without a membership protocol. Each node is connected to a few fixed random peers, as
 //! with a partial view, and sends a small control message each second.
 //!
-//! It measures the cost of the simulator, the connections and the timers alone, at sizes that a
+//! It measures the cost of the world, the connections and the timers alone, at sizes that a
 //! full mesh cannot reach. The peers form a random graph of degree [`DEGREE`]: two random cycles
 //! through all nodes and a random matching.
 

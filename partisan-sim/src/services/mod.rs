@@ -1,4 +1,5 @@
-//! Tests of async services that use [`partisan_tokio::Node`], in virtual time and from one seed.
+//! The service simulator: tests of async services that use [`partisan_tokio::Node`], in virtual time
+//! and from one seed.
 //!
 //! A [`Sweep`] runs a test with many seeds. The test is an async function of a [`Simulation`],
 //! whose network its nodes use:
@@ -23,6 +24,11 @@
 //! Sweep::new(0..20).run(a_greeting_arrives);
 //! # }
 //! ```
+//!
+//! All machines share one tokio runtime, whose paused clock jumps from timer to timer. Several
+//! runtimes would have to go through every millisecond together, since none tells when its next
+//! timer is due. The price: tasks that a program spawned outlive its crash. They are cut off from
+//! the network and the disk.
 
 mod machines;
 mod panics;

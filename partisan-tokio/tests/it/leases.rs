@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseServer, MAX_LEASES};
-use partisan_sim::tier;
 use partisan_tokio::{
     DriverConfig, ExitReason, HealthError, LeaseError, LeaseLoss, LeaseOptions, Leases,
     LocalCluster, Node, NodeName, Notification, ProcessId, ProcessName, SendOptions,
@@ -195,7 +194,7 @@ async fn of_simultaneous_candidates_one_wins_and_the_others_learn_which() {
         let voters = Voters::start(3, count).await;
         let (live, gone) = voters.cluster.nodes().split_at(count - silent);
         gone.iter().for_each(|node| voters.network.crash(node.id()));
-        for round in 0..tier::pick(10, 100) {
+        for round in 0..if is_long_tier() { 100 } else { 10 } {
             let name = format!("job-{round}");
             // Two candidates on each node.
             let candidates = join_all(live.iter().chain(live).map(worker)).await;
@@ -251,8 +250,9 @@ async fn the_check_of_a_holder_follows_virtual_time() {
 async fn many_leases_are_kept_and_given_back_together() {
     let voters = Voters::start(6, 3).await;
     let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
-    let names: Vec<String> =
-        (0..tier::pick(3000, MAX_LEASES)).map(|it| format!("user-{it}")).collect();
+    let names: Vec<String> = (0..if is_long_tier() { MAX_LEASES } else { 3000 })
+        .map(|it| format!("user-{it}"))
+        .collect();
     for names in names.chunks(1000) {
         let results =
             join_all(names.iter().map(|name| voters.leases[0].acquire(name, holder))).await;
@@ -291,4 +291,8 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
     tokio::join!(node.shutdown(), finish);
     assert_eq!(node.counters().named()["leases_lost"], 0);
     voters.leases[2].acquire("writer", worker(last).await).await.unwrap();
+}
+
+fn is_long_tier() -> bool {
+    std::env::var_os("PARTISAN_TESTS").is_some_and(|tier| tier == "long")
 }

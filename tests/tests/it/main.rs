@@ -2,8 +2,10 @@
 
 mod corpora;
 mod demers;
+mod examples;
 mod golden;
 mod house_rules;
+mod overlay;
 mod papers;
 mod released;
 mod scenarios;

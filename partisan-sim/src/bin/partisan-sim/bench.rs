@@ -1,4 +1,4 @@
-//! The benchmark of the simulator. It prints the targets next to the results.
+//! The benchmark of the protocol simulator. It prints the targets next to the results.
 
 use partisan_proto::Duration;
 use partisan_sim::run::workload::Load;

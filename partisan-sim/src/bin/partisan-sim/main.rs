@@ -11,8 +11,6 @@ use std::io::{IsTerminal, Write};
 use std::ops::Range;
 use std::panic;
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 
 use clap::error::ErrorKind;
@@ -21,11 +19,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use partisan_proto::{Duration, Instant};
 use partisan_sim::check::Violation;
 use partisan_sim::paper::Options;
-use partisan_sim::run::shrink;
+use partisan_sim::run::{self, Swept, shrink};
 use partisan_sim::{Report, Scenario, World};
 use serde_json::{Value, json};
 
 use arguments::{Arguments, Cluster, Command, LARGE};
+
+/// How many nodes the runs of a sweep have by default.
+const SWEPT_NODES: Range<usize> = 3..9;
 
 fn main() -> ExitCode {
     let Arguments { command, json } = Arguments::parse();
@@ -188,13 +189,6 @@ fn to_json(scenario: &Scenario, report: &Report) -> Value {
 }
 
 /// Runs one seed of a sweep. Every `twice`th seed is run twice.
-fn try_seed(seed: u64, cluster: &Cluster, twice: u64) -> (Scenario, Report) {
-    let scenario = cluster.scenario(seed, &(3..9));
-    let repeats = twice > 0 && seed.is_multiple_of(twice);
-    let report = if repeats { scenario.run_twice() } else { scenario.run() };
-    (scenario, report)
-}
-
 /// Runs a sweep with each of the managers.
 fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) -> (u8, Value) {
     let mut each = cluster.each_manager();
@@ -219,51 +213,32 @@ fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) 
     // Panics are reported as violations, so their own messages are suppressed.
     panic::set_hook(Box::new(|_| {}));
     let jobs = jobs.unwrap_or_else(processors);
-    let count = seeds.end.saturating_sub(seeds.start);
-    let bar = bar(count, "seeds");
-    let (next, events) = (AtomicU64::new(seeds.start), AtomicU64::new(0));
-    let began = std::time::Instant::now();
-    let failed = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
-                    let (scenario, report) = try_seed(seed, cluster, twice);
-                    events.fetch_add(report.events, Relaxed);
-                    bar.inc(1);
-                    if !report.violations.is_empty() {
-                        let command = scenario.command(&cluster.as_given());
-                        bar.suspend(|| println!("{}\n  again: {command}", report.violations[0]));
-                        let mut failed = failed.lock().unwrap_or_else(|lock| lock.into_inner());
-                        failed.push((seed, report, command));
-                    }
-                }
-            });
+    let bar = bar(seeds.end.saturating_sub(seeds.start), "seeds");
+    let command = |seed| cluster.scenario(seed, &SWEPT_NODES).command(&cluster.as_given());
+    let Swept { seeds, events, wall_seconds, failed, .. } = run::sweep(seeds, jobs, |seed| {
+        let scenario = cluster.scenario(seed, &SWEPT_NODES);
+        let repeats = twice > 0 && seed.is_multiple_of(twice);
+        let report = if repeats { scenario.run_twice() } else { scenario.run() };
+        bar.inc(1);
+        if let Some(violation) = report.violations.first() {
+            bar.suspend(|| println!("{violation}\n  again: {}", command(seed)));
         }
+        report
     });
     bar.finish_and_clear();
-    let mut failed = failed.into_inner().unwrap_or_else(|lock| lock.into_inner());
-    failed.sort_by_key(|(seed, ..)| *seed);
-    let wall = began.elapsed().as_secs_f64();
-    let events = events.into_inner();
-    println!("{count} seeds, {} failed; {events} events in {wall:.1} s", failed.len());
-    let code = failed.first().map_or(0, |(_, report, _)| report.exit_code());
-    let violations: Vec<_> = failed.iter().map(failure_json).collect();
+    println!("{seeds} seeds, {} failed; {events} events in {wall_seconds:.1} s", failed.len());
+    let code = failed.first().map_or(0, |(_, report)| report.exit_code());
+    let failure = |(seed, report): &(u64, Report)| {
+        let mut object = violation_json(&report.violations[0]);
+        object["seed"] = json!(seed);
+        object["command"] = json!(command(*seed));
+        object
+    };
+    let violations: Vec<_> = failed.iter().map(failure).collect();
     let object = json!({
-        "seeds": count, "events": events, "wall_seconds": wall, "violations": violations,
+        "seeds": seeds, "events": events, "wall_seconds": wall_seconds, "violations": violations,
     });
     (code, object)
-}
-
-fn failure_json((seed, report, command): &(u64, Report, String)) -> Value {
-    let mut object = violation_json(&report.violations[0]);
-    object["seed"] = json!(seed);
-    object["command"] = json!(command);
-    object
 }
 
 fn replay(scenario: &Scenario, given: &str) -> (u8, Value) {
@@ -290,10 +265,8 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
     };
     let plan = small.plan();
     println!("{kind:?} still occurs with only:");
-    for (number, (at, fault)) in plan.faults.iter().enumerate() {
-        if !small.without_faults.contains(&number) {
-            println!("  {at} {fault:?}");
-        }
+    for (at, fault) in small.faults_left() {
+        println!("  {at} {fault:?}");
     }
     for (number, (at, work)) in plan.work.iter().enumerate() {
         if !small.without_work.contains(&number) {

@@ -23,6 +23,7 @@ use super::task;
 use crate::draw::node_seed;
 use crate::explore::Output;
 use crate::network::address;
+use crate::run::CustomOverlay;
 use crate::world::node_name;
 
 /// What a node starts with, whenever it starts.
@@ -31,6 +32,7 @@ pub(super) struct Setup {
     pub(super) config: Arc<Config>,
     pub(super) tags: Vec<Tag>,
     pub(super) nodes: usize,
+    pub(super) overlay: Option<CustomOverlay>,
 }
 
 /// One end of a connection.
@@ -281,7 +283,7 @@ impl Host {
     }
 
     /// Builds the node that experienced what this one did.
-    fn revive(&self, setup: &Setup, me: usize) -> Node {
+    pub(super) fn revive(&self, setup: &Setup, me: usize) -> Node {
         let mut past = Vec::new();
         let mut latest = self.past.as_ref();
         while let Some(one) = latest {
@@ -307,13 +309,15 @@ impl Host {
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
         let (config, tags) = (&setup.config, setup.tags.clone());
         let spec = NodeSpec::new(node_name(me), vec![address_of(me)], &config.channels, tags);
-        let options = NodeOptions {
+        let mut options = NodeOptions {
             spec: spec.expect("one address is within the limit"),
             incarnation: stored.unwrap_or_else(|| Incarnation(self.births.into())),
             seed: node_seed(0, me, self.births),
             snapshot,
             manager: None,
         };
+        let manager = setup.overlay.map(|overlay| (overlay.create)(&options));
+        options.manager = manager.transpose().expect("the custom manager starts");
         Node::start(now, options, config.clone(), outbox).expect("the configuration is valid")
     }
 }

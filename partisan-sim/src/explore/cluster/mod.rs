@@ -23,6 +23,7 @@ use self::host::Setup;
 use self::promises::After;
 use super::{Fault, Machine, Nodes, Order, Output, Scope};
 use crate::network::address;
+use crate::run::CustomOverlay;
 use crate::world::node_name;
 
 /// When a cluster has formed, and its application begins.
@@ -42,6 +43,15 @@ impl Cluster {
     pub fn new(nodes: usize, manager: &ManagerConfig, load: Load) -> Self {
         let setups = (0..nodes).map(|node| setup(node, nodes, manager)).collect();
         Self { load, manager: manager.clone(), setups }
+    }
+
+    /// A cluster of 2 to 4 nodes with a custom manager. At the end of each run, the nodes that run
+    /// and have not left must be one overlay that passes the overlay's check.
+    #[must_use]
+    pub fn custom(nodes: usize, overlay: CustomOverlay, load: Load) -> Self {
+        let mut cluster = Self::new(nodes, &ManagerConfig::Custom, load);
+        cluster.setups.iter_mut().for_each(|setup| setup.overlay = Some(overlay));
+        cluster
     }
 
     /// The scope for up to so many faults.
@@ -76,7 +86,7 @@ fn setup(node: usize, nodes: usize, manager: &ManagerConfig) -> Setup {
         }
         other => (other.clone(), Vec::new()),
     };
-    Setup { config: Arc::new(Config { manager, ..Config::default() }), tags, nodes }
+    Setup { config: Arc::new(Config { manager, ..Config::default() }), tags, nodes, overlay: None }
 }
 
 impl Machine for Cluster {
@@ -130,12 +140,26 @@ impl Machine for Cluster {
 
     fn check_end(&self, nodes: &Nodes<'_, Host>) -> Result<(), String> {
         let after = After::new(nodes);
-        after.check_overlay(self.load, &self.manager)?;
+        if let Some(together) = after.together(self.load, &self.manager) {
+            after.check_overlay(together, &self.manager)?;
+            self.check_custom(nodes, together)?;
+        }
         after.check_load(self.load)
     }
 }
 
 impl Cluster {
+    /// Runs the check of a custom overlay on the nodes whose bits are set in `together`.
+    fn check_custom(&self, nodes: &Nodes<'_, Host>, together: u32) -> Result<(), String> {
+        let Some(overlay) = self.setups[0].overlay.filter(|_| together != 0) else {
+            return Ok(());
+        };
+        let hosts = nodes.up().filter(|(node, _)| together >> node & 1 == 1);
+        let nodes: Vec<_> =
+            hosts.map(|(node, host)| host.revive(&self.setups[node], node)).collect();
+        (overlay.check)(&nodes.iter().collect::<Vec<_>>())
+    }
+
     /// Plans what the application of a node does after a start.
     fn plan(&self, out: &mut Output<Packet>) {
         if out.me() > 0 && !matches!(self.manager, ManagerConfig::Static(_)) {

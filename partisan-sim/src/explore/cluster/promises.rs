@@ -30,19 +30,29 @@ impl<'a> After<'a> {
         self.records[node].crashes == 0
     }
 
-    /// The nodes that run found each other again.
-    pub(super) fn check_overlay(&self, load: Load, manager: &ManagerConfig) -> Result<(), String> {
+    /// The nodes that must be one cluster: those that run and have not left. `None` if the run
+    /// promises no cluster.
+    pub(super) fn together(&self, load: Load, manager: &ManagerConfig) -> Option<u32> {
         // A cluster cannot form around a contact that died. With static lists, nobody learns of a
         // node that left.
         let is_static = matches!(manager, ManagerConfig::Static(_));
         if load == Load::Join && self.up & 1 == 0 || load == Load::Leave && is_static {
-            return Ok(());
+            return None;
         }
         let last = self.records.len() - 1;
         let left = if load == Load::Leave && self.is_steady(last) { 1 << last } else { 0 };
-        let together = self.up & !left;
+        Some(self.up & !left)
+    }
+
+    /// These nodes found each other again.
+    pub(super) fn check_overlay(
+        &self,
+        together: u32,
+        manager: &ManagerConfig,
+    ) -> Result<(), String> {
+        let (last, left) = (self.records.len() - 1, self.up & !together);
         let is_hyparview = matches!(manager, ManagerConfig::HyParView(_));
-        let is_mesh = !is_hyparview && !is_scamp(manager);
+        let is_mesh = !manager.has_partial_view();
         for (node, record) in self.records.iter().enumerate() {
             let (me, connected) = (1 << node, record.connected & self.up);
             let complete = || is_complete(manager, 1 << last, me, (connected, together & !me));
@@ -138,10 +148,6 @@ fn is_complete(
         }
         _ => connected == others,
     }
-}
-
-fn is_scamp(manager: &ManagerConfig) -> bool {
-    matches!(manager, ManagerConfig::Pluggable(_)) && !manager.is_full_mesh()
 }
 
 fn names(nodes: u32) -> String {

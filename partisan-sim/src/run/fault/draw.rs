@@ -48,8 +48,7 @@ pub enum FaultClass {
 }
 
 impl FaultClass {
-    /// The faults of machines and links. `FaultClass::value_variants()` has every class, like `all`
-    /// on the command line.
+    /// The faults of machines and links. [`FaultClass::every`] has the others too.
     pub const ALL: [Self; 8] = [
         Self::Crash,
         Self::Pause,
@@ -60,6 +59,12 @@ impl FaultClass {
         Self::Clog,
         Self::Slow,
     ];
+
+    /// Every class, like `all` on the command line.
+    #[must_use]
+    pub fn every() -> Vec<Self> {
+        <Self as clap::ValueEnum>::value_variants().to_vec()
+    }
 }
 
 /// Draws the faults of a run with `nodes` nodes that lasts for `span`. Each class is first switched

@@ -2,6 +2,7 @@
 //! that the cluster gets there in time and then stays as it is.
 
 mod broadcasts;
+mod custom;
 mod fixed;
 mod hyparview;
 mod messages;
@@ -14,7 +15,7 @@ mod unaided;
 use std::collections::BTreeSet;
 
 use partisan_proto::config::ManagerConfig;
-use partisan_proto::{Duration, Instant};
+use partisan_proto::{Command, Duration, Instant};
 
 use super::{LARGE, Scenario};
 use crate::check::broadcast::Ledger;
@@ -47,7 +48,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
     world.calm_applications();
     unaided::reunite(scenario, world);
     restart_most(world, &mut stream);
-    if scenario.manager.is_full_mesh() && scenario.nodes > LARGE {
+    if scenario.overlay.is_none() && scenario.manager.is_full_mesh() && scenario.nodes > LARGE {
         return settle_large(world);
     }
     let broadcasts = |world: &mut World| {
@@ -58,11 +59,14 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
             world.settle_application();
         }
     };
-    match &scenario.manager {
-        ManagerConfig::Static(_) => fixed::settle(world, &mut stream, broadcasts),
-        ManagerConfig::HyParView(_) => hyparview::settle(world, &mut stream, broadcasts),
-        ManagerConfig::ClientServer(star) => star::settle(world, &mut stream, star, broadcasts),
-        manager if manager.is_full_mesh() => settle_mesh(world, &mut stream, broadcasts),
+    match (scenario.overlay, &scenario.manager) {
+        (Some(overlay), _) => custom::settle(world, &mut stream, overlay, broadcasts),
+        (_, ManagerConfig::Static(_)) => fixed::settle(world, &mut stream, broadcasts),
+        (_, ManagerConfig::HyParView(_)) => hyparview::settle(world, &mut stream, broadcasts),
+        (_, ManagerConfig::ClientServer(star)) => {
+            star::settle(world, &mut stream, star, broadcasts);
+        }
+        (_, manager) if manager.is_full_mesh() => settle_mesh(world, &mut stream, broadcasts),
         _ => scamp::settle(world, &mut stream, broadcasts),
     }
     if world.violations().is_empty() && scenario.nodes <= LARGE {
@@ -164,12 +168,27 @@ fn agreed(world: &World) -> bool {
 }
 
 /// Waits for the joins in progress. They survive a removal, and would bring removed nodes back.
-/// Joins that are left after [`JOINING`] go to addresses at which no node listens.
-fn end_joins(world: &mut World) {
-    reach(world, JOINING, |world| {
+/// Joins that are left after [`JOINING`] go to addresses at which no node listens. Returns whether
+/// none is left.
+fn end_joins(world: &mut World) -> bool {
+    let ended = |world: &World| {
         let mut live = world.hosts().iter().filter_map(|host| host.node());
         live.all(|node| node.joins().is_empty())
-    });
+    };
+    reach(world, JOINING, ended);
+    ended(world)
+}
+
+/// Tells each live node to remove each dead one.
+fn remove_the_dead(world: &mut World) {
+    let live: Vec<_> = world.live().collect();
+    let dead = (0..world.hosts().len()).filter(|node| !live.contains(node));
+    for dead in dead.collect::<Vec<_>>() {
+        let id = world.hosts()[dead].name().id();
+        for node in &live {
+            world.command(*node, Command::Remove(id));
+        }
+    }
 }
 
 /// Removes the dead nodes, and perhaps lets a node leave and removes another. One of the others may

@@ -1,9 +1,9 @@
 //! Recovery of SCAMP's partial views: the overlay is connected again, and the views follow changes
 //! of the membership.
 
-use partisan_proto::{Command, Duration};
+use partisan_proto::Duration;
 
-use super::{REST, REUNION, ROUND, severed};
+use super::{REST, REUNION, ROUND, remove_the_dead, severed};
 use crate::check::{Violation, ViolationKind, mesh, scamp};
 use crate::draw::Stream;
 use crate::world::World;
@@ -71,17 +71,6 @@ fn judge(world: &mut World, alone: &[usize]) {
         && let Some(problem) = scamp::problem(world, alone)
     {
         world.report(problem);
-    }
-}
-
-fn remove_the_dead(world: &mut World) {
-    let live: Vec<_> = world.live().collect();
-    let dead = (0..world.hosts().len()).filter(|node| !live.contains(node));
-    for dead in dead.collect::<Vec<_>>() {
-        let id = world.hosts()[dead].name().id();
-        for node in &live {
-            world.command(*node, Command::Remove(id));
-        }
     }
 }
 

@@ -25,6 +25,7 @@ const CHANGING: [FaultClass; 5] = [
 /// correct result.
 pub(super) fn reunite(scenario: &Scenario, world: &mut World) {
     if !scenario.faults.iter().any(|class| CHANGING.contains(class))
+        || scenario.overlay.is_some()
         || scenario.nodes > LARGE
         || world.restarted_without_state() * 2 > scenario.nodes
         || world.hosts().iter().any(|host| host.rest.lost_join)

@@ -10,7 +10,7 @@ use super::{Complaints, ban, check};
 const LAYERS: [&[&str]; 7] = [
     &["applications", "explore", "paper", "services"],
     &["picture"],
-    &["run", "Report", "Scenario", "Sparse", "Story"],
+    &["run", "CustomOverlay", "Report", "Scenario", "Sparse", "Story"],
     &["check"],
     &["measure"],
     &["network", "world", "World"],
@@ -41,6 +41,18 @@ fn the_layers_of_the_simulators_stand_on_those_below() {
         let is_known = |names: &&[&str]| names.contains(&module);
         let beside: &[&str] = &["bin", "lib", "old_paths"];
         assert!(is_known(&beside) || LAYERS.iter().any(is_known), "give `{module}` a layer");
+    }
+}
+
+#[test]
+fn no_crate_depends_on_a_higher_one_even_in_its_tests() {
+    let crates = ["partisan-proto", "partisan-tokio", "partisan-sim"];
+    for (place, name) in crates.iter().enumerate() {
+        let manifest = fs::read_to_string(root().join(name).join("Cargo.toml")).unwrap();
+        for higher in &crates[place + 1..] {
+            let depends = manifest.lines().any(|line| line.starts_with(higher));
+            assert!(!depends, "{name} depends on {higher}: move the test or the example there");
+        }
     }
 }
 

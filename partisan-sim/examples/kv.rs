@@ -1,9 +1,9 @@
 //! A replicated key-value store on three nodes over TCP. One node is killed half-way and comes back
 //! without its data.
 //!
-//!     cargo run --release -p partisan-tokio --example kv
+//!     cargo run --release -p partisan-sim --features examples --example kv
 //!
-//! The servers are those of `partisan_sim::applications::kv`, which the simulator also tests. The
+//! The servers are those of `partisan_sim::applications::kv`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;

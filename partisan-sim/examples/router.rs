@@ -1,8 +1,8 @@
 //! A publish-and-subscribe router on three nodes over TCP. One node is killed half-way.
 //!
-//!     cargo run --release -p partisan-tokio --example router
+//!     cargo run --release -p partisan-sim --features examples --example router
 //!
-//! The routers are those of `partisan_sim::applications::router`, which the simulator also tests.
+//! The routers are those of `partisan_sim::applications::router`, which sweeps also test.
 //! The example checks its results and exits with code 1 if one is wrong.
 
 mod common;

@@ -1,9 +1,9 @@
 //! A cache on each of three nodes, in front of one database. A written value is new everywhere at
 //! once. One node is killed, with the limiter that protects the database, and another one takes over.
 //!
-//!     cargo run --release -p partisan-tokio --example cache
+//!     cargo run --release -p partisan-sim --features examples --example cache
 //!
-//! The caches are those of `partisan_sim::applications::cache`, which the simulator also tests. The
+//! The caches are those of `partisan_sim::applications::cache`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;

@@ -1,9 +1,9 @@
 //! A chat room without a central server, on three nodes over TCP. One node is killed half-way and
 //! comes back.
 //!
-//!     cargo run --release -p partisan-tokio --example chat
+//!     cargo run --release -p partisan-sim --features examples --example chat
 //!
-//! The rooms are those of `partisan_sim::applications::chat`, which the simulator also tests. The
+//! The rooms are those of `partisan_sim::applications::chat`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;

@@ -1,9 +1,9 @@
 //! Virtual actors on three nodes over TCP. Each actor is active only once in the cluster, whichever
 //! node sends the request. One node is killed half-way, and another one at the end.
 //!
-//!     cargo run --release -p partisan-tokio --example actors
+//!     cargo run --release -p partisan-sim --features examples --example actors
 //!
-//! The silos are those of `partisan_sim::applications::actors`, which the simulator also tests. The
+//! The silos are those of `partisan_sim::applications::actors`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;

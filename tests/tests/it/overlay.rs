@@ -1,0 +1,181 @@
+//! An overlay from outside the library, the example `ring`, on the drivers and in the tools.
+
+#[path = "../../../partisan-sim/examples/ring/main.rs"]
+#[expect(dead_code, reason = "the example is a program with a `main`")]
+mod example;
+
+use std::error::Error;
+use std::sync::Arc;
+
+use example::RING;
+use partisan_proto::config::ManagerConfig;
+use partisan_proto::wire::{ControlMessage, FEATURE_CUSTOM, Frame};
+use partisan_proto::{Config, ConfigError, Contact, Duration, Node, NodeOptions, NodeSpec};
+use partisan_sim::check::{self, ViolationKind};
+use partisan_sim::explore::{cluster, explore};
+use partisan_sim::picture::report::Recording;
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::Load;
+use partisan_sim::run::{shrink, sweep};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::{CustomOverlay, Restart, Scenario, Verdict, World, WorldOptions, tier};
+use tokio::time::{Instant, sleep_until};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn config() -> Arc<Config> {
+    Arc::new(Config { manager: ManagerConfig::Custom, ..Config::default() })
+}
+
+fn world(nodes: usize) -> World {
+    let mut world = World::new(WorldOptions::default());
+    check::watch(&mut world);
+    (0..nodes).for_each(|_| _ = world.add_custom(config(), RING.create));
+    world
+}
+
+/// Lets the time pass, and checks that each group is a ring.
+#[track_caller]
+fn assert_rings(world: &mut World, after: Duration, groups: &[&[usize]]) {
+    world.run_for(after);
+    for group in groups {
+        let nodes = group.iter().map(|node| world.hosts()[*node].node().unwrap());
+        assert_eq!((RING.check)(&nodes.collect::<Vec<_>>()), Ok(()));
+    }
+    assert_eq!(world.violations(), []);
+}
+
+/// The ring, with a check that fails once a node has restarted.
+const fn without_restarts() -> CustomOverlay {
+    CustomOverlay::new("Ring", RING.create, |nodes| {
+        let is_as_old =
+            |node: &&Node| node.instance().incarnation == nodes[0].instance().incarnation;
+        if nodes.iter().all(is_as_old) { Ok(()) } else { Err("a node has restarted".into()) }
+    })
+}
+
+#[test]
+fn the_ring_recovers_from_all_faults() {
+    let seeds = tier::seeds(0..24);
+    let swept = sweep(seeds.clone(), 2, |seed| match seed {
+        0 => example::scenario(seed).run_twice(),
+        _ => example::scenario(seed).run(),
+    });
+    assert!(swept.failed.is_empty(), "{swept}");
+    assert_eq!(swept.seeds, seeds.end);
+}
+
+#[test]
+fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
+    let (mut world, all) = (world(8), [0, 1, 2, 3, 4, 5, 6, 7]);
+    (1..8).for_each(|node| _ = world.join(node, node - 1));
+    assert_rings(&mut world, MINUTE / 3, &[&all]);
+    world.partition(&[&all[..4], &all[4..]]);
+    assert_rings(&mut world, MINUTE, &[&all[..4], &all[4..]]);
+    world.heal();
+    assert_rings(&mut world, MINUTE, &[&all]);
+
+    all.iter().for_each(|node| world.crash(*node));
+    let how = Restart { keep_state: true, new_address: false };
+    all.iter().for_each(|node| world.restart(*node, how));
+    assert_rings(&mut world, MINUTE / 3, &[&all]);
+}
+
+#[test]
+fn a_failed_check_of_the_user_is_reported_and_shrunk() {
+    let (faults, load) = (vec![FaultClass::Crash, FaultClass::Cut], Load::None);
+    let base = Scenario { nodes: 3, faults, load, ..without_restarts().scenario() };
+    let scenario = |seed| Scenario { seed, ..base.clone() };
+    let fails = |it: &Scenario| it.faults_left().len() > 2 && !it.run().violations.is_empty();
+    let failing = (0..20).map(scenario).find(fails).expect("a run with a restart");
+    let (small, kind) = shrink::shrink(&failing, || {}).unwrap();
+    assert_eq!(kind, ViolationKind::Views);
+    assert_eq!(small.run().violations[0].explanation, "a node has restarted");
+    let faults: Vec<_> = small.faults_left().iter().map(|(_, fault)| fault.name()).collect();
+    assert_eq!(faults, ["crash"]);
+}
+
+#[test]
+fn the_explorer_runs_the_ring_and_the_check_of_the_user() {
+    let run = |overlay, load, faults| {
+        let cluster = cluster::Cluster::custom(2, overlay, load);
+        explore(&cluster, &cluster.scope(faults))
+    };
+    let left = run(RING, cluster::Load::Leave, 1);
+    assert!(left.is_exhausted(), "{left} {:?}", left.counterexample);
+    let found = run(without_restarts(), cluster::Load::Broadcast, 2).counterexample;
+    let found = found.expect("a crash and a restart").to_string();
+    assert!(found.contains("a node has restarted"), "{found}");
+}
+
+#[test]
+fn a_report_shows_the_ring_and_its_messages() {
+    let scenario = Scenario { nodes: 4, span: MINUTE / 6, ..RING.scenario() };
+    let recording = Recording::of(&scenario, &mut |_| {});
+    assert_eq!(recording.shape().components, 1);
+    let page = recording.html("");
+    assert!(page.contains("Ring: 4 nodes") && page.contains("Custom ring"));
+}
+
+#[test]
+fn a_peer_without_the_feature_gets_no_custom_message() {
+    let mut world = world(2);
+    world.rule(|sent| match sent.frame {
+        Frame::Hello(hello) if sent.from == 1 => {
+            let mut hello = hello.clone();
+            hello.features &= !FEATURE_CUSTOM;
+            Verdict::Rewrite(Box::new(Frame::Hello(hello)))
+        }
+        Frame::Control(ControlMessage::Custom(_)) if sent.to == 1 => panic!("{sent:?}"),
+        _ => Verdict::Pass,
+    });
+    world.join(0, 1);
+    world.run_for(MINUTE / 6);
+    let counters = world.hosts()[0].node().unwrap().counters();
+    assert!(counters.sessions > 0 && world.agree(&[0]), "{counters:?}");
+}
+
+#[test]
+fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
+    let (config, name) = (config(), "a@h".parse().unwrap());
+    let spec = NodeSpec::new(name, Vec::new(), &config.channels, Vec::new()).unwrap();
+    let (incarnation, now) = (partisan_proto::Incarnation(1), partisan_proto::Instant::ZERO);
+    let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
+    let started = Node::start(now, options, config, &mut Default::default());
+    assert_eq!(started.err(), Some(ConfigError::NoManager));
+}
+
+#[tokio::test]
+async fn the_ring_runs_over_tcp() {
+    example::over_tcp().await.unwrap();
+}
+
+/// The test joins the nodes once. After a restart they have only their stored state.
+async fn machines_recover(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+    let names = ["a@one", "b@two", "c@three"];
+    for name in names {
+        simulation.start(name, |settings| async {
+            example::start(settings).await?.stopped().await;
+            Ok::<_, partisan_tokio::StartError>(())
+        });
+    }
+    let pass = |span| sleep_until(Instant::now() + span);
+    let node = |name: &str| {
+        let name = partisan_proto::NodeName::new(name).unwrap();
+        simulation.network().node(name.id()).expect("the node runs")
+    };
+    pass(Duration::from_secs(1)).await;
+    for name in &names[1..] {
+        node(name).sync_join(Contact::at("one:9000".parse()?), MINUTE).await?;
+    }
+    simulation.trouble(MINUTE / 2, &Simulation::FAULTS).await;
+    simulation.restart_in_turn().await;
+    pass(MINUTE).await;
+    assert_eq!(names.map(|name| node(name).neighbors().len()), [2; 3]);
+    Ok(())
+}
+
+#[test]
+fn the_ring_runs_in_the_service_simulator() {
+    Sweep::new(tier::seeds(0..6)).run(machines_recover);
+}
