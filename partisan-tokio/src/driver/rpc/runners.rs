@@ -5,6 +5,7 @@
 //! instructions of a short call.
 
 use std::mem;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,14 +45,14 @@ pub(crate) struct Runners {
     tasks: Mutex<JoinSet<()>>,
     /// The runtime and the span of the node. A caller may have others.
     runtime: Handle,
-    span: Span,
+    span: AssertUnwindSafe<Span>,
     /// The simulated machine with which the tasks pause.
     pub(crate) machine: OnceLock<(SimulatedNetwork, NodeId)>,
 }
 
 impl Runners {
     pub(super) fn new() -> Self {
-        let (runtime, span) = (Handle::current(), Span::current());
+        let (runtime, span) = (Handle::current(), AssertUnwindSafe(Span::current()));
         Self {
             idle: Arc::default(),
             tasks: Mutex::default(),
@@ -71,7 +72,7 @@ impl Runners {
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
-            let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.clone());
+            let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.0.clone());
             let _entered = self.runtime.enter();
             match self.machine.get() {
                 Some((network, node)) => {
