@@ -81,6 +81,7 @@
 //! | restart it where it was | [`Snapshot`], [`Incarnation`] |
 //! | write a membership manager, or a strategy for the built-in one | [`Manager`], [`Context`], [`membership`] |
 //! | write servers, state machines, supervisors | [`processes::behaviour`] |
+//! | run them, and answer the [`built_in`] functions | [`process_host`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //!
 //! The modules are nine wings, each of which uses only those below it: the node itself,
@@ -130,7 +131,7 @@ pub use messaging::broadcast::{BroadcastCounters, BroadcastTree};
 #[deprecated(note = "it is called `NodeOptions`")]
 #[doc(hidden)]
 pub use node::NodeOptions as Birth;
-pub use node::{Node, NodeOptions, readiness};
+pub use node::{Node, NodeOptions, built_in, process_host, readiness};
 #[cfg(feature = "cbor")]
 #[doc(inline)]
 pub use types::SelfDescribing;

@@ -5,7 +5,7 @@ use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::Lane;
-use crate::types::{ProcessId, ProcessName, Target};
+use crate::types::{Incarnation, ProcessId, ProcessName, Serial, Target};
 
 /// A temporary name of a process (`alias/0`).
 ///
@@ -28,8 +28,11 @@ impl Alias {
     /// The name.
     #[must_use]
     pub fn name(&self) -> ProcessName {
-        let ProcessId { birth, serial, .. } = self.process;
-        let text = format!("{}alias.{birth}.{}.{}", ProcessName::RESERVED, serial.0, self.number);
+        Self::name_of(self.process.birth, self.process.serial, self.number)
+    }
+
+    pub(crate) fn name_of(birth: Incarnation, process: Serial, number: u64) -> ProcessName {
+        let text = format!("{}alias.{birth}.{}.{number}", ProcessName::RESERVED, process.0);
         // The text has only letters, digits and dots, and is short.
         ProcessName::new(&text).expect("the short plain name is valid")
     }

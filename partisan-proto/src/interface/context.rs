@@ -3,6 +3,8 @@
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt::Debug;
+use core::panic::AssertUnwindSafe;
 
 use crate::config::Config;
 use crate::interface::{
@@ -12,7 +14,7 @@ use crate::types::{
     ChannelId, CommandError, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId,
     NodeSpec, Ticket,
 };
-use crate::wire::{ControlMessage, Frame};
+use crate::wire::{ControlMessage, Destination, Frame};
 
 /// The identity and state of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +46,23 @@ pub struct Context<'a> {
     pub(crate) questions: &'a mut QuestionId,
     pub(crate) actions: &'a mut Vec<Action>,
     pub(crate) changes: &'a mut VecDeque<Change>,
+    /// `None` if the driver takes every message.
+    pub(crate) receivers: Option<AssertUnwindSafe<&'a dyn Receivers>>,
+}
+
+/// The mailboxes of a driver, as the node sees them. See [`Node::handle_with`](crate::Node::handle_with).
+pub trait Receivers: Debug + Sync {
+    /// Whether the driver would keep a message for this destination. If it says so, the node
+    /// usually leaves an [`Action::Deliver`] in the same step.
+    fn accepts(&self, destination: &Destination) -> bool;
 }
 
 impl Context<'_> {
+    /// Whether the driver would keep a message for this destination.
+    pub(crate) fn has_receiver(&self, destination: &Destination) -> bool {
+        self.receivers.as_ref().is_none_or(|receivers| receivers.accepts(destination))
+    }
+
     /// Adds an action for the driver.
     pub fn act(&mut self, action: Action) {
         self.actions.push(action);

@@ -26,7 +26,7 @@ pub use alias::{Alias, AliasUntil, MonitorOptions};
 pub use call::{Call, Request, Servant, Server};
 pub use change::{Change, ContactId, Parcel};
 pub use command::{Broadcast, Command, Contact, ExchangeSelector, Send, SendReliable};
-pub use context::{Context, Me};
+pub use context::{Context, Me, Receivers};
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
 pub use notification::{DialError, ExchangeOutcome, LeaseLoss, Notification};

@@ -299,6 +299,22 @@ impl ProcessAct {
         }
     }
 
+    /// Whether this act creates an [`Alias`](super::Alias).
+    #[must_use]
+    pub const fn begins_alias(&self) -> bool {
+        matches!(self, Self::Alias { .. } | Self::Monitor { alias: Some(_), .. })
+    }
+
+    /// The node to which this act sends a monitor, a link or an exit signal.
+    #[must_use]
+    pub const fn signaled_node(&self) -> Option<NodeId> {
+        match self {
+            Self::Monitor { target, .. } | Self::Exit { target, .. } => Some(target.node()),
+            Self::Link(other) | Self::Unlink(other) => Some(other.node),
+            _ => None,
+        }
+    }
+
     /// The number about which no signal may follow after this act.
     #[must_use]
     pub const fn revokes(&self) -> Option<u64> {

@@ -79,7 +79,18 @@ impl TestNode {
 
     pub(crate) fn context(&mut self) -> Context<'_> {
         let Self { now, config, me, timers, routes, neighbors, questions, actions, changes } = self;
-        Context { now: *now, config, me, timers, routes, neighbors, questions, actions, changes }
+        Context {
+            now: *now,
+            config,
+            me,
+            timers,
+            routes,
+            neighbors,
+            questions,
+            actions,
+            changes,
+            receivers: None,
+        }
     }
 
     /// Starts a session with a node, with one lane for each channel.

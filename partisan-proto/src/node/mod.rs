@@ -1,7 +1,9 @@
 //! The node: it owns the parts, passes events to them, and runs each step to its end.
 
+pub mod built_in;
 mod calls;
 mod parts;
+pub mod process_host;
 pub mod readiness;
 mod services;
 mod transport;
@@ -10,6 +12,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
+use core::panic::AssertUnwindSafe;
 
 use self::parts::Parts;
 use self::services::{OptionalParts, Services};
@@ -17,8 +20,8 @@ use self::transport::NodeTransport;
 use crate::config::{Config, Encryption, ManagerConfig, Secret};
 use crate::connections::{ConnectionInfo, Connections, Counters, PeerInfo};
 use crate::interface::{
-    Context, Delivery, Event, ExchangeInfo, Me, Neighbors, Outbox, ProcessInfo, QuestionId, Routes,
-    Snapshot, Timer, Timers,
+    Context, Delivery, Event, ExchangeInfo, Me, Neighbors, Outbox, ProcessInfo, QuestionId,
+    Receivers, Routes, Signal, Snapshot, Timer, Timers,
 };
 use crate::membership::client_server::ClientServer;
 use crate::membership::fixed::Static;
@@ -28,8 +31,8 @@ use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
 use crate::types::{
-    ConfigError, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, ProcessId, ProcessName,
-    Seed, Serial,
+    ConfigError, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, ProcessId,
+    ProcessName, Seed, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 
@@ -133,7 +136,7 @@ impl Node {
             services: Services::new(incarnation),
             config,
         };
-        node.run(out, |parts, cx| {
+        node.run(out, None, |parts, cx| {
             parts.broadcast.start(cx);
             parts.transport.manager.start(cx);
         });
@@ -147,14 +150,36 @@ impl Node {
     /// time at which the driver must call the node again. Never fails, whatever a peer sent. A
     /// `now` before that of the last call counts as that of the last call.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Outbox) {
+        self.handle_event(now, event, None, out);
+    }
+
+    /// As [`Node::handle`], for a driver that drops the messages for destinations without a mailbox. The
+    /// node acknowledges only the messages that `receivers` accepts.
+    pub fn handle_with(
+        &mut self,
+        now: Instant,
+        event: Event,
+        receivers: &dyn Receivers,
+        out: &mut Outbox,
+    ) {
+        self.handle_event(now, event, Some(receivers), out);
+    }
+
+    fn handle_event(
+        &mut self,
+        now: Instant,
+        event: Event,
+        receivers: Option<&dyn Receivers>,
+        out: &mut Outbox,
+    ) {
         self.now = self.now.max(now);
         match event {
             Event::Wake => {
                 while let Some(timer) = self.timers.pop_due(self.now) {
-                    self.run(out, |parts, cx| parts.fire(cx, timer));
+                    self.run(out, receivers, |parts, cx| parts.fire(cx, timer));
                 }
             }
-            event => self.run(out, |parts, cx| parts.dispatch(cx, event)),
+            event => self.run(out, receivers, |parts, cx| parts.dispatch(cx, event)),
         }
         out.wake_at = self.timers.next();
     }
@@ -182,14 +207,30 @@ impl Node {
     }
 
     /// Runs one step, and then handles all changes that follow from it.
-    fn run(&mut self, out: &mut Outbox, step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>)) {
+    fn run(
+        &mut self,
+        out: &mut Outbox,
+        receivers: Option<&dyn Receivers>,
+        step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
+    ) {
         let Self { now, config, me, timers, routes, neighbors, questions, .. } = self;
         let Self { connections, manager, broadcast, services, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
         let mut parts = Parts { transport, broadcast, services };
         let (now, actions, changes) = (*now, &mut out.actions, &mut out.changes);
-        let mut cx =
-            Context { now, config, me, timers, routes, neighbors, questions, actions, changes };
+        let receivers = receivers.map(AssertUnwindSafe);
+        let mut cx = Context {
+            now,
+            config,
+            me,
+            timers,
+            routes,
+            neighbors,
+            questions,
+            actions,
+            changes,
+            receivers,
+        };
         step(&mut parts, &mut cx);
         while let Some(change) = cx.changes.pop_front() {
             parts.change(&mut cx, &change);
@@ -328,6 +369,21 @@ impl Node {
         let (node, birth) = (self.me.instance.node, self.services.birth());
         let serials = self.services.get().into_iter().flat_map(|parts| parts.processes.list());
         serials.map(move |serial| ProcessId { node, birth, serial })
+    }
+
+    /// The identifier under which the node itself calls and monitors. Those of its processes differ only
+    /// in their numbers.
+    #[must_use]
+    pub const fn own_process(&self) -> ProcessId {
+        let (node, birth) = (self.me.instance.node, self.services.birth());
+        ProcessId { node, birth, serial: Serial::NODE }
+    }
+
+    /// The signal by which a node that stops asks a process to end. `None` if it does not trap exits.
+    #[must_use]
+    pub fn shutdown_signal(&self, process: Serial) -> Option<Signal> {
+        let signal = Signal::Exit { from: self.own_process(), reason: ExitReason::Shutdown };
+        self.process(process)?.trap_exit.then_some(signal)
     }
 
     /// Information about a process of this node (`process_info/1`).

@@ -1,15 +1,13 @@
 //! The parts that applications need besides membership, plain messages and broadcasts.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 
-use super::Node;
 use super::calls::NodeCalls;
 use super::transport::NodeTransport;
 use crate::config::Config;
 use crate::interface::{Change, Context};
 use crate::messaging::Partitions;
-use crate::messaging::delivery::{Deliveries, Receivers};
+use crate::messaging::delivery::Deliveries;
 use crate::messaging::relay::Relay;
 use crate::processes::Processes;
 use crate::types::{Incarnation, Seed};
@@ -23,8 +21,6 @@ pub(super) struct Services {
     parts: Option<Box<OptionalParts>>,
     /// The last fresh seed, kept until the parts are created.
     seed: Option<Box<Seed>>,
-    /// The driver's mailboxes, kept until the parts are created.
-    receivers: Option<Arc<dyn Receivers>>,
 }
 
 /// The optional parts. New parts do nothing on any [`Change`], nor when a connection has room
@@ -50,20 +46,9 @@ impl OptionalParts {
     }
 }
 
-impl Node {
-    /// Tells the node which messages its driver can deliver. The node acknowledges only those.
-    /// Without this call it takes every destination for existing.
-    pub fn set_receivers(&mut self, receivers: Arc<dyn Receivers>) {
-        match self.services.get_mut() {
-            Some(parts) => parts.deliveries.set_receivers(Some(receivers)),
-            None => self.services.receivers = Some(receivers),
-        }
-    }
-}
-
 impl Services {
     pub(super) const fn new(birth: Incarnation) -> Self {
-        Self { birth, parts: None, seed: None, receivers: None }
+        Self { birth, parts: None, seed: None }
     }
 
     /// The incarnation that the node was started in.
@@ -83,10 +68,9 @@ impl Services {
 
     /// The parts; creates them if necessary.
     pub(super) fn get_or_create(&mut self, cx: &Context<'_>) -> &mut OptionalParts {
-        let (birth, seed, receivers) = (self.birth, &mut self.seed, &mut self.receivers);
+        let (birth, seed) = (self.birth, &mut self.seed);
         self.parts.get_or_insert_with(|| {
             let mut parts = Box::new(OptionalParts::new(birth, cx.config));
-            parts.deliveries.set_receivers(receivers.take());
             if let Some(seed) = seed.take() {
                 parts.reseed(&seed);
             }

@@ -53,6 +53,12 @@ impl ExitReason {
         ReasonBytes::new(bytes).map(Self::Other)
     }
 
+    /// A reason of the application with this text, cut to [`MAX_REASON`] bytes.
+    #[must_use]
+    pub fn from_text(text: &str) -> Self {
+        Self::Other(ReasonBytes(Bounded::from_first(text.bytes())))
+    }
+
     /// A shutdown with bytes of the application, or `None` if they are longer than [`MAX_REASON`].
     #[must_use]
     pub fn shutdown_with(bytes: &[u8]) -> Option<Self> {

@@ -2,10 +2,10 @@
 //!
 //! Modeled on `partisan_rpc` and `partisan_erpc`, with the failure classes of Erlang's `erpc`.
 
-#[cfg(feature = "http")]
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::built_in::{IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS};
 use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::supervisor::Place;
 use partisan_proto::types::{Failure, write_whole};
@@ -17,8 +17,6 @@ use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle};
 use crate::api::process::{IntoExitReason, Process, ProcessInfo, SpawnOptions};
 use crate::api::sending::Recipient;
-use crate::driver::rpc::SpawnRequest;
-use crate::driver::rpc::built_in::{IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, WHEREIS};
 use crate::driver::rpc::functions::{spawnable, typed};
 use crate::types::error::NodeError;
 
@@ -38,9 +36,28 @@ pub fn spawn_place<T: Serialize + ?Sized>(
     argument: &T,
     options: SpawnOptions,
 ) -> Result<Place, RequestError> {
-    let request = SpawnRequest::new(name, argument, options, false)?;
+    let request = spawn_request(name, argument, options, false)?;
     let payload = postcard::to_allocvec(&request).map_err(RequestError::Encode)?;
     Ok(Place::function(function(node, SPAWN)?, payload.into()))
+}
+
+/// With `held`, the process waits for permission to start: see
+/// [`RemoteSpawn`](partisan_proto::built_in::RemoteSpawn).
+fn spawn_request(
+    spawnable: &str,
+    argument: &(impl Serialize + ?Sized),
+    options: SpawnOptions,
+    held: bool,
+) -> Result<SpawnRequest, RequestError> {
+    let argument = write_whole(argument).map_err(RequestError::Encode)?.into();
+    Ok(SpawnRequest {
+        spawnable: ProcessName::new(spawnable)?,
+        argument,
+        name: options.begin.name,
+        trap_exit: options.begin.trap_exit,
+        mailbox: options.mailbox.map(|(messages, bytes)| (messages as u64, bytes as u64)),
+        held,
+    })
 }
 
 fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestError> {
@@ -249,7 +266,7 @@ impl Node {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let request = SpawnRequest::new(name, argument, options, false)?;
+        let request = spawn_request(name, argument, options, false)?;
         self.rpc(node, SPAWN, &request, CallOptions::default()).await
     }
 }
@@ -290,7 +307,7 @@ impl Process {
         Ok((spawned, number))
     }
 
-    /// Spawns a process that waits for permission to start: see [`HeldProcess`].
+    /// Spawns a process that waits for permission to start.
     async fn hold<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
@@ -298,7 +315,7 @@ impl Process {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let request = SpawnRequest::new(name, argument, options, true)?;
+        let request = spawn_request(name, argument, options, true)?;
         self.call(function(node, SPAWN)?, &request, CallOptions::default()).await
     }
 

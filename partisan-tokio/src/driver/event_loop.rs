@@ -163,7 +163,7 @@ pub(crate) struct EventLoop {
 
 impl EventLoop {
     pub(crate) fn new(
-        mut core: partisan_proto::Node,
+        core: partisan_proto::Node,
         out: Outbox,
         shared: Arc<Shared>,
         driver: Arc<Driver>,
@@ -171,7 +171,6 @@ impl EventLoop {
         store: Option<Store>,
         requests: mpsc::WeakSender<Request>,
     ) -> Self {
-        core.set_receivers(shared.mailboxes.clone());
         let flow = shared.mailboxes.flow().listen();
         Self {
             instance: core.instance(),
@@ -387,7 +386,7 @@ impl EventLoop {
             let Some(for_core) = self.on_call_event(event) else { return };
             event = for_core;
         }
-        self.core.handle(self.now, event, &mut self.out);
+        self.core.handle_with(self.now, event, &*self.shared.mailboxes, &mut self.out);
     }
 
     pub(crate) fn ticket(&mut self) -> Ticket {

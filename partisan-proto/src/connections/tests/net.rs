@@ -157,6 +157,8 @@ pub(crate) struct Net {
     pub(crate) encryption: Option<Encryption>,
     /// Whether somebody in the middle has a TLS session with each end.
     pub(crate) intercepted: bool,
+    /// A node that does not have a receiver for every destination.
+    pub(crate) receivers: Option<(usize, Arc<dyn crate::interface::Receivers>)>,
 }
 
 pub(crate) fn channels(named: &[(&str, u8)]) -> Channels {
@@ -199,6 +201,7 @@ impl Net {
             wakes: Vec::new(),
             encryption: None,
             intercepted: false,
+            receivers: None,
         }
     }
 
@@ -313,7 +316,10 @@ impl Net {
             return;
         };
         let mut out = Outbox::default();
-        node.handle(self.now, event, &mut out);
+        match self.receivers.as_ref().filter(|(of, _)| *of == index) {
+            Some((_, receivers)) => node.handle_with(self.now, event, &**receivers, &mut out),
+            None => node.handle(self.now, event, &mut out),
+        }
         self.perform(index, out);
     }
 

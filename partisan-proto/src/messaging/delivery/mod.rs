@@ -108,11 +108,10 @@ mod stamp;
 mod tests;
 mod times;
 
-pub use receivers::Receivers;
+pub use crate::interface::Receivers;
 
 pub(crate) use reused_numbers::hash_payload;
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::Hash;
 
@@ -175,8 +174,6 @@ pub(crate) struct Deliveries {
     places: usize,
     /// The highest number that may have been used, for any receiver. New numbers are higher.
     used: u64,
-    /// `None` if the driver accepts all messages.
-    receivers: Option<Arc<dyn Receivers>>,
     counters: DeliveryCounters,
 }
 
@@ -191,7 +188,6 @@ impl Deliveries {
             bytes: 0,
             places: 0,
             used: 0,
-            receivers: None,
             counters: DeliveryCounters::default(),
         }
     }

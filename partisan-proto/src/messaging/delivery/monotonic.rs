@@ -86,7 +86,7 @@ impl Deliveries {
         let most = cx.config.delivery.max_places;
         let content_hash = hash_content(&header.destination, &payload);
         let is_awaited =
-            !is_missing_for_good(&header.destination) && !self.has_receiver(&header.destination);
+            !is_missing_for_good(&header.destination) && !cx.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
         // These messages never expire, so their sender is made to repeat them only while a node
         // that has just started may still register the name.

@@ -245,7 +245,7 @@ impl Deliveries {
         arrival: Arrival,
     ) -> bool {
         let Arrival { delivery, terms } = arrival;
-        if !self.has_receiver(&delivery.destination) {
+        if !cx.has_receiver(&delivery.destination) {
             let for_good = is_missing_for_good(&delivery.destination);
             self.refuse(cx, from, sequence, for_good);
             return for_good;

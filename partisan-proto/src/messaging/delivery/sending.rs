@@ -78,7 +78,7 @@ impl Deliveries {
     /// been delivered here.
     fn deliver_here(&mut self, cx: &mut Context<'_>, ticket: Ticket, send: SendReliable) {
         let SendReliable { to: from, channel, destination, payload, id, .. } = send;
-        if !self.has_receiver(&destination) {
+        if !cx.has_receiver(&destination) {
             return cx.reply(ticket, Err(CommandError::NoReceiver(from)));
         }
         if self.is_new_id(cx, cx.me.instance, id) {

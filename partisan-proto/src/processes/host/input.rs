@@ -32,7 +32,7 @@ impl<'a> From<&'a Input> for Queued<'a> {
 /// The news of an end stays behind the work from the same node, since it promises that nothing more
 /// comes from there. It passes only if the actor cannot go on without it ([`Actor::awaits`]).
 pub fn urgent_signal<'a>(
-    actor: &dyn Actor,
+    actor: &(impl Actor + ?Sized),
     mailbox: impl IntoIterator<Item = Queued<'a>>,
 ) -> Option<usize> {
     let (mut senders, mut last) = (OrderedSet::new(), None);

@@ -1,4 +1,7 @@
 //! The effects of one actor that wait for slow receivers.
+//!
+//! **The output of an actor waits, not the actor**, since an actor that waits in a send handles no timer
+//! and no signal. The price is memory, which two bounds limit.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -73,7 +76,7 @@ impl Output {
     /// Creates the output of a process that starts under this name.
     #[must_use]
     pub fn new(me: ProcessId, name: Option<&ProcessName>) -> Self {
-        let is_service = name.is_some_and(super::is_service);
+        let is_service = name.is_some_and(|name| super::is_service(name.as_str()));
         Self { here: me.node, me: me.serial, is_service, state: None }
     }
 

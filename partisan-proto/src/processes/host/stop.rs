@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use super::Directory;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
@@ -17,7 +18,7 @@ const LAST_PHASE: Duration = Duration::from_secs(1);
 ///    takes at most a second.
 /// 3. The node says goodbye.
 ///
-/// The driver adds every process, reports each end, and performs what [`Stop::poll`] returns.
+/// The driver reports each end of a process, and performs what [`Stop::poll`] returns.
 #[derive(Debug)]
 pub struct Stop {
     grace: Duration,
@@ -33,8 +34,7 @@ pub struct Stop {
 
 /// What a process is, as far as its end depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Role {
+pub(super) enum Role {
     /// A process that no supervisor of this node ends.
     Free,
     /// A child of this supervisor, which runs.
@@ -46,7 +46,8 @@ pub enum Role {
 /// What a driver must do next to stop its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopStep {
-    /// Ask a process to end. If it traps exits, it gets an exit signal from the node. If not, it
+    /// Ask a process to end. If it traps exits, it gets
+    /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). If not, it
     /// ends with `Shutdown` as soon as its output has left.
     Ask(Serial),
     /// End a process whose time is over, with `Killed`.
@@ -57,8 +58,7 @@ pub enum StopStep {
 
 impl Stop {
     /// Begins a stop. The processes have `grace` to end.
-    #[must_use]
-    pub fn new(now: Instant, grace: Duration) -> Self {
+    pub(super) fn new(now: Instant, grace: Duration) -> Self {
         Self {
             grace,
             until: now + grace,
@@ -70,8 +70,16 @@ impl Stop {
         }
     }
 
+    /// Begins the stop of all processes of a directory.
+    #[must_use]
+    pub fn of_all<M: Clone>(now: Instant, grace: Duration, directory: &Directory<M>) -> Self {
+        let mut stop = Self::new(now, grace);
+        directory.processes().for_each(|(process, _)| stop.add(process, directory.role(process)));
+        stop
+    }
+
     /// Adds a process that runs.
-    pub fn add(&mut self, process: Serial, role: Role) {
+    pub(super) fn add(&mut self, process: Serial, role: Role) {
         match role {
             Role::Service if !self.is_last_phase => {
                 self.services.insert(process);

@@ -1,16 +1,19 @@
 //! The rules of the host, one by one.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::stop::Role;
 use super::*;
 use crate::interface::{Lane, ProcessAct, Send, Signal};
 use crate::processes::behaviour::Report;
-use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::processes::leases::LEASE_SERVER;
+use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 use crate::types::{
-    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial,
-    Target,
+    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId,
+    ProcessName, Serial, Target,
 };
 use crate::wire::Destination;
 
@@ -211,4 +214,65 @@ fn a_stop_ends_free_processes_then_orphans_then_services() {
     stop.on_ended(service);
     assert_eq!(stop.poll(late, true), None, "answers wait for room");
     assert_eq!(stop.poll(late + SECOND, true), Some(StopStep::Goodbye));
+}
+
+/// Panics in each call, until it has panicked `self.0` times.
+#[derive(Debug)]
+struct Panics(usize);
+
+impl Panics {
+    fn panic(&mut self, cx: &mut ActorContext<'_>) {
+        cx.trap_exit(true);
+        if self.0 > 0 {
+            self.0 -= 1;
+            panic!("{} left", self.0);
+        }
+    }
+}
+
+impl Actor for Panics {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        self.panic(cx);
+    }
+
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+
+    fn panicked(&mut self, cx: &mut ActorContext<'_>, _: ExitReason) {
+        self.panic(cx);
+    }
+}
+
+#[test]
+fn an_actor_keeps_its_effects_through_panics_and_ends_after_too_many() {
+    for (panics, end) in [(MAX_PANICS, None), (MAX_PANICS + 1, Some("0 left"))] {
+        let (mut runner, mut effects) =
+            (Runner::new(Box::new(Panics(panics)), process(1, 1), None), Vec::new());
+        let serials = &mut || Serial(2);
+        runner.start(Step { now: NOW, serials, effects: &mut effects, catch: &catch_panic });
+        let reason = match effects.pop_if(|effect| matches!(effect, Effect::End(_))) {
+            Some(Effect::End(reason)) => Some(reason),
+            _ => None,
+        };
+        assert_eq!((effects.len(), reason), (MAX_PANICS + 1, end.map(ExitReason::panicked)));
+    }
+}
+
+#[test]
+fn processes_and_mailboxes_share_one_set_of_names() {
+    let mut directory = Directory::new(Incarnation(1));
+    directory.open("mail", 'm').unwrap();
+    directory.add(Serial(1), 'a', Some(&name("a")), None).unwrap();
+    assert_eq!(directory.open("a", 'x'), Err(NameRefused::OfProcess(Serial(1))));
+    assert_eq!(directory.open("partisan.mail", 'x'), Err(NameRefused::Reserved));
+    assert_eq!(directory.claim(&name("mail"), Serial(1)), Err(NameRefused::InUse));
+    assert_eq!(directory.add(Serial(2), 'x', Some(&name("mail")), None), Err(NameRefused::InUse));
+    assert!(!directory.contains(Serial(2)));
+
+    directory.update(&name("mail"), Some(Serial(1)));
+    directory.claim(&name("b"), Serial(1)).unwrap();
+    assert_eq!((directory.close("b"), directory.named("mail")), (None, Some(&'m')));
+    assert_eq!(directory.registered().collect::<Vec<_>>(), [("a", Serial(1)), ("b", Serial(1))]);
+    assert_eq!(directory.remove(Serial(1)), Some('a'));
+    assert_eq!((directory.named("a"), directory.named("b")), (None, None));
+    assert_eq!(directory.mailboxes().collect::<Vec<_>>(), [&'m']);
 }

@@ -38,8 +38,7 @@ use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
-use crate::processes::groups::GROUP_SERVER;
-use crate::processes::leases::LEASE_SERVER;
+use crate::processes::host::is_service;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
@@ -136,13 +135,11 @@ impl Processes {
         self.table.get(&serial).is_some_and(has_name)
     }
 
-    /// Whether a process is the lease server or the group server. These have limits of their own, and work
-    /// when the application has used up its monitors and timers.
+    /// Whether a process is a server of the library. These have limits of their own, and work when the
+    /// application has used up its monitors and timers.
     fn is_library_server(&self, serial: Serial) -> bool {
-        let named =
-            |name| ProcessName::new(name).is_ok_and(|name| self.named(&name) == Some(serial));
-        let has_names = self.table.get(&serial).is_some_and(|process| !process.names.is_empty());
-        has_names && (named(LEASE_SERVER) || named(GROUP_SERVER))
+        let has_name = |process: &Process| process.names.iter().any(|own| is_service(own.as_str()));
+        self.table.get(&serial).is_some_and(has_name)
     }
 
     /// Starts a process.

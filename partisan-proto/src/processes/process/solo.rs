@@ -1,13 +1,14 @@
 //! A single actor in virtual time, to test actors without a node.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Actor, ActorContext, Effect, Input};
+use super::{Actor, Effect, Input};
 use crate::interface::{ProcessAct, Signal};
-use crate::processes::host::{Queued, urgent_signal};
+use crate::processes::host::{Queued, Runner, Step};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, Incarnation, Instant, NodeId, ProcessId, ReplyTo,
@@ -39,10 +40,9 @@ use crate::wire::{Destination, ProcessAt};
 /// ```
 #[derive(Debug)]
 pub struct Solo<A> {
-    actor: A,
+    runner: Runner<A>,
     me: ProcessId,
     now: Instant,
-    numbers: u64,
     serials: u64,
     requests: u64,
     mailbox: VecDeque<Input>,
@@ -59,11 +59,11 @@ impl<A: Actor> Solo<A> {
     /// Starts the actor at time zero.
     pub fn start(actor: A) -> Self {
         let (node, birth) = (NodeId::from_u64(1), Incarnation(1));
+        let me = ProcessId { node, birth, serial: Serial(1) };
         let mut solo = Self {
-            actor,
-            me: ProcessId { node, birth, serial: Serial(1) },
+            runner: Runner::new(Box::new(actor), me, None),
+            me,
             now: Instant::ZERO,
-            numbers: 0,
             serials: 1,
             requests: 0,
             mailbox: VecDeque::new(),
@@ -73,13 +73,13 @@ impl<A: Actor> Solo<A> {
             turn_effects: Vec::new(),
             ended: None,
         };
-        solo.turn(|actor, cx| actor.start(cx));
+        solo.turn(Runner::start);
         solo
     }
 
     /// Returns the actor.
     pub const fn actor(&self) -> &A {
-        &self.actor
+        self.runner.actor()
     }
 
     /// Returns the identifier of the actor's process.
@@ -137,14 +137,11 @@ impl<A: Actor> Solo<A> {
         if self.ended.is_some() {
             return false;
         }
-        let next = match self.actor.is_full() {
-            true => urgent_signal(&self.actor, self.mailbox.iter().map(Queued::from)),
-            false => Some(0),
-        };
+        let next = self.runner.next_position(self.mailbox.iter().map(Queued::from));
         let Some(input) = next.and_then(|position| self.mailbox.remove(position)) else {
             return false;
         };
-        self.turn(|actor, cx| actor.handle(cx, input));
+        self.turn(|runner, step| runner.handle(step, input));
         true
     }
 
@@ -170,7 +167,7 @@ impl<A: Actor> Solo<A> {
     /// Tells the actor that it panicked, as drivers do.
     pub fn panicked(&mut self, text: &str) {
         let reason = ExitReason::panicked(text);
-        self.turn(|actor, cx| actor.panicked(cx, reason));
+        self.turn(|runner, step| runner.with_context(step, |actor, cx| actor.panicked(cx, reason)));
     }
 
     /// Takes the answer to a request. Returns [`None`] if there is none yet, or if it was taken.
@@ -199,15 +196,20 @@ impl<A: Actor> Solo<A> {
         }
     }
 
-    fn turn(&mut self, run: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
-        let mut serials = || {
+    /// Runs a step and performs its effects. A panic of the actor reaches the test.
+    fn turn(&mut self, run: impl FnOnce(&mut Runner<A>, Step<'_>)) {
+        let serials = &mut || {
             self.serials += 1;
             Serial(self.serials)
         };
-        let numbers = &mut self.numbers;
-        let turn_effects = &mut self.turn_effects;
-        let mut cx = ActorContext::new(self.now, self.me, numbers, &mut serials, turn_effects);
-        run(&mut self.actor, &mut cx);
+        let catch = &|code: &mut dyn FnMut()| {
+            code();
+            Ok(())
+        };
+        run(
+            &mut self.runner,
+            Step { now: self.now, serials, effects: &mut self.turn_effects, catch },
+        );
         for effect in core::mem::take(&mut self.turn_effects) {
             if self.ended.is_none() {
                 self.perform(effect);

@@ -1,6 +1,6 @@
 //! Information about a process.
 
-use partisan_proto::{ProcessId, ProcessName, Reference, interface};
+use partisan_proto::{ProcessId, ProcessName, Reference};
 use serde::{Deserialize, Serialize};
 
 /// Information about a process (`process_info/1`).
@@ -22,20 +22,4 @@ pub struct ProcessInfo {
     pub timers: u64,
     /// How many messages and requests wait in its mailbox.
     pub waiting: u64,
-}
-
-impl ProcessInfo {
-    pub(crate) fn new(known: interface::ProcessInfo, waiting: usize) -> Self {
-        let monitors = known.monitors.into_iter();
-        Self {
-            process: known.process,
-            names: known.names,
-            trap_exit: known.trap_exit,
-            links: known.links,
-            monitors: monitors.map(|(_, target)| target.into()).collect(),
-            watched_by: known.watched_by as u64,
-            timers: known.timers.len() as u64,
-            waiting: waiting as u64,
-        }
-    }
 }

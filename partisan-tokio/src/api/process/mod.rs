@@ -122,8 +122,7 @@ impl Node {
         let task = task_of(Process::new(self.clone(), Arc::clone(&state)));
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
-        self.tell_spawn(Spawn { state, begin: options.begin, start: Start::Task(task, reply) })
-            .await?;
+        self.tell_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
         spawned.await.map_err(|_| NodeError::Stopped)??;
         Ok(id)
     }
@@ -138,7 +137,7 @@ impl Node {
         let process = Process::new(self.clone(), Arc::clone(&state)).ending_with_its_handle();
         let (reply, attached) = oneshot::channel();
         let start = Start::Hand(Box::new(process), reply);
-        self.tell_spawn(Spawn { state, begin: options.begin, start }).await?;
+        self.tell_spawn(Spawn::new(state, options.begin, start)).await?;
         attached.await.map_err(|_| NodeError::Stopped)?
     }
 
@@ -175,9 +174,9 @@ impl Node {
     /// All names that are registered for processes on this node, sorted (`registered/0`).
     #[must_use]
     pub fn registered(&self) -> Vec<(ProcessName, ProcessId)> {
-        let named = self.shared.mailboxes.registered().into_iter();
-        let known = named.filter_map(|(name, serial)| {
-            Some((ProcessName::new(&name).ok()?, self.process_id(serial)))
+        let directory = self.shared.mailboxes.directory.read();
+        let known = directory.registered().filter_map(|(name, serial)| {
+            Some((ProcessName::new(name).ok()?, self.process_id(serial)))
         });
         known.collect()
     }
@@ -185,8 +184,8 @@ impl Node {
     /// All processes that run on this node (`processes/0`).
     #[must_use]
     pub fn processes(&self) -> Vec<ProcessId> {
-        let all = self.shared.mailboxes.processes().into_iter();
-        all.map(|serial| self.process_id(serial)).collect()
+        let directory = self.shared.mailboxes.directory.read();
+        directory.processes().map(|(serial, _)| self.process_id(serial)).collect()
     }
 
     pub(crate) fn process_id(&self, serial: Serial) -> ProcessId {

@@ -1,20 +1,20 @@
 //! All mailboxes of a node.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use partisan_proto::messaging::delivery::Receivers;
+use partisan_proto::interface::Receivers;
+use partisan_proto::processes::host::{Directory, NameRefused};
 use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
-use partisan_proto::{CommandError, Incarnation, ProcessName, Serial, Target};
+use partisan_proto::{Incarnation, ProcessName, Serial, Target};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::Lane;
 use crate::driver::messaging::mailbox::{Mailbox, MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
-use crate::types::id_hasher::{BuildFixedHasher, BuildIdHasher};
 use crate::types::sync::RwLock;
 
 /// A message that has arrived and is not delivered yet.
@@ -53,9 +53,7 @@ pub(crate) struct Mailboxes {
     birth: Incarnation,
     inbox: Arc<MailboxQueue>,
     inbox_taken: AtomicBool,
-    /// Names refer to mailboxes, or to processes, whose queues have an owner.
-    named: RwLock<HashMap<Box<str>, Arc<MailboxQueue>, BuildFixedHasher>>,
-    processes: RwLock<HashMap<u64, Arc<MailboxQueue>, BuildIdHasher>>,
+    pub(crate) directory: RwLock<Directory<Arc<MailboxQueue>>>,
     closed: AtomicBool,
     flow: Arc<NodeFlow>,
     /// Messages for a name that is not registered, or for a process that has ended.
@@ -72,8 +70,7 @@ impl Mailboxes {
             birth,
             inbox: Arc::new(inbox),
             inbox_taken: AtomicBool::new(false),
-            named: RwLock::default(),
-            processes: RwLock::default(),
+            directory: RwLock::new(Directory::new(birth)),
             closed: AtomicBool::new(false),
             flow,
             undeliverable: AtomicU64::new(0),
@@ -126,74 +123,26 @@ impl Mailboxes {
     pub(crate) fn register(self: &Arc<Self>, name: &str) -> Result<Mailbox, NodeError> {
         Destination::name(name).ok_or(NodeError::BadDestination)?;
         let queue = Arc::new(MailboxQueue::new(None, self.limits(), Arc::clone(&self.flow)));
-        self.name(name, &queue)?;
-        Ok(Mailbox::new(queue, Some(name.into()), Arc::downgrade(self)))
-    }
-
-    /// Registers a name for a queue.
-    pub(crate) fn name(&self, name: &str, queue: &Arc<MailboxQueue>) -> Result<(), NodeError> {
-        if name.starts_with(ProcessName::RESERVED) {
-            return Err(NodeError::ReservedName(name.to_owned()));
-        }
-        let mut named = self.named.write();
+        let mut directory = self.directory.write();
         if self.closed.load(Ordering::Acquire) {
             return Err(NodeError::Stopped);
         }
-        if let Some(other) = named.get(name) {
-            return Err(taken(name, other));
-        }
-        named.insert(name.into(), Arc::clone(queue));
-        Ok(())
-    }
-
-    /// Registers an alias for a queue. Aliases are unique, so it cannot be in use.
-    pub(crate) fn alias(&self, alias: &ProcessName, queue: &Arc<MailboxQueue>) {
-        self.named.write().insert(alias.as_str().into(), Arc::clone(queue));
-    }
-
-    /// Removes a name, if it refers to this queue.
-    pub(crate) fn unname(&self, name: &str, queue: &MailboxQueue) {
-        let mut named = self.named.write();
-        if named.get(name).is_some_and(|found| std::ptr::eq(&raw const **found, queue)) {
-            named.remove(name);
-        }
+        directory.open(name, Arc::clone(&queue)).map_err(|refused| name_error(name, refused))?;
+        Ok(Mailbox::new(queue, Some(name.into()), Arc::downgrade(self)))
     }
 
     pub(crate) fn unregister(&self, queue: &MailboxQueue, name: Option<&str>) {
         let Some(name) = name else {
             return self.inbox_taken.store(false, Ordering::Release);
         };
-        self.unname(name, queue);
+        self.directory.write().close(name);
         // Connections may be waiting for room that this queue will never have.
         queue.close();
     }
 
     /// The process that is registered under a name.
     pub(crate) fn whereis(&self, name: &str) -> Option<Serial> {
-        self.named.read().get(name)?.owner
-    }
-
-    /// All names that are registered for processes, sorted.
-    pub(crate) fn registered(&self) -> Vec<(Box<str>, Serial)> {
-        let named = self.named.read();
-        let registered = named.iter().filter(|(name, _)| !name.starts_with(ProcessName::RESERVED));
-        let mut found: Vec<(Box<str>, Serial)> =
-            registered.filter_map(|(name, queue)| Some((name.clone(), queue.owner?))).collect();
-        drop(named);
-        found.sort();
-        found
-    }
-
-    /// Adds the mailbox of a new process.
-    pub(crate) fn add_process(&self, process: Serial, queue: &Arc<MailboxQueue>) {
-        self.processes.write().insert(process.0, Arc::clone(queue));
-    }
-
-    /// Removes the mailbox of a process that has ended. Messages do not reach it any more.
-    pub(crate) fn remove_process(&self, process: Serial) {
-        let queue = self.processes.write().remove(&process.0);
-        // Dropped after the lock is released.
-        drop(queue);
+        self.directory.read().whereis(name)
     }
 
     /// The mailbox of a process of this node.
@@ -215,40 +164,29 @@ impl Mailboxes {
         queue.filter(|queue| queue.owner.is_some())
     }
 
-    /// All processes, sorted by their serial numbers.
-    pub(crate) fn processes(&self) -> Vec<Serial> {
-        let mut all: Vec<Serial> = self.processes.read().keys().copied().map(Serial).collect();
-        all.sort_unstable();
-        all
-    }
-
     /// What waits in the inbox, in all mailboxes with names, and in those of all processes.
     pub(crate) fn waiting(&self) -> [(&'static str, Waiting); 3] {
-        let named = |queue: &&Arc<MailboxQueue>| queue.owner.is_none();
+        let directory = self.directory.read();
         [
             ("inbox", Waiting::of([&self.inbox].into_iter())),
-            ("named", Waiting::of(self.named.read().values().filter(named))),
-            ("process", Waiting::of(self.processes.read().values())),
+            ("named", Waiting::of(directory.mailboxes())),
+            ("process", Waiting::of(directory.processes().map(|(_, queue)| queue))),
         ]
     }
 
     /// The mailbox of the process with this number, if it belongs to this incarnation of the node.
     fn numbered(&self, birth: Incarnation, process: Serial) -> Option<Arc<MailboxQueue>> {
-        if birth != self.birth {
-            return None;
-        }
-        self.processes.read().get(&process.0).cloned()
+        self.directory.read().process(ProcessAt { birth, serial: process }).cloned()
     }
 
     fn named(&self, name: &str) -> Option<Arc<MailboxQueue>> {
-        self.named.read().get(name).cloned()
+        self.directory.read().named(name).cloned()
     }
 
     fn find(&self, destination: &Destination) -> Option<Arc<MailboxQueue>> {
         match destination {
             Destination::Inbox => Some(Arc::clone(&self.inbox)),
-            Destination::Process(ProcessAt { birth, serial }) => self.numbered(*birth, *serial),
-            Destination::Name(_) => self.named(destination.as_name()?),
+            _ => self.directory.read().find(destination).cloned(),
         }
     }
 
@@ -314,15 +252,12 @@ impl Mailboxes {
 
     /// Accepts no more messages.
     pub(crate) fn close(&self) {
-        let mut named = self.named.write();
+        let mut directory = self.directory.write();
         self.closed.store(true, Ordering::Release);
         self.inbox.close();
-        for mailbox in named.values() {
-            mailbox.close();
-        }
-        named.retain(|_, queue| queue.owner.is_none());
-        drop(named);
-        for (_, queue) in self.processes.write().drain() {
+        directory.mailboxes().for_each(|queue| queue.close());
+        let processes: Vec<Serial> = directory.processes().map(|(process, _)| process).collect();
+        for queue in processes.into_iter().filter_map(|process| directory.remove(process)) {
             queue.close();
         }
     }
@@ -332,15 +267,16 @@ impl Receivers for Mailboxes {
     fn accepts(&self, destination: &Destination) -> bool {
         match destination {
             Destination::Inbox => self.inbox.update(|inbox, _| inbox.promise()),
-            _ => self.find(destination).is_some(),
+            _ => self.directory.read().find(destination).is_some(),
         }
     }
 }
 
-/// Why a name cannot be registered.
-fn taken(name: &str, holder: &MailboxQueue) -> NodeError {
-    match (holder.owner, ProcessName::new(name)) {
-        (Some(holder), Ok(name)) => CommandError::NameTaken { name, holder }.into(),
+/// The error for a name that the directory has refused.
+pub(crate) fn name_error(name: &str, refused: NameRefused) -> NodeError {
+    match (refused, ProcessName::new(name)) {
+        (NameRefused::Reserved, _) => NodeError::ReservedName(name.to_owned()),
+        (NameRefused::OfProcess(_), Ok(name)) => refused.error(name).into(),
         _ => NodeError::Registered(name.to_owned()),
     }
 }

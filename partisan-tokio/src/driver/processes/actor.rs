@@ -1,23 +1,22 @@
-//! Runs actors, which are state machines without input or output of their own, as processes.
+//! The task of an actor: it waits for what the core's [`Runner`] takes next.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::mem;
 use std::ops::ControlFlow;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use partisan_proto::processes::host::{Due, Output, Place};
-use partisan_proto::processes::{self, Actor, ActorContext, Effect, MAX_PANICS};
+use partisan_proto::processes::host::{Due, Intake, Place, Runner, Step, catch_panic};
+use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::time::Sleep;
 
 use super::effects::{Performer, log_report, wait_for_room};
-use super::spawn::{Task, panic_text, task};
+use super::spawn::{Task, task};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::messaging::mailbox::Entry;
@@ -53,12 +52,10 @@ thread_local! {
 }
 
 /// An actor, and all that its task keeps for it.
-struct Runner {
+struct ActorTask {
     process: Process,
-    actor: Box<dyn Actor>,
-    numbers: u64,
+    runner: Runner,
     effects: Vec<Effect>,
-    output: Output,
     /// `None` while the output is idle.
     waits: Option<Box<Waits>>,
 }
@@ -90,14 +87,13 @@ pub(crate) fn actor_task(
 ) -> Task {
     process.state().set_actor();
     let about = (process.id(), process.operations().clone());
-    let output = Output::new(process.id(), name);
-    let effects = Vec::new();
-    let mut runner = Runner { process, actor, numbers: 0, effects, output, waits: None };
+    let runner = Runner::new(actor, process.id(), name);
+    let mut actor = ActorTask { process, runner, effects: Vec::new(), waits: None };
     // Passes the actor one input after the other, and performs its effects after each.
     let code = async move {
-        runner.step(|actor, cx| actor.start(cx));
+        actor.step(Runner::start);
         loop {
-            match runner.perform() {
+            match actor.perform() {
                 ControlFlow::Continue(None) => {}
                 ControlFlow::Continue(Some(later)) => {
                     if let ControlFlow::Break(reason) = later.await {
@@ -106,16 +102,16 @@ pub(crate) fn actor_task(
                 }
                 ControlFlow::Break(reason) => return reason,
             }
-            match poll_fn(|task| runner.poll(task)).await {
-                Wake::Entry if runner.must_end() => {}
+            match poll_fn(|task| actor.poll(task)).await {
+                Wake::Entry if actor.must_end() => {}
                 Wake::Entry => {
-                    let Some(input) = next_input(&mut runner.process) else {
+                    let Some(input) = next_input(&mut actor.process) else {
                         return ExitReason::Shutdown;
                     };
-                    runner.handle(input);
+                    actor.handle(input);
                 }
                 Wake::Stepped => {}
-                Wake::Room(effect) => runner.performer().perform_head(effect).await,
+                Wake::Room(effect) => actor.performer().perform_head(effect).await,
                 Wake::End(reason) => return reason,
             }
         }
@@ -123,10 +119,10 @@ pub(crate) fn actor_task(
     task(about, Box::pin(code))
 }
 
-impl Runner {
+impl ActorTask {
     fn performer(&mut self) -> Performer<'_> {
-        let stops_its_children = self.actor.stops_its_children();
-        Performer { process: &mut self.process, output: &mut self.output, stops_its_children }
+        let supervisor = self.runner.supervisor();
+        Performer { process: &mut self.process, output: self.runner.output_mut(), supervisor }
     }
 
     /// Performs the effects of the last step. Returns the future of those that must wait
@@ -138,9 +134,9 @@ impl Runner {
         if self.effects.is_empty() {
             return ControlFlow::Continue(None);
         }
-        let Self { process, actor, effects, output, .. } = self;
-        let stops_its_children = actor.stops_its_children();
-        Performer { process, output, stops_its_children }.perform_all(effects)
+        let Self { process, runner, effects, .. } = self;
+        let supervisor = runner.supervisor();
+        Performer { process, output: runner.output_mut(), supervisor }.perform_all(effects)
     }
 
     /// Whether the node stops and has asked this actor, which does not trap exits, to end.
@@ -151,34 +147,33 @@ impl Runner {
 
     #[inline]
     fn handle(&mut self, input: processes::Input) {
-        self.output.on_step(Some(&input));
-        self.step(|actor, cx| actor.handle(cx, input));
+        self.step(|runner, step| runner.handle(step, input));
     }
 
     /// Waits until there is something to do.
     #[inline]
     fn poll(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
-        if (!self.output.is_idle() || self.waits.is_some())
+        if (!self.runner.output().is_idle() || self.waits.is_some())
             && let Some(wake) = self.poll_output(task)
         {
             return Poll::Ready(wake);
         }
-        if self.output.is_ending() {
+        if self.runner.output().is_ending() {
             return Poll::Pending;
         }
         if self.must_end() {
             return self.poll_last_step(task);
         }
-        if self.actor.is_waiting() {
-            self.output.on_step(None);
-            self.step(|actor, cx| actor.resume(cx, task));
-            if !self.effects.is_empty() || !self.actor.is_waiting() {
+        if self.runner.actor().is_waiting() {
+            self.step(|runner, step| runner.resume(step, task));
+            if !self.effects.is_empty() || !self.runner.actor().is_waiting() {
                 return Poll::Ready(Wake::Stepped);
             }
         }
-        let polled = match self.output.is_congested() || self.actor.is_full() {
-            true => self.process.poll_urgent(&*self.actor, task),
-            false => self.process.poll_entry(task),
+        let polled = match self.runner.intake() {
+            Intake::All => self.process.poll_entry(task),
+            Intake::Urgent => self.process.poll_urgent(self.runner.actor(), task),
+            Intake::Nothing => Poll::Pending,
         };
         match polled {
             Poll::Ready(true) if self.effects.capacity() == 0 => self.effects = SPARE.take(),
@@ -198,8 +193,8 @@ impl Runner {
             task.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if self.actor.is_waiting() {
-            self.step(|actor, cx| actor.resume(cx, task));
+        if self.runner.actor().is_waiting() {
+            self.step(|runner, step| runner.resume(step, task));
         }
         self.effects.push(Effect::End(ExitReason::Shutdown));
         Poll::Ready(Wake::Stepped)
@@ -209,9 +204,9 @@ impl Runner {
     fn poll_output(&mut self, task: &mut Context<'_>) -> Option<Wake> {
         loop {
             let (waits, now) = (self.waits.get_or_insert_default(), self.process.now());
-            match self.output.poll(now) {
+            match self.runner.output_mut().poll(now) {
                 Some(Due::Head(place)) => {
-                    if let Some(effect) = self.output.get(place) {
+                    if let Some(effect) = self.runner.output().get(place) {
                         let room = wait_for_room(self.process.node().clone(), effect);
                         waits.heads.push(Box::pin(async move { (place, room.await) }));
                     }
@@ -226,19 +221,19 @@ impl Runner {
                     return Some(Wake::Stepped);
                 }
                 Some(Due::End(reason)) => return Some(Wake::End(reason)),
-                None if self.output.is_idle() => return self.waits.take().and(None),
+                None if self.runner.output().is_idle() => return self.waits.take().and(None),
                 None => {}
             }
             if let Poll::Ready(Some((place, result))) = waits.heads.poll_next_unpin(task) {
                 if let Err(SendError::Command(error)) = result {
-                    self.output.on_failed(error);
+                    self.runner.output_mut().on_failed(error);
                 }
-                match self.output.take(now, place) {
+                match self.runner.output_mut().take(now, place) {
                     None | Some(Effect::Send(_) | Effect::Broadcast(_)) => continue,
                     Some(effect) => return Some(Wake::Room(effect)),
                 }
             }
-            let at = self.output.wake_at()?;
+            let at = self.runner.output().wake_at()?;
             if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
                 waits.timer = Some((at, Box::pin(tokio::time::sleep(at.since(now)))));
             }
@@ -246,31 +241,23 @@ impl Runner {
         }
     }
 
-    /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
-    /// again.
+    /// Runs a step of the actor, and logs its panics.
     #[inline]
-    fn step(&mut self, run: impl FnOnce(&mut dyn Actor, &mut ActorContext<'_>)) {
-        let Self { process, actor, numbers, effects, .. } = self;
-        let (shared, me) = (&process.node().shared, process.id());
-        let mut serials = || shared.serial();
-        let mut cx = ActorContext::new(shared.clock(), me, numbers, &mut serials, effects);
-        let mut outcome = catch_unwind(AssertUnwindSafe(|| run(&mut **actor, &mut cx)));
-        for panics in 0.. {
-            let Err(panic) = outcome else { return };
-            let text = panic_text(&*panic);
-            tracing::error!(process = %me, panic = text, "an actor panicked");
-            let reason = ExitReason::panicked(&text);
-            if panics == MAX_PANICS {
-                return cx.end(reason);
-            }
-            outcome = catch_unwind(AssertUnwindSafe(|| actor.panicked(&mut cx, reason)));
-        }
+    fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
+        let (process, shared) = (&self.process, &self.process.node().shared);
+        let catch = &|code: &mut dyn FnMut()| {
+            catch_panic(code).inspect_err(|text| {
+                tracing::error!(process = %process.id(), panic = text, "an actor panicked");
+            })
+        };
+        let (now, serials) = (shared.clock(), &mut || shared.serial());
+        run(&mut self.runner, Step { now, serials, effects: &mut self.effects, catch });
     }
 }
 
-impl Drop for Runner {
+impl Drop for ActorTask {
     fn drop(&mut self) {
-        if let Some(report) = self.output.lost() {
+        if let Some(report) = self.runner.output().lost() {
             log_report(&self.process, &report);
         }
     }

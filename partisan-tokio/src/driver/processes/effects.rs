@@ -18,8 +18,7 @@ use tokio::sync::oneshot;
 
 use super::actor::actor_task;
 use super::operations::LoopPermit;
-use super::registry::begins_alias;
-use super::{Spawn, Start, reason_of};
+use super::{Spawn, Start};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::api::sending::SendOptions;
@@ -33,7 +32,8 @@ const REPORTS: &str = "partisan::reports";
 pub(crate) struct Performer<'a> {
     pub(crate) process: &'a mut Process,
     pub(crate) output: &'a mut Output,
-    pub(crate) stops_its_children: bool,
+    /// The supervisor of the processes that the actor spawns.
+    pub(crate) supervisor: Option<Serial>,
 }
 
 impl<'a> Performer<'a> {
@@ -111,7 +111,7 @@ impl<'a> Performer<'a> {
         let node = self.process.node();
         match effect {
             Effect::Act(act) => match signaled_peer(self.process, &act) {
-                Some(peer) if !begins_alias(&act) && !node.has_signal_room(peer).await => {
+                Some(peer) if !act.begins_alias() && !node.has_signal_room(peer).await => {
                     self.block(Effect::Act(act));
                 }
                 _ => act_later(self.process, act).await,
@@ -128,8 +128,7 @@ impl<'a> Performer<'a> {
             }
             Effect::Register(name) => {
                 if let Err(error) = self.process.register(name).await {
-                    let end = Effect::End(reason_of(&error.to_string()));
-                    self.try_perform(end)?;
+                    self.try_perform(Effect::name_refused(&error))?;
                 }
             }
             Effect::Spawn { serial, actor, options } => self.spawn(serial, actor, options).await,
@@ -162,9 +161,6 @@ impl<'a> Performer<'a> {
     ) {
         let (process, node) = (&*self.process, self.process.node());
         let state = node.new_process(serial, &SpawnOptions::default());
-        if self.stops_its_children {
-            state.set_supervisor(process.id().serial);
-        }
         let child = Process::new(node.clone(), Arc::clone(&state));
         let task = actor_task(child, actor, begin.name.as_ref());
         if let Some(monitor) = begin.monitor.filter(|monitor| monitor.owner == process.id().serial)
@@ -173,7 +169,7 @@ impl<'a> Performer<'a> {
         }
         let (reply, spawned) = oneshot::channel();
         let (start, id, options) = (Start::Task(task, reply), state.id, begin.clone());
-        if node.tell_spawn(Spawn { state, begin, start }).await.is_ok()
+        if node.tell_spawn(Spawn { state, begin, start, supervisor: self.supervisor }).await.is_ok()
             && let Ok(Err(error)) = spawned.await
         {
             tracing::warn!(parent = %process.id(), %error, "an actor was not spawned");
@@ -199,7 +195,7 @@ pub(crate) fn wait_for_room(
             Box::pin(async move { node.broadcast_when_possible(broadcast).await.map(drop) })
         }
         Effect::Act(act) => {
-            let peer = towards(act);
+            let peer = act.signaled_node();
             Box::pin(async move {
                 if let Some(peer) = peer {
                     node.signal_room(peer).await;
@@ -219,7 +215,7 @@ fn options_of(send: &interface::Send) -> SendOptions {
 
 /// The other node to which an act sends a signal.
 fn signaled_peer(process: &Process, act: &ProcessAct) -> Option<NodeId> {
-    towards(act).filter(|node| *node != process.id().node)
+    act.signaled_node().filter(|node| *node != process.id().node)
 }
 
 /// Logs a report and counts errors and warnings.
@@ -257,18 +253,9 @@ fn expected(act: &ProcessAct) -> (Option<u64>, usize) {
     }
 }
 
-/// The node to which an act sends a signal.
-const fn towards(act: &ProcessAct) -> Option<NodeId> {
-    match act {
-        ProcessAct::Monitor { target, .. } | ProcessAct::Exit { target, .. } => Some(target.node()),
-        ProcessAct::Link(other) | ProcessAct::Unlink(other) => Some(other.node),
-        _ => None,
-    }
-}
-
 /// Does something for an actor if that is possible without a wait. Returns it otherwise.
 fn act_now(process: &mut Process, act: ProcessAct) -> Result<(), ProcessAct> {
-    if begins_alias(&act) {
+    if act.begins_alias() {
         return Err(act);
     }
     if let Some(number) = act.revokes() {
@@ -290,7 +277,7 @@ async fn act_later(process: &mut Process, act: ProcessAct) {
     }
     let (expected, payload) = expected(&act);
     let room = process.operations().room(payload).await;
-    let begins = begins_alias(&act);
+    let begins = act.begins_alias();
     send_act(process, room, expected, act);
     if begins {
         // Receivers of what the process sends next must be able to use the alias.

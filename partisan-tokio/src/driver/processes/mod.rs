@@ -12,5 +12,5 @@ pub(crate) mod stopping;
 pub(crate) use operations::{Held, Operation, OperationSender, QueuedOperation, Stopped};
 pub(crate) use order::{Order, Sender};
 pub(crate) use registry::{Processes, end_tasks};
-pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic, reason_of, run_to_exit};
+pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic, run_to_exit};
 pub(crate) use state::{Gone, ProcessState};

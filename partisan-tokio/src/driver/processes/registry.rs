@@ -1,15 +1,14 @@
 //! The processes of a node, as its event loop manages them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::interface::{Alias, Request, Servant};
-use partisan_proto::types::Failure;
+use partisan_proto::built_in::Release;
 use partisan_proto::{
-    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessId, ProcessName,
-    Serial, Signal, Ticket,
+    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessName, Serial,
+    Signal, Ticket,
 };
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
@@ -17,11 +16,10 @@ use tracing::Instrument;
 
 use super::spawn::Task;
 use super::stopping::Stopping;
-use super::{Operation, ProcessState, QueuedOperation, Spawn, Start, reason_of};
-use crate::api::process::ProcessInfo;
+use super::{Operation, ProcessState, QueuedOperation, Spawn, Start};
 use crate::driver::calls::Ended;
 use crate::driver::event_loop::EventLoop;
-use crate::driver::rpc::HeldProcess;
+use crate::driver::messaging::mailboxes::name_error;
 use crate::io::simulated::{TaskKind, pausable};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
@@ -30,42 +28,18 @@ use crate::types::id_hasher::BuildIdHasher;
 #[derive(Debug)]
 pub(crate) struct ProcessEntry {
     pub(crate) state: Arc<ProcessState>,
-    /// Most processes have none.
-    names: Option<Box<Names>>,
     /// `None` for a process without a task.
     task: Option<AbortHandle>,
     /// Present while the process waits for its permission to start.
-    held: Option<Box<HeldProcess>>,
-}
-
-/// Under what messages reach a process, besides its number.
-#[derive(Debug, Default)]
-struct Names {
-    registered: BTreeSet<ProcessName>,
-    /// The numbers of its aliases. Some may have ended already.
-    aliases: BTreeSet<u64>,
-}
-
-impl ProcessEntry {
-    fn names(&mut self) -> &mut Names {
-        self.names.get_or_insert_default()
-    }
-
-    pub(crate) fn registered(&self) -> impl Iterator<Item = &ProcessName> {
-        self.names.iter().flat_map(|names| &names.registered)
-    }
-
-    fn has_alias(&self, number: u64) -> bool {
-        self.names.as_ref().is_some_and(|names| names.aliases.contains(&number))
-    }
+    held: Option<Box<Start>>,
 }
 
 /// What to do when the core has answered a command of a process.
 #[derive(Debug)]
 enum Asked {
     Spawn(Box<Spawn>),
-    Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
-    Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
+    /// The command gives this name or takes it away.
+    Name(ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Command(oneshot::Sender<Result<Answer, CommandError>>),
 }
 
@@ -134,7 +108,7 @@ impl EventLoop {
     pub(crate) fn spawn_own(&mut self) {
         let state = Arc::clone(&self.shared.own);
         let begin = partisan_proto::interface::SpawnOptions::default();
-        self.spawn(Box::new(Spawn { state, begin, start: Start::Nothing }));
+        self.spawn(Box::new(Spawn::new(state, begin, Start::Nothing)));
     }
 
     fn ask_core(&mut self, command: Command, asked: Asked) {
@@ -151,18 +125,17 @@ impl EventLoop {
                 if let ProcessAct::Ended(reason) = &*act {
                     self.on_process_ended(process, reason);
                 }
-                let (aliased, begins) = (act.aliased(), begins_alias(&act));
-                self.feed(Event::Process { process, act });
-                if let Some(number) = aliased {
-                    self.note_alias(process, number, begins);
-                }
+                let event = Event::Process { process, act };
+                let alias = self.shared.mailboxes.directory.read().changed_by(&event);
+                self.feed(event);
+                alias.inspect(|alias| self.update_name(alias));
             }
             Operation::Command(command, reply) => self.ask_core(command, Asked::Command(reply)),
             Operation::Spawn(spawn) => self.spawn(spawn),
             Operation::Register(process, name, reply) => self.register(process, name, reply),
             Operation::Unregister(name, reply) => {
                 let command = Command::Unregister(name.clone());
-                self.ask_core(command, Asked::Unregister(name, reply));
+                self.ask_core(command, Asked::Name(name, reply));
             }
             Operation::Call(call, caller) => self.call(*call, caller),
             Operation::Wake => {}
@@ -187,14 +160,22 @@ impl EventLoop {
             self.refuse(spawn.start, CommandError::Stopping.into());
             return None;
         }
-        // Before the core knows the process, since mailboxes use the same set of names.
-        if let Some(name) = &spawn.begin.name
-            && let Err(error) = self.shared.mailboxes.name(name.as_str(), &spawn.state.mailbox)
-        {
-            self.refuse(spawn.start, error);
-            return None;
-        }
         let (process, options) = (spawn.state.id.serial, spawn.begin.clone());
+        if process != Serial::NODE {
+            let (mailbox, name) = (Arc::clone(&spawn.state.mailbox), options.name.as_ref());
+            let added = self.shared.mailboxes.directory.write().add(
+                process,
+                mailbox,
+                name,
+                spawn.supervisor,
+            );
+            if let Some((name, refused)) = name.zip(added.err()) {
+                self.refuse(spawn.start, name_error(name.as_str(), refused));
+                return None;
+            }
+        }
+        let entry = ProcessEntry { state: Arc::clone(&spawn.state), task: None, held: None };
+        self.processes.entries.insert(process, entry);
         let ticket = self.ticket();
         self.processes.asked.insert(ticket, Asked::Spawn(spawn));
         Some(Event::Command { ticket, command: Command::Spawn { process, options } })
@@ -206,10 +187,7 @@ impl EventLoop {
             Start::Nothing => tracing::error!(%error, "the node has no process of its own"),
             Start::Task(_, reply) => drop(reply.send(Err(error))),
             Start::Hand(_, reply) => drop(reply.send(Err(error))),
-            Start::For { reply_to, .. } => {
-                let failure = Failure::Exited(reason_of(&error.to_string()));
-                self.answer_later(reply_to, Err(failure));
-            }
+            Start::For(_, spawn) => self.feedback.push(spawn.on_refused(&error)),
         }
     }
 
@@ -219,15 +197,14 @@ impl EventLoop {
         name: ProcessName,
         reply: oneshot::Sender<Result<(), NodeError>>,
     ) {
-        let Some(entry) = self.processes.entries.get(&process) else {
-            let gone = CommandError::NoSuchProcess(process);
-            return drop(reply.send(Err(gone.into())));
-        };
-        if let Err(error) = self.shared.mailboxes.name(name.as_str(), &entry.state.mailbox) {
-            return drop(reply.send(Err(error)));
+        let claimed = self.shared.mailboxes.directory.write().claim(&name, process);
+        match claimed {
+            Ok(()) => {
+                let command = Command::Register { name: name.clone(), process };
+                self.ask_core(command, Asked::Name(name, reply));
+            }
+            Err(refused) => drop(reply.send(Err(name_error(name.as_str(), refused)))),
         }
-        let command = Command::Register { name: name.clone(), process };
-        self.ask_core(command, Asked::Register(process, name, reply));
     }
 
     /// Handles the core's answer to a command of a process.
@@ -238,89 +215,54 @@ impl EventLoop {
         match asked {
             Asked::Command(reply) => drop(reply.send(result)),
             Asked::Spawn(spawn) => self.spawned(*spawn, done),
-            Asked::Register(process, name, reply) => {
-                let entry = self.processes.entries.get_mut(&process);
-                match (&done, entry) {
-                    (Ok(()), Some(entry)) => _ = entry.names().registered.insert(name),
-                    (_, Some(entry)) => {
-                        self.shared.mailboxes.unname(name.as_str(), &entry.state.mailbox);
-                    }
-                    (_, None) => {}
-                }
-                let _ = reply.send(done);
-            }
-            Asked::Unregister(name, reply) => {
-                if done.is_ok() {
-                    self.unname(&name);
-                }
+            Asked::Name(name, reply) => {
+                self.update_name(&name);
                 let _ = reply.send(done);
             }
         }
     }
 
-    /// Updates the mailboxes when an alias with this number may have begun or ended. The core knows
-    /// whether the alias is valid.
-    fn note_alias(&mut self, process: Serial, number: u64, begins: bool) {
-        let Some(entry) = self.processes.entries.get_mut(&process) else { return };
-        if !begins && !entry.has_alias(number) {
-            return;
-        }
-        let name = Alias { process: entry.state.id, number }.name();
-        if self.core.whereis(&name).is_some() {
-            entry.names().aliases.insert(number);
-            self.shared.mailboxes.alias(&name, &entry.state.mailbox);
-        } else if entry.names().aliases.remove(&number) {
-            self.shared.mailboxes.unname(name.as_str(), &entry.state.mailbox);
-        }
+    /// Copies to the directory which process has a name or an alias.
+    fn update_name(&self, name: &ProcessName) {
+        let holder = self.core.whereis(name).map(|process| process.serial);
+        self.shared.mailboxes.directory.write().update(name, holder);
     }
 
-    fn unname(&mut self, name: &ProcessName) {
-        let holder = self.shared.mailboxes.whereis(name.as_str());
-        if let Some(entry) = holder.and_then(|serial| self.processes.entries.get_mut(&serial)) {
-            entry.names().registered.remove(name);
-            self.shared.mailboxes.unname(name.as_str(), &entry.state.mailbox);
-        }
-    }
-
-    fn spawned(&mut self, spawn: Spawn, done: Result<(), NodeError>) {
-        let Spawn { state, begin, start } = spawn;
-        if let Err(error) = done {
-            if let Some(name) = begin.name {
-                self.shared.mailboxes.unname(name.as_str(), &state.mailbox);
-            }
-            return self.refuse(start, error);
-        }
+    fn spawned(&mut self, Spawn { state, start, .. }: Spawn, done: Result<(), NodeError>) {
         let serial = state.id.serial;
-        if serial != Serial::NODE {
-            self.shared.mailboxes.add_process(serial, &state.mailbox);
+        let entry = self.processes.entries.get_mut(&serial);
+        // Without an entry, the stop of the node has ended the process meanwhile.
+        let entry = match done.and(entry.ok_or(CommandError::Stopping.into())) {
+            Ok(entry) => entry,
+            Err(error) => {
+                self.on_process_ended(serial, &ExitReason::NoProcess);
+                return self.refuse(start, error);
+            }
+        };
+        if let Start::For(_, spawn) = &start {
+            self.feedback.extend(spawn.on_spawned(state.id));
+            if spawn.is_held() {
+                entry.held = Some(Box::new(start));
+                return;
+            }
         }
-        let mut entry = ProcessEntry { state, names: None, task: None, held: None };
-        if let Some(name) = begin.name {
-            entry.names().registered.insert(name);
-        }
-        self.processes.entries.insert(serial, entry);
+        self.start_process(serial, start);
+    }
+
+    fn start_process(&mut self, process: Serial, start: Start) {
         match start {
             Start::Nothing => {}
             Start::Task(task, reply) => {
-                self.run_process(serial, task);
+                self.run_process(process, task);
                 let _ = reply.send(Ok(()));
             }
-            Start::Hand(process, reply) => {
-                // If the caller has stopped waiting, the process is dropped, which ends it.
-                let _ = reply.send(Ok(*process));
-            }
-            Start::For { reply_to, code, process, held } => {
-                let held = self.begin_for(reply_to, code, *process, held);
-                if let Some(entry) = self.processes.entries.get_mut(&serial) {
-                    entry.held = held.map(Box::new);
-                }
-            }
+            // If the caller has stopped waiting, the handle is dropped, which ends the process.
+            Start::Hand(handle, reply) => drop(reply.send(Ok(*handle))),
+            Start::For(task, _) => self.run_process(process, task),
         }
-        // This process was still being created when the others were told that the node is stopping.
-        self.add_to_stop(serial);
     }
 
-    pub(crate) fn run_process(&mut self, serial: Serial, task: Task) {
+    fn run_process(&mut self, serial: Serial, task: Task) {
         let (network, kind) = (self.driver.config.network.as_ref(), TaskKind::Process(serial));
         let task = pausable(network, self.driver.me, kind, task.in_current_span());
         let task = self.processes.tasks.spawn(task);
@@ -336,13 +278,8 @@ impl EventLoop {
         if let Some(stopping) = &mut self.processes.stopping {
             stopping.stop.on_ended(process);
         }
-        let ProcessEntry { state, names, task, .. } = entry;
-        let Names { registered, aliases } = names.map(|names| *names).unwrap_or_default();
-        let aliases = aliases.into_iter().map(|number| Alias { process: state.id, number }.name());
-        for name in registered.into_iter().chain(aliases) {
-            self.shared.mailboxes.unname(name.as_str(), &state.mailbox);
-        }
-        self.shared.mailboxes.remove_process(process);
+        let ProcessEntry { state, task, .. } = entry;
+        self.shared.mailboxes.directory.write().remove(process);
         state.end();
         self.ended.push(Ended::Process(process, reason.clone()));
         if let Some(task) = task {
@@ -351,45 +288,25 @@ impl EventLoop {
     }
 
     pub(crate) fn signal(&mut self, process: Serial, signal: Signal) {
-        if let Signal::Down { number, .. } = signal {
-            self.note_alias(process, number, false);
-        }
+        let alias = self.shared.mailboxes.directory.read().ended_by(process, &signal);
+        alias.inspect(|alias| self.update_name(alias));
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
-        match entry.held.take() {
-            None => entry.state.signal(signal),
-            Some(held) => {
-                let held = self.signal_held(*held, &signal);
-                if let Some(entry) = self.processes.entries.get_mut(&process) {
-                    entry.held = held.map(Box::new);
+        let Some(Start::For(_, spawn)) = entry.held.as_deref() else {
+            return entry.state.signal(signal);
+        };
+        match spawn.on_signal(process, &signal) {
+            Some(Release::Start(events)) => {
+                self.feedback.extend(events);
+                if let Some(start) = entry.held.take() {
+                    self.start_process(process, *start);
                 }
             }
+            Some(Release::End(reason)) => {
+                self.on_process_ended(process, &reason);
+                let act = Box::new(ProcessAct::Ended(reason));
+                self.feedback.push(Event::Process { process, act });
+            }
+            None => {}
         }
     }
-
-    /// Runs a built-in function. Requests for all other servers do not come this way.
-    pub(crate) fn serve(&mut self, Request { reply_to, servant, payload }: Request) {
-        if let Servant::Function(name) = servant
-            && let Err(failure) = self.run_built_in(reply_to, name.as_str(), &payload)
-        {
-            self.answer_later(reply_to, Err(failure));
-        }
-    }
-
-    /// Whether this process runs on this node.
-    pub(crate) fn is_running(&self, process: ProcessId) -> bool {
-        let entry = self.processes.entries.get(&process.serial);
-        entry.is_some_and(|entry| entry.state.id == process)
-    }
-
-    /// Information about a process of this node.
-    pub(crate) fn process_info(&self, process: ProcessId) -> Option<ProcessInfo> {
-        let entry = self.processes.entries.get(&process.serial)?;
-        let known = self.core.process(process.serial).filter(|_| entry.state.id == process)?;
-        Some(ProcessInfo::new(known, entry.state.mailbox.len()))
-    }
-}
-
-/// Whether this operation creates an alias.
-pub(crate) const fn begins_alias(act: &ProcessAct) -> bool {
-    matches!(act, ProcessAct::Alias { .. } | ProcessAct::Monitor { alias: Some(_), .. })
 }

@@ -7,7 +7,8 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use partisan_proto::types::{MAX_REASON, ReplyTo};
+use partisan_proto::built_in::RemoteSpawn;
+use partisan_proto::processes::host::panic_text;
 use partisan_proto::{ExitReason, ProcessAct, ProcessId, ProcessName, Serial, interface};
 use tokio::sync::oneshot;
 
@@ -15,7 +16,6 @@ use super::operations::OperationSender;
 use super::state::ProcessState;
 use crate::api::Node;
 use crate::api::process::Process;
-use crate::driver::rpc::Code;
 use crate::types::error::NodeError;
 
 /// How a process starts. By default it has no name and no link, and its mailbox is as large as
@@ -60,7 +60,7 @@ impl SpawnOptions {
 /// A value with which the code of a process may return.
 ///
 /// `()` becomes [`ExitReason::Normal`]. An error becomes [`ExitReason::Other`] with its text, cut
-/// to [`MAX_REASON`] bytes.
+/// to [`MAX_REASON`](partisan_proto::types::MAX_REASON) bytes.
 pub trait IntoExitReason {
     /// The exit reason of the process.
     fn into_exit_reason(self) -> ExitReason;
@@ -82,16 +82,9 @@ impl<T: IntoExitReason, E: fmt::Display> IntoExitReason for Result<T, E> {
     fn into_exit_reason(self) -> ExitReason {
         match self {
             Ok(end) => end.into_exit_reason(),
-            Err(error) => reason_of(&error.to_string()),
+            Err(error) => ExitReason::from_text(&error.to_string()),
         }
     }
-}
-
-/// An exit reason with this text, cut to [`MAX_REASON`] bytes.
-pub(crate) fn reason_of(text: &str) -> ExitReason {
-    let bytes = text.as_bytes();
-    let cut = &bytes[..bytes.len().min(MAX_REASON)];
-    ExitReason::other(cut).unwrap_or(ExitReason::SystemLimit)
 }
 
 /// A process that is being created.
@@ -100,6 +93,18 @@ pub(crate) struct Spawn {
     pub(crate) state: Arc<ProcessState>,
     pub(crate) begin: interface::SpawnOptions,
     pub(crate) start: Start,
+    /// The process that ends this one when the node stops.
+    pub(crate) supervisor: Option<Serial>,
+}
+
+impl Spawn {
+    pub(crate) const fn new(
+        state: Arc<ProcessState>,
+        begin: interface::SpawnOptions,
+        start: Start,
+    ) -> Self {
+        Self { state, begin, start, supervisor: None }
+    }
 }
 
 /// What to do once the core knows the process.
@@ -110,10 +115,8 @@ pub(crate) enum Start {
     Task(Task, oneshot::Sender<Result<(), NodeError>>),
     /// Return the handle to the caller.
     Hand(Box<Process>, oneshot::Sender<Result<Process, NodeError>>),
-    /// Run `code` for another node. With `held`, run it only when that node permits it. `held`
-    /// contains whether the process then traps exits, and the number of its monitor on the process
-    /// that spawned it.
-    For { reply_to: ReplyTo, code: Code, process: Box<Process>, held: Option<(bool, u64)> },
+    /// Run this task for another node, when that node permits it.
+    For(Task, RemoteSpawn),
 }
 
 impl fmt::Debug for Start {
@@ -122,7 +125,7 @@ impl fmt::Debug for Start {
             Self::Nothing => "Nothing",
             Self::Task(..) => "Task",
             Self::Hand(..) => "Hand",
-            Self::For { .. } => "For",
+            Self::For(..) => "For",
         })
     }
 }
@@ -241,11 +244,4 @@ fn poll_caught<T>(
         Ok(polled) => polled.map(Ok),
         Err(panic) => Poll::Ready(Err(panic_text(&*panic))),
     }
-}
-
-/// The text of a panic.
-pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-    text.unwrap_or_else(|| "no message".to_owned())
 }

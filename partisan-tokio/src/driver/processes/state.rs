@@ -27,8 +27,6 @@ pub(crate) struct ProcessState {
     is_actor: AtomicBool,
     /// The node stops and has asked this actor, which does not trap exits, to end.
     must_end: AtomicBool,
-    /// The number of the supervisor that has spawned the process, or that of the node.
-    supervisor: AtomicU64,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -72,7 +70,6 @@ impl ProcessState {
             is_gone: AtomicBool::new(false),
             is_actor: AtomicBool::new(false),
             must_end: AtomicBool::new(false),
-            supervisor: AtomicU64::new(Serial::NODE.0),
             expected: Mutex::new(Ok(HashMap::default())),
         }
     }
@@ -90,14 +87,6 @@ impl ProcessState {
     #[inline]
     pub(crate) fn must_end(&self) -> bool {
         self.must_end.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_supervisor(&self, supervisor: Serial) {
-        self.supervisor.store(supervisor.0, Ordering::Relaxed);
-    }
-
-    pub(crate) fn supervisor(&self) -> Option<Serial> {
-        Some(Serial(self.supervisor.load(Ordering::Relaxed))).filter(|one| *one != Serial::NODE)
     }
 
     /// A number that this process has not used before.

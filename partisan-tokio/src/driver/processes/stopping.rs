@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use partisan_proto::processes::host::{Role, Stop, StopStep, is_service};
+use partisan_proto::processes::host::{Stop, StopStep};
 use partisan_proto::{Command, Event, ExitReason, ProcessAct, Serial, Signal};
 
 use crate::driver::event_loop::{EventLoop, Reply};
@@ -21,23 +21,9 @@ impl EventLoop {
             return stopping.replies.push(reply);
         }
         self.shared.is_stopping.store(true, Ordering::Release);
-        let stop = Stop::new(self.shared.clock(), self.driver.config.process_grace);
+        let (now, grace) = (self.shared.clock(), self.driver.config.process_grace);
+        let stop = Stop::of_all(now, grace, &self.shared.mailboxes.directory.read());
         self.processes.stopping = Some(Stopping { stop, replies: vec![reply] });
-        let all: Vec<Serial> = self.processes.entries.keys().copied().collect();
-        all.into_iter().for_each(|process| self.add_to_stop(process));
-    }
-
-    /// Lets a process take part in the stop, if the node is stopping.
-    pub(crate) fn add_to_stop(&mut self, process: Serial) {
-        let (entries, stopping) = (&self.processes.entries, &mut self.processes.stopping);
-        let Some(stopping) = stopping.as_mut().filter(|_| process != Serial::NODE) else { return };
-        let Some(entry) = entries.get(&process) else { return };
-        let role = match entry.state.supervisor() {
-            _ if entry.registered().any(is_service) => Role::Service,
-            Some(supervisor) if entries.contains_key(&supervisor) => Role::ChildOf(supervisor),
-            _ => Role::Free,
-        };
-        stopping.stop.add(process, role);
     }
 
     /// Performs the steps of the stop that are due.
@@ -65,14 +51,13 @@ impl EventLoop {
     }
 
     fn ask_to_end(&mut self, process: Serial) {
-        let traps = self.core.process(process).is_some_and(|known| known.trap_exit);
-        let entry = self.processes.entries.get(&process);
-        // The signal only wakes an actor that does not trap exits.
-        if traps || entry.is_some_and(|entry| entry.state.end_if_actor()) {
-            let signal = Signal::Exit { from: self.shared.own.id, reason: ExitReason::Shutdown };
-            self.signal(process, signal);
-        } else {
-            self.end_process(process, ExitReason::Shutdown);
+        match (self.core.shutdown_signal(process), self.processes.state(process)) {
+            (Some(signal), _) => self.signal(process, signal),
+            // This signal only wakes the actor, which ends when its output has left.
+            (None, Some(state)) if state.end_if_actor() => {
+                state.signal(Signal::Exit { from: state.id, reason: ExitReason::Shutdown });
+            }
+            (None, _) => self.end_process(process, ExitReason::Shutdown),
         }
     }
 

@@ -17,7 +17,6 @@ use tokio::sync::Semaphore;
 use super::runners::{Job, Runners};
 use crate::api::process::{IntoExitReason, Process};
 use crate::driver::connections::Driver;
-use crate::driver::processes::reason_of;
 use crate::io::simulated::SimulatedNetwork;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
@@ -188,9 +187,12 @@ fn thrown(error: &impl Serialize) -> Failure {
     let bytes = write_whole(error);
     let reason = bytes.ok().and_then(|bytes| ReasonBytes::new(&bytes));
     let too_long = || format!("it returned an error of more than {MAX_REASON} bytes");
-    reason.map_or_else(|| Failure::Exited(reason_of(&too_long())), Failure::Thrown)
+    reason.map_or_else(|| Failure::Exited(ExitReason::from_text(&too_long())), Failure::Thrown)
 }
 
 fn not_serialized(error: postcard::Error) -> Failure {
-    Failure::Exited(reason_of(&format!("the result cannot be sent: {}", NotWritten(&error))))
+    Failure::Exited(ExitReason::from_text(&format!(
+        "the result cannot be sent: {}",
+        NotWritten(&error)
+    )))
 }

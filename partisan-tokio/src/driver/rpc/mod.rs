@@ -4,6 +4,6 @@ pub(crate) mod built_in;
 pub(crate) mod functions;
 pub(crate) mod runners;
 
-pub(crate) use built_in::{BROADCAST_TREE, TreePart};
-pub(crate) use built_in::{HeldProcess, SpawnRequest};
-pub(crate) use functions::{Code, Functions};
+pub(crate) use functions::Functions;
+#[cfg(feature = "http")]
+pub(crate) use partisan_proto::built_in::{BROADCAST_TREE, TreePart};

@@ -97,8 +97,9 @@ impl SimulatedNetwork {
     /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
     pub fn pause_receivers(&self, node: NodeId) {
         let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
-        let is_of_node =
-            |name: &ProcessName| name.as_str().starts_with("partisan.") || is_service(name);
+        let is_of_node = |name: &ProcessName| {
+            name.as_str().starts_with("partisan.") || is_service(name.as_str())
+        };
         let own = named.iter().filter(|(name, _)| !is_of_node(name));
         self.change_pauses(node, |pauses| {
             pauses.of_receivers += 1;

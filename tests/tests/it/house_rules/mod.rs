@@ -149,6 +149,8 @@ fn tests_never_sleep() {
 const HANDLERS_THAT_WAIT: &str = "partisan-proto/src/processes/behaviour/async_server/";
 /// The switch for planted bugs is local to a thread. It belongs to a feature that only tests enable.
 const PLANTED_BUGS: &str = "partisan-proto/src/types/planted.rs";
+/// Only the standard library catches panics. Without its feature, this file catches none.
+const PANICS: &str = "partisan-proto/src/processes/host/panics.rs";
 
 /// The rules for the code of the core outside tests.
 fn purity(source: &Source) -> Complaints {
@@ -166,7 +168,8 @@ fn purity(source: &Source) -> Complaints {
         (&["std::"], "the core is no_std: use core or alloc"),
         (&["async fn", "async move", ".await"], "the core is a state machine: take an event"),
     ];
-    let has_std = source.path.starts_with(HANDLERS_THAT_WAIT) || source.path == PLANTED_BUGS;
+    let has_std = source.path.starts_with(HANDLERS_THAT_WAIT)
+        || [PLANTED_BUGS, PANICS].contains(&&*source.path);
     let rules = &rules[..if has_std { 4 } else { rules.len() }];
     let code = 0..source.tests_at;
     let ban = |(words, advice): &(&[&str], &str)| ban(source, code.clone(), words, advice);

@@ -1,6 +1,6 @@
 //! A message is acknowledged only if a receiver takes it.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use super::causal::{causal, say};
 use super::*;
@@ -21,7 +21,7 @@ impl Receivers for Open {
 impl Open {
     fn at(net: &mut Net, index: usize) -> Arc<Self> {
         let open = Arc::new(Self::default());
-        net.nodes[index].as_mut().unwrap().set_receivers(open.clone());
+        net.receivers = Some((index, open.clone()));
         open
     }
 

@@ -1,0 +1,171 @@
+//! What a host offers to callers: its processes, functions by name, and programs to spawn.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::fmt;
+
+use bytes::Bytes;
+
+use super::ProcessHost;
+use super::life::Spawner;
+use super::mailboxes::{Entry, Key};
+use crate::interface::{Request, Servant};
+use crate::node::Node;
+use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
+use crate::processes::host::{Catch, NameRefused};
+use crate::processes::{Actor, Input};
+use crate::types::{Bounded, ExitReason, Failure, ProcessName, ReplyTo};
+
+/// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
+/// work belongs in a process, which can answer later.
+pub type Function = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure> + Send>;
+
+/// A program that nodes may spawn by name. It makes an actor from an argument, and fails with
+/// [`Failure::NotUnderstood`] if it cannot read that.
+pub type Spawnable = Arc<dyn Fn(&[u8]) -> Result<Box<dyn Actor>, Failure> + Send + Sync>;
+
+pub(super) struct Functions {
+    functions: BTreeMap<ProcessName, Function>,
+    spawnables: BTreeMap<ProcessName, Spawnable>,
+    tags: Tags,
+}
+
+impl ProcessHost {
+    /// Offers a function to all nodes. The caller of a function that panics gets
+    /// [`ExitReason::Panicked`].
+    ///
+    /// # Errors
+    /// If the name is reserved, or another function has it.
+    pub fn register_function(
+        &mut self,
+        name: ProcessName,
+        function: Function,
+    ) -> Result<(), NameRefused> {
+        offer(&mut self.functions.functions, name, function)
+    }
+
+    /// Removes a function. Returns whether there was one with this name.
+    pub fn unregister_function(&mut self, name: &str) -> bool {
+        self.functions.functions.remove(name).is_some()
+    }
+
+    /// Offers a program that all nodes may spawn here, with [`built_in::SPAWN`].
+    ///
+    /// # Errors
+    /// If the name is reserved, or another program has it.
+    pub fn register_spawnable(
+        &mut self,
+        name: ProcessName,
+        spawnable: Spawnable,
+    ) -> Result<(), NameRefused> {
+        offer(&mut self.functions.spawnables, name, spawnable)
+    }
+
+    /// Removes a program. Its processes run on. Returns whether there was one with this name.
+    pub fn unregister_spawnable(&mut self, name: &str) -> bool {
+        self.functions.spawnables.remove(name).is_some()
+    }
+
+    /// Changes what [`built_in::TAGS`] answers. At first these are the tags of the node's spec.
+    pub fn set_tags(&mut self, tags: Tags) {
+        self.functions.tags = tags;
+    }
+
+    /// Passes a request to the process or function that answers it. Returns it if it is for the driver.
+    pub(super) fn serve(&mut self, node: &Node, request: Request) -> Option<Request> {
+        let is_unclaimed = match &request.servant {
+            Servant::Process(process) => !self.processes.contains_key(process),
+            Servant::Function(name) => {
+                !name.is_reserved() && !self.functions.functions.contains_key(name)
+            }
+        };
+        if is_unclaimed && self.options.returns_unclaimed {
+            return Some(request);
+        }
+        let Request { reply_to, servant, payload } = request;
+        let result = match servant {
+            Servant::Process(process) => {
+                let request = Entry::Other(Input::Request { reply_to, payload });
+                if self.put_if_room(Key::Process(process), request) {
+                    return None;
+                }
+                Err(Failure::Overloaded)
+            }
+            Servant::Function(name) if name.is_reserved() => {
+                self.serve_built_in(node, reply_to, &name, &payload).transpose()?
+            }
+            Servant::Function(name) => match self.functions.functions.get_mut(&name) {
+                Some(function) => caught(self.options.catch, || function(payload.clone())),
+                None => Err(Failure::NoFunction),
+            },
+        };
+        self.tell_node(built_in::reply(reply_to, result));
+        None
+    }
+
+    /// Returns the answer, or `None` if it follows when the node has spawned a process.
+    fn serve_built_in(
+        &mut self,
+        node: &Node,
+        reply_to: ReplyTo,
+        name: &ProcessName,
+        payload: &[u8],
+    ) -> Result<Option<Bytes>, Failure> {
+        let waiting = |process| {
+            self.mailboxes.get(Key::Process(process)).map_or(0, |it| it.admission.load().messages)
+        };
+        match built_in::serve(node, name, payload, &self.functions.tags, waiting)? {
+            Served::Answer(answer) => Ok(Some(answer)),
+            Served::Spawn(request) => self.spawn_requested(reply_to, &request).map(|()| None),
+        }
+    }
+
+    fn spawn_requested(
+        &mut self,
+        reply_to: ReplyTo,
+        request: &SpawnRequest,
+    ) -> Result<(), Failure> {
+        let spawnable = self.functions.spawnables.get(&request.spawnable);
+        let spawnable = spawnable.ok_or(Failure::NoFunction)?;
+        let actor = caught(self.options.catch, || spawnable(&request.argument))?;
+        let spawner = Spawner::Peer(RemoteSpawn::new(reply_to, request), request.limit());
+        self.spawn_for(spawner, actor, request.options());
+        Ok(())
+    }
+}
+
+impl Functions {
+    pub(super) fn new(node: &Node) -> Self {
+        let tags = Bounded::from_first(node.spec().tags().iter().cloned());
+        Self { functions: BTreeMap::new(), spawnables: BTreeMap::new(), tags }
+    }
+}
+
+impl fmt::Debug for Functions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.functions.keys()).entries(self.spawnables.keys()).finish()
+    }
+}
+
+fn offer<T>(
+    offers: &mut BTreeMap<ProcessName, T>,
+    name: ProcessName,
+    offer: T,
+) -> Result<(), NameRefused> {
+    if name.is_reserved() {
+        return Err(NameRefused::Reserved);
+    }
+    if offers.contains_key(&name) {
+        return Err(NameRefused::InUse);
+    }
+    offers.insert(name, offer);
+    Ok(())
+}
+
+/// Runs code of the application, and turns its panic into a failure.
+fn caught<T>(catch: Catch, mut code: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let mut result = Err(Failure::NoFunction);
+    catch(&mut || result = code()).map_err(|text| Failure::Exited(ExitReason::panicked(&text)))?;
+    result
+}

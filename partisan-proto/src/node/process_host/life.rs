@@ -1,0 +1,209 @@
+//! How the processes of a host start and end.
+
+use alloc::boxed::Box;
+
+use super::effects::Awaited;
+use super::mailboxes::{Entry, Key};
+use super::{HostEvent, Process, ProcessHost, State, next_serial};
+use crate::interface::{Command, ProcessAct, Signal, SpawnOptions};
+use crate::node::Node;
+use crate::node::built_in::{Release, RemoteSpawn, act};
+use crate::processes::behaviour::{Report, Severity};
+use crate::processes::host::{Runner, Stop, StopStep};
+use crate::processes::mailbox::Load;
+use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
+
+/// The party that has asked for a process, and learns the result.
+#[derive(Debug)]
+pub(super) enum Spawner {
+    Application,
+    /// The application, which acts for the process itself.
+    Attaching,
+    Parent(Serial, SpawnOptions),
+    Peer(RemoteSpawn, Option<Load>),
+}
+
+/// Stands in for the actor of an attached process.
+#[derive(Debug)]
+struct NoActor;
+
+impl Actor for NoActor {
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+}
+
+impl ProcessHost {
+    /// Spawns a process that runs an actor. If the node refuses it, [`HostEvent::NotSpawned`] comes
+    /// before [`ProcessHost::poll`] returns `None`.
+    pub fn spawn(&mut self, actor: Box<dyn Actor>, options: SpawnOptions) -> ProcessId {
+        self.spawn_for(Spawner::Application, actor, options)
+    }
+
+    /// As [`ProcessHost::spawn`], for a process without an actor. The application takes its inputs with
+    /// [`ProcessHost::receive`], and acts for it with [`ProcessHost::act`].
+    pub fn attach(&mut self, options: SpawnOptions) -> ProcessId {
+        self.spawn_for(Spawner::Attaching, Box::new(NoActor), options)
+    }
+
+    /// Ends a process at once, whether or not it traps exits. Its output that waits is lost and
+    /// reported.
+    pub fn end(&mut self, process: Serial, reason: ExitReason) {
+        if self.processes.contains_key(&process) {
+            self.tell_node(act(process, ProcessAct::Ended(reason.clone())));
+            self.remove(process, reason);
+        }
+    }
+
+    /// Begins the orderly [`Stop`] of all processes, which have `grace` to end.
+    /// [`HostEvent::Stopped`] tells of its end. No process is spawned from now on.
+    pub fn stop(&mut self, now: Instant, grace: Duration) {
+        if !core::mem::replace(&mut self.is_stopping, true) {
+            self.stop = Some(Stop::of_all(now, grace, &self.mailboxes.directory));
+        }
+    }
+
+    pub(super) fn spawn_for(
+        &mut self,
+        spawner: Spawner,
+        actor: Box<dyn Actor>,
+        options: SpawnOptions,
+    ) -> ProcessId {
+        let serial = next_serial(&mut self.last_serial);
+        self.add(serial, spawner, actor, options);
+        self.id(serial)
+    }
+
+    /// Adds a process, and asks the node to accept it.
+    pub(super) fn add(
+        &mut self,
+        process: Serial,
+        spawner: Spawner,
+        actor: Box<dyn Actor>,
+        options: SpawnOptions,
+    ) {
+        if self.is_stopping {
+            return self.refuse(process, spawner, CommandError::Stopping);
+        }
+        let (mut state, mut supervisor, mut limit) = (State::Spawning, None, None);
+        match &spawner {
+            Spawner::Application => {}
+            Spawner::Attaching => state = State::Attached,
+            Spawner::Parent(parent, _) => {
+                supervisor = self.processes.get(parent).and_then(|one| one.runner.supervisor());
+            }
+            Spawner::Peer(_, own) => limit = *own,
+        }
+        let (id, name) = (self.id(process), options.name.as_ref());
+        let limit = limit.unwrap_or(self.options.mailbox);
+        if let Err(refused) = self.mailboxes.add_process(id, limit, name, supervisor)
+            && let Some(name) = name
+        {
+            return self.refuse(process, spawner, refused.error(name.clone()));
+        }
+        let runner = Runner::new(actor, id, name);
+        self.processes.insert(process, Process { runner, state, is_ready: false, deadline: None });
+        self.command(Command::Spawn { process, options }, Awaited::Spawn(process, spawner));
+    }
+
+    /// Handles the node's reply to the spawn of a process.
+    pub(super) fn on_spawned(
+        &mut self,
+        process: Serial,
+        spawner: Spawner,
+        result: Result<(), CommandError>,
+    ) {
+        if let Err(error) = result {
+            self.forget(process);
+            return self.refuse(process, spawner, error);
+        }
+        let state = match spawner {
+            Spawner::Attaching => State::Attached,
+            Spawner::Application | Spawner::Parent(..) => State::Starting,
+            Spawner::Peer(spawn, _) => {
+                self.events.extend(spawn.on_spawned(self.id(process)).map(HostEvent::Node));
+                if spawn.is_held() { State::Held(Box::new(spawn)) } else { State::Starting }
+            }
+        };
+        self.set_state(process, state);
+    }
+
+    fn refuse(&mut self, process: Serial, spawner: Spawner, error: CommandError) {
+        let process = self.id(process);
+        match spawner {
+            Spawner::Application | Spawner::Attaching => {
+                self.events.push_back(HostEvent::NotSpawned { process, error });
+            }
+            Spawner::Parent(parent, options) => {
+                options.refused(process, error).for_each(|signal| self.signal(parent, signal));
+            }
+            Spawner::Peer(spawn, _) => self.tell_node(spawn.on_refused(&error)),
+        }
+    }
+
+    fn set_state(&mut self, process: Serial, state: State) {
+        self.processes.entry(process).and_modify(|entry| entry.state = state);
+        self.schedule(process);
+    }
+
+    pub(super) fn signal(&mut self, process: Serial, signal: Signal) {
+        let Some(Process { state: State::Held(spawn), .. }) = self.processes.get(&process) else {
+            return self.put(Key::Process(process), Entry::Other(Input::Signal(signal)));
+        };
+        match spawn.on_signal(process, &signal) {
+            Some(Release::Start(events)) => {
+                self.events.extend(events.map(HostEvent::Node));
+                self.set_state(process, State::Starting);
+            }
+            Some(Release::End(reason)) => self.end(process, reason),
+            None => {}
+        }
+    }
+
+    /// Removes a process that has ended, and tells the driver.
+    pub(super) fn remove(&mut self, process: Serial, reason: ExitReason) {
+        let Some(entry) = self.forget(process) else { return };
+        if let Some(report) = entry.runner.output().lost() {
+            self.report(process, Box::new(report));
+        }
+        self.events.push_back(HostEvent::Ended { process: self.id(process), reason });
+    }
+
+    fn forget(&mut self, process: Serial) -> Option<Process> {
+        let entry = self.processes.remove(&process)?;
+        self.mailboxes.remove_process(process);
+        if let Some(at) = entry.deadline {
+            self.deadlines.remove(&(at, process));
+        }
+        if let Some(stop) = &mut self.stop {
+            stop.on_ended(process);
+        }
+        Some(entry)
+    }
+
+    pub(super) fn report(&mut self, process: Serial, report: Box<Report>) {
+        match report.severity() {
+            Severity::Progress => {}
+            Severity::Warning => self.counters.warnings += 1,
+            Severity::Error => self.counters.errors += 1,
+        }
+        self.events.push_back(HostEvent::Report { process: self.id(process), report });
+    }
+
+    /// Performs the next step of the stop. Returns `false` if none is due.
+    pub(super) fn continue_stop(&mut self, now: Instant, node: &Node) -> bool {
+        let step = self.stop.as_mut().and_then(|stop| stop.poll(now, node.has_unsent_calls()));
+        match step {
+            None => return false,
+            Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
+                Some(signal) => self.signal(process, signal),
+                None => self.effects.push_back((process, Effect::End(ExitReason::Shutdown))),
+            },
+            Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
+            Some(StopStep::Goodbye) => {
+                self.stop = None;
+                self.events.push_back(HostEvent::Stopped);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,364 @@
+//! The mailboxes of a host: of its processes, and of the application. [`Admission`] decides what each
+//! accepts.
+
+use alloc::collections::{BTreeMap, VecDeque};
+
+use super::{Head, HostEvent, HostOptions, ProcessHost};
+use crate::interface::{Delivery, Receivers};
+use crate::node::Node;
+use crate::processes::Input;
+use crate::processes::host::{Directory, NameRefused, Queued};
+use crate::processes::mailbox::{Admission, Arrival, FlowControl, INBOX_GRACE, Load, Sender};
+use crate::types::{Instant, ProcessId, ProcessName, Serial};
+use crate::wire::Destination;
+
+#[derive(Debug)]
+pub(super) struct Mailboxes {
+    pub(super) directory: Directory<Key>,
+    all: BTreeMap<Key, Mailbox>,
+    last_named: u64,
+    pub(super) flow: FlowControl,
+    /// The effects to try again.
+    pub(super) woken: VecDeque<Head>,
+    /// Until then senders wait for an inbox that the application has not opened.
+    pub(super) grace_until: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Inbox,
+    Named(u64),
+    Process(Serial),
+}
+
+#[derive(Debug)]
+pub(super) struct Mailbox {
+    destination: Destination,
+    pub(super) admission: Admission,
+    pub(super) entries: VecDeque<Entry>,
+    /// The messages of this node's processes that wait for room, the longest first.
+    senders: VecDeque<Head>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Entry {
+    Message(Delivery),
+    /// A request or a signal.
+    Other(Input),
+}
+
+/// Says which messages the node may acknowledge.
+#[derive(Debug)]
+struct Present<'a> {
+    directory: &'a Directory<Key>,
+    has_inbox: bool,
+    has_all_names: bool,
+}
+
+impl ProcessHost {
+    /// Opens the inbox, or a mailbox with a name. It is full at `limit`; an inbox that exists keeps its
+    /// messages and its limit.
+    ///
+    /// # Errors
+    /// If the name is not free, or the destination is a process.
+    pub fn open(&mut self, destination: &Destination, limit: Load) -> Result<(), NameRefused> {
+        let mailboxes = &mut self.mailboxes;
+        let key = match destination {
+            Destination::Inbox => {
+                mailboxes.grace_until = None;
+                Key::Inbox
+            }
+            Destination::Process(at) => return Err(NameRefused::OfProcess(at.serial)),
+            Destination::Name(_) => {
+                mailboxes.last_named += 1;
+                let (name, key) = (destination.as_name(), Key::Named(mailboxes.last_named));
+                mailboxes.directory.open(name.ok_or(NameRefused::Reserved)?, key)?;
+                key
+            }
+        };
+        let new = || Mailbox::new(destination.clone(), Admission::new(limit));
+        mailboxes.all.entry(key).or_insert_with(new).admission.open();
+        Ok(())
+    }
+
+    /// Takes the next message from the inbox, or from a mailbox of [`ProcessHost::open`].
+    pub fn recv(&mut self, destination: &Destination) -> Option<Delivery> {
+        match self.mailboxes.take(self.mailboxes.find_open(destination)?, 0)? {
+            Entry::Message(delivery) => Some(delivery),
+            Entry::Other(_) => None,
+        }
+    }
+
+    /// Removes the inbox, or a mailbox of [`ProcessHost::open`], with the messages in it. Its senders go
+    /// on.
+    pub fn close(&mut self, destination: &Destination) {
+        if let Some(key) = self.mailboxes.find_open(destination) {
+            destination.as_name().and_then(|name| self.mailboxes.directory.close(name));
+            self.mailboxes.remove(key);
+        }
+    }
+
+    /// The destinations of the inbox and of the mailboxes of [`ProcessHost::open`].
+    pub fn opened(&self) -> impl Iterator<Item = &Destination> {
+        let of_application = self.mailboxes.all.range(..Key::Process(Serial(0)));
+        of_application.map(|(_, mailbox)| &mailbox.destination)
+    }
+
+    /// What waits in the mailbox of a destination. `None` if it has no mailbox.
+    #[must_use]
+    pub fn waiting(&self, destination: &Destination) -> Option<Load> {
+        Some(self.mailboxes.get(self.mailboxes.find(destination)?)?.admission.load())
+    }
+
+    /// The process that receives the messages for a destination.
+    #[must_use]
+    pub fn process_at(&self, destination: &Destination) -> Option<Serial> {
+        match self.mailboxes.find(destination)? {
+            Key::Process(process) => Some(process),
+            Key::Inbox | Key::Named(_) => None,
+        }
+    }
+
+    /// The admission to the mailbox of a destination. A driver that can stop reading a connection asks
+    /// it before it gives a frame to the node: see [`mailbox`](crate::processes::mailbox).
+    pub fn admission(
+        &mut self,
+        destination: &Destination,
+    ) -> Option<(&mut Admission, &mut FlowControl)> {
+        let key = self.mailboxes.find(destination)?;
+        Some((&mut self.mailboxes.all.get_mut(&key)?.admission, &mut self.mailboxes.flow))
+    }
+
+    /// The flow control of the node, for the driver's own subscriptions to broadcasts.
+    pub const fn flow(&mut self) -> &mut FlowControl {
+        &mut self.mailboxes.flow
+    }
+
+    /// Puts a message into its mailbox, even a full one: the node may have acknowledged it. Returns it
+    /// if it is for the driver.
+    pub(super) fn deliver(&mut self, node: &Node, delivery: Delivery) -> Option<Delivery> {
+        let Delivery { from, destination, .. } = &delivery;
+        let Some(key) = self.mailboxes.find(destination) else {
+            let is_unclaimed = !matches!(destination, Destination::Process(_));
+            let is_returned = is_unclaimed && self.options.returns_unclaimed;
+            self.counters.undeliverable +=
+                u64::from(!is_returned || *destination != Destination::Inbox);
+            return is_returned.then_some(delivery);
+        };
+        let Mailboxes { all, flow, .. } = &mut self.mailboxes;
+        let admission = &mut all.get_mut(&key)?.admission;
+        if matches!(key, Key::Process(_)) {
+            self.counters.delivered += 1;
+            self.counters.overflowed += u64::from(!admission.has_room());
+        }
+        if !admission.admits_local() && *from != self.me.node {
+            admission.admits(
+                Arrival::Indirect(destination),
+                Sender::of(node.routes(), *from),
+                flow,
+            );
+        }
+        self.put(key, Entry::Message(delivery));
+        None
+    }
+
+    /// Gives a broadcast to a process that has subscribed, unless its mailbox is full.
+    pub(super) fn deliver_broadcast(&mut self, delivery: Delivery) {
+        let Some(key) = self.mailboxes.find(&delivery.destination) else { return };
+        if self.put_if_room(key, Entry::Message(delivery)) {
+            self.counters.delivered += 1;
+        }
+    }
+
+    /// Returns `false` if the mailbox is full.
+    pub(super) fn put_if_room(&mut self, key: Key, entry: Entry) -> bool {
+        let has_room = self.mailboxes.get(key).is_none_or(|mailbox| mailbox.admission.has_room());
+        match has_room {
+            true => self.put(key, entry),
+            false => self.counters.overflowed += 1,
+        }
+        has_room
+    }
+
+    /// Adds an entry to a mailbox, and tells the driver if its receiver has something to do now.
+    pub(super) fn put(&mut self, key: Key, entry: Entry) {
+        let Mailboxes { all, flow, .. } = &mut self.mailboxes;
+        let Some(mailbox) = all.get_mut(&key) else { return };
+        if entry.bytes().is_some_and(|bytes| !mailbox.admission.add(bytes, flow)) {
+            self.counters.unopened += 1;
+            return;
+        }
+        mailbox.entries.push_back(entry);
+        match key {
+            Key::Process(process)
+                if self.processes.get(&process).is_some_and(|one| !one.is_attached()) =>
+            {
+                self.schedule(process);
+            }
+            _ if mailbox.entries.len() == 1 => {
+                self.events.push_back(HostEvent::Readable(mailbox.destination.clone()));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Mailboxes {
+    pub(super) fn new(now: Instant, me: ProcessId, options: &HostOptions) -> Self {
+        let has_inbox = !options.returns_unclaimed;
+        let inbox = || Mailbox::new(Destination::Inbox, Admission::inbox(options.mailbox));
+        Self {
+            directory: Directory::new(me.birth),
+            all: has_inbox.then(|| (Key::Inbox, inbox())).into_iter().collect(),
+            last_named: 0,
+            flow: FlowControl::new(options.overflow_bytes),
+            woken: VecDeque::new(),
+            grace_until: has_inbox.then(|| now + INBOX_GRACE),
+        }
+    }
+
+    pub(super) fn add_process(
+        &mut self,
+        process: ProcessId,
+        limit: Load,
+        name: Option<&ProcessName>,
+        supervisor: Option<Serial>,
+    ) -> Result<(), NameRefused> {
+        let key = Key::Process(process.serial);
+        self.directory.add(process.serial, key, name, supervisor)?;
+        self.all.insert(key, Mailbox::new(Destination::of(&process.into()), Admission::new(limit)));
+        Ok(())
+    }
+
+    pub(super) fn remove_process(&mut self, process: Serial) {
+        self.directory.remove(process);
+        self.remove(Key::Process(process));
+    }
+
+    fn remove(&mut self, key: Key) {
+        if let Some(mut mailbox) = self.all.remove(&key) {
+            mailbox.admission.close(&mut self.flow);
+            self.woken.append(&mut mailbox.senders);
+        }
+    }
+
+    pub(super) fn update_name(&mut self, node: &Node, name: &ProcessName) {
+        self.directory.update(name, node.whereis(name).map(|process| process.serial));
+    }
+
+    pub(super) fn find(&self, destination: &Destination) -> Option<Key> {
+        match destination {
+            Destination::Inbox => self.all.contains_key(&Key::Inbox).then_some(Key::Inbox),
+            _ => self.directory.find(destination).copied(),
+        }
+    }
+
+    /// As [`Mailboxes::find`], for a mailbox of the application.
+    fn find_open(&self, destination: &Destination) -> Option<Key> {
+        self.find(destination).filter(|key| !matches!(key, Key::Process(_)))
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<&Mailbox> {
+        self.all.get(&key)
+    }
+
+    /// Removes an entry from a mailbox. If that makes room, the sender that has waited longest goes on.
+    pub(super) fn take(&mut self, key: Key, position: usize) -> Option<Entry> {
+        let mailbox = self.all.get_mut(&key)?;
+        let entry = mailbox.entries.remove(position)?;
+        if let Some(bytes) = entry.bytes() {
+            mailbox.admission.remove(bytes, &mut self.flow);
+        }
+        // The sender may have ended. So the last message wakes all, and no one waits for an empty mailbox.
+        if mailbox.admission.load().messages == 0 {
+            self.woken.append(&mut mailbox.senders);
+        } else if mailbox.admission.has_room() {
+            self.woken.extend(mailbox.senders.pop_front());
+        }
+        Some(entry)
+    }
+
+    pub(super) fn wait_for_room(&mut self, key: Key, head: Head) {
+        let Some(Mailbox { senders, .. }) = self.all.get_mut(&key) else { return };
+        if senders.len() == senders.capacity() {
+            senders.retain(|(sender, _)| self.directory.contains(*sender));
+            // So that the next search for ended senders is far away.
+            senders.reserve(senders.len());
+        }
+        senders.push_back(head);
+    }
+
+    /// Removes the signals about a monitor, a call or a timer that a process has taken back.
+    pub(super) fn revoke(&mut self, process: Serial, number: u64) {
+        let is_kept = |entry: &Entry| !matches!(entry, Entry::Other(it) if it.is_about(number));
+        self.all.entry(Key::Process(process)).and_modify(|one| one.entries.retain(is_kept));
+    }
+
+    /// The receivers for one event of the node. The inbox keeps its promise until
+    /// [`Mailboxes::on_actions_performed`].
+    pub(super) fn receivers(&mut self, options: &HostOptions) -> impl Receivers + use<'_> {
+        let has_all_names = options.returns_unclaimed;
+        let inbox = self.all.get_mut(&Key::Inbox);
+        let has_inbox = inbox.map_or(has_all_names, |inbox| inbox.admission.promise());
+        Present { directory: &self.directory, has_inbox, has_all_names }
+    }
+
+    pub(super) fn on_actions_performed(&mut self, now: Instant) {
+        let is_grace_over = self.grace_until.take_if(|until| *until <= now).is_some();
+        let Some(inbox) = self.all.get_mut(&Key::Inbox) else { return };
+        inbox.admission.on_promises_kept(&mut self.flow);
+        if is_grace_over {
+            inbox.admission.abandon(&mut self.flow);
+            self.woken.append(&mut inbox.senders);
+        }
+    }
+}
+
+impl Mailbox {
+    const fn new(destination: Destination, admission: Admission) -> Self {
+        Self { destination, admission, entries: VecDeque::new(), senders: VecDeque::new() }
+    }
+}
+
+impl Entry {
+    /// The length of the payload. `None` for a signal, which does not count.
+    fn bytes(&self) -> Option<usize> {
+        match self {
+            Self::Message(Delivery { payload, .. })
+            | Self::Other(Input::Message { payload, .. } | Input::Request { payload, .. }) => {
+                Some(payload.len())
+            }
+            Self::Other(Input::Signal(_)) => None,
+        }
+    }
+}
+
+impl From<Entry> for Input {
+    fn from(entry: Entry) -> Self {
+        match entry {
+            Entry::Message(Delivery { from, channel, payload, .. }) => {
+                Self::Message { from, channel, payload }
+            }
+            Entry::Other(input) => input,
+        }
+    }
+}
+
+impl<'a> From<&'a Entry> for Queued<'a> {
+    fn from(entry: &'a Entry) -> Self {
+        match entry {
+            Entry::Message(delivery) => Self::Work(delivery.from),
+            Entry::Other(input) => input.into(),
+        }
+    }
+}
+
+impl Receivers for Present<'_> {
+    fn accepts(&self, destination: &Destination) -> bool {
+        match destination {
+            Destination::Inbox => self.has_inbox,
+            Destination::Name(_) if self.has_all_names => true,
+            _ => self.directory.find(destination).is_some(),
+        }
+    }
+}

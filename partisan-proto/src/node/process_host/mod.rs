@@ -1,0 +1,424 @@
+//! All processes, mailboxes and functions of one node, for a driver with one thread.
+//!
+//! A [`ProcessHost`] stands between a [`Node`] and its driver. The driver decides only when a process
+//! takes its next step:
+//!
+//! ```
+//! use partisan_proto::process_host::{HostEvent, ProcessHost};
+//! use partisan_proto::{Action, Event, Instant, Node, Outbox};
+//!
+//! /// Handles an event and all that follows from it. Returns the actions for the network.
+//! fn pump(now: Instant, node: &mut Node, host: &mut ProcessHost, event: Event) -> Vec<Action> {
+//!     let (mut out, mut rest) = (Outbox::default(), Vec::new());
+//!     let mut next = Some(HostEvent::Node(event));
+//!     while let Some(event) = next {
+//!         match event {
+//!             HostEvent::Node(event) => {
+//!                 host.handle(node, now, event, &mut out);
+//!                 let actions = out.actions.drain(..);
+//!                 rest.extend(actions.filter_map(|action| host.on_action(node, action)));
+//!             }
+//!             // A fair driver queues the process, and reads its sockets in between.
+//!             HostEvent::Ready(process) => host.run(now, process),
+//!             other => println!("{other:?}"),
+//!         }
+//!         next = host.poll(now, node);
+//!     }
+//!     rest
+//! }
+//! ```
+//!
+//! **The host does not own its node.** Each effect of a process reaches the node as an ordinary event, one
+//! at a time, so a simulator can record and check it. The price is the rule of [`ProcessHost::poll`].
+//!
+//! The host never calls [`Actor::resume`]: an actor must wait only for what it has asked its context for.
+
+mod effects;
+mod functions;
+mod life;
+mod mailboxes;
+#[cfg(test)]
+mod tests;
+
+pub use functions::{Function, Spawnable};
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use self::effects::Awaited;
+use self::functions::Functions;
+use self::mailboxes::{Key, Mailboxes};
+use super::Node;
+use super::built_in::RemoteSpawn;
+use crate::interface::{Action, Event, Outbox};
+use crate::processes::behaviour::Report;
+use crate::processes::host::{Catch, Place, Runner, Step, Stop, catch_panic};
+use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
+use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket};
+use crate::wire::Destination;
+
+/// The ticket of the host's own commands. The driver must not use it.
+pub const HOST_TICKET: Ticket = Ticket(u64::MAX);
+
+/// The processes of one incarnation of a node, with their mailboxes, and the functions that the node
+/// offers. The [module](self) shows how to drive it.
+#[derive(Debug)]
+pub struct ProcessHost {
+    /// The process of the node itself.
+    me: ProcessId,
+    options: HostOptions,
+    /// The time of the last event.
+    now: Instant,
+    last_serial: u64,
+    processes: BTreeMap<Serial, Process>,
+    mailboxes: Mailboxes,
+    functions: Functions,
+    counters: HostCounters,
+    events: VecDeque<HostEvent>,
+    /// The effects of steps that are not performed yet.
+    effects: VecDeque<(Serial, Effect)>,
+    /// An empty list for the effects of the next step.
+    spare: Vec<Effect>,
+    /// What each command in `events` is for. The node replies in the same order.
+    awaited: VecDeque<Awaited>,
+    /// The processes for which [`HostEvent::Ready`] is due.
+    ready: VecDeque<Serial>,
+    /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
+    blocked: Vec<Head>,
+    retry_at: Option<Instant>,
+    routes_version: u64,
+    without_signal_room: BTreeSet<NodeId>,
+    /// When the first call times out that waits in the output of a process.
+    deadlines: BTreeSet<(Instant, Serial)>,
+    is_stopping: bool,
+    stop: Option<Stop>,
+}
+
+/// The first effect of a line in the output of a process.
+type Head = (Serial, Place);
+
+#[derive(Debug)]
+struct Process {
+    runner: Runner,
+    state: State,
+    /// Whether the driver has yet to run the process for the last [`HostEvent::Ready`].
+    is_ready: bool,
+    /// Its entry in `deadlines`.
+    deadline: Option<Instant>,
+}
+
+#[derive(Debug)]
+enum State {
+    /// The node has not accepted the actor yet.
+    Spawning,
+    /// Another node has spawned it and has not released it yet.
+    Held(Box<RemoteSpawn>),
+    /// Its first step is due.
+    Starting,
+    Running,
+    /// The application takes its inputs and acts for it.
+    Attached,
+}
+
+/// The settings of a [`ProcessHost`].
+#[derive(Clone, Copy, Debug)]
+pub struct HostOptions {
+    /// The limit of the inbox, and of the mailbox of each process.
+    pub mailbox: Load,
+    /// How many bytes all mailboxes together accept beyond their limits, while their senders learn that
+    /// they must wait.
+    pub overflow_bytes: usize,
+    /// Runs the code of actors and functions.
+    pub catch: Catch,
+    /// If true, [`ProcessHost::on_action`] returns the messages for names without a mailbox and the
+    /// requests for unknown functions, and the inbox exists only while it is open.
+    pub returns_unclaimed: bool,
+}
+
+impl Default for HostOptions {
+    fn default() -> Self {
+        Self {
+            mailbox: Load::MAILBOX,
+            overflow_bytes: OVERFLOW_BYTES,
+            catch: catch_panic,
+            returns_unclaimed: false,
+        }
+    }
+}
+
+/// What a [`ProcessHost`] asks of its driver or tells it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum HostEvent {
+    /// Give this event to [`ProcessHost::handle`], and its actions to [`ProcessHost::on_action`].
+    Node(Event),
+    /// Call [`ProcessHost::run`] for this process, now or later.
+    Ready(Serial),
+    /// An empty mailbox of the application or of an attached process has got an entry.
+    Readable(Destination),
+    /// A process has something to say to the operators.
+    Report {
+        /// The process.
+        process: ProcessId,
+        /// What it reports.
+        report: Box<Report>,
+    },
+    /// The node has refused a process of [`ProcessHost::spawn`] or [`ProcessHost::attach`].
+    NotSpawned {
+        /// The identifier that the process would have had.
+        process: ProcessId,
+        /// The reason.
+        error: CommandError,
+    },
+    /// A process has ended.
+    Ended {
+        /// The process.
+        process: ProcessId,
+        /// The reason.
+        reason: ExitReason,
+    },
+    /// All processes have ended after [`ProcessHost::stop`]. Give the node
+    /// [`Command::Stop`](crate::Command::Stop).
+    Stopped,
+}
+
+/// What happened in a [`ProcessHost`] since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HostCounters {
+    /// Messages that reached the mailbox of a process.
+    pub delivered: u64,
+    /// Messages for a process that has ended or belongs to another incarnation, or for a name without a
+    /// mailbox.
+    pub undeliverable: u64,
+    /// Messages, broadcasts and requests that found the mailbox of a process full. The message is
+    /// accepted, the broadcast is lost, and the request fails.
+    pub overflowed: u64,
+    /// Messages that were dropped because the inbox was full and was never opened.
+    pub unopened: u64,
+    /// Warnings that processes reported.
+    pub warnings: u64,
+    /// Errors that processes reported.
+    pub errors: u64,
+}
+
+impl ProcessHost {
+    /// A host without processes. It serves this node until the node ends.
+    #[must_use]
+    pub fn new(now: Instant, node: &Node, options: HostOptions) -> Self {
+        let me = node.own_process();
+        Self {
+            me,
+            options,
+            now,
+            last_serial: Serial::NODE.0,
+            processes: BTreeMap::new(),
+            mailboxes: Mailboxes::new(now, me, &options),
+            functions: Functions::new(node),
+            counters: HostCounters::default(),
+            events: VecDeque::new(),
+            effects: VecDeque::new(),
+            spare: Vec::new(),
+            awaited: VecDeque::new(),
+            ready: VecDeque::new(),
+            blocked: Vec::new(),
+            retry_at: None,
+            routes_version: node.routes().version(),
+            without_signal_room: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            is_stopping: false,
+            stop: None,
+        }
+    }
+
+    /// Lets the node handle an event. The driver calls this in place of [`Node::handle`].
+    pub fn handle(&mut self, node: &mut Node, now: Instant, event: Event, out: &mut Outbox) {
+        self.now = now;
+        let has_drained = matches!(event, Event::Drained { .. });
+        let name = self.mailboxes.directory.changed_by(&event);
+        node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
+        if let Some(name) = name {
+            self.mailboxes.update_name(node, &name);
+        }
+        let version = node.routes().version();
+        if core::mem::replace(&mut self.routes_version, version) != version || has_drained {
+            self.retry_blocked();
+        }
+    }
+
+    /// Performs an action that concerns a process, a mailbox or a function. Returns all others, and
+    /// every [`Action::DeliverBroadcast`] after the processes have got it.
+    pub fn on_action(&mut self, node: &Node, action: Action) -> Option<Action> {
+        match action {
+            Action::Deliver(delivery) => return self.deliver(node, delivery).map(Action::Deliver),
+            Action::DeliverBroadcast(ref message) => {
+                node.broadcast_deliveries(message).for_each(|one| self.deliver_broadcast(one));
+                return Some(action);
+            }
+            Action::Serve(request) => return self.serve(node, request).map(Action::Serve),
+            Action::Signal { process, signal } if self.processes.contains_key(&process) => {
+                if let Some(alias) = self.mailboxes.directory.ended_by(process, &signal) {
+                    self.mailboxes.update_name(node, &alias);
+                }
+                self.signal(process, signal);
+            }
+            Action::End { process, reason } => self.remove(process, reason),
+            Action::Reply { ticket: HOST_TICKET, result } => {
+                self.on_reply(self.now, result.map(drop))
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Returns the next thing to do or to know. The driver calls this until it returns `None`: after
+    /// the actions of each event, after each call that changes the host, and at
+    /// [`ProcessHost::wake_at`]. It handles a [`HostEvent::Node`] completely before it calls again.
+    pub fn poll(&mut self, now: Instant, node: &Node) -> Option<HostEvent> {
+        self.mailboxes.on_actions_performed(now);
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Some(event);
+            }
+            if let Some(event) = self.mailboxes.flow.next_event() {
+                return Some(HostEvent::Node(event));
+            }
+            if !self.perform_next(now, node) && !self.continue_stop(now, node) {
+                // Last, since an effect may revoke the input that the process would take.
+                return self.ready.pop_front().map(HostEvent::Ready);
+            }
+        }
+    }
+
+    /// When [`ProcessHost::poll`] must be called at the latest.
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Instant> {
+        let deadline = self.deadlines.first().map(|(at, _)| *at);
+        let stop = self.stop.as_ref().map(Stop::wake_at);
+        [deadline, stop, self.retry_at, self.mailboxes.grace_until].into_iter().flatten().min()
+    }
+
+    /// Runs one step of an actor, for a [`HostEvent::Ready`]. That event comes again if the actor has
+    /// more to do.
+    pub fn run(&mut self, now: Instant, process: Serial) {
+        let position = self.next_position(process);
+        let Some(entry) = self.processes.get_mut(&process) else { return };
+        entry.is_ready = false;
+        let input = position.and_then(|at| self.mailboxes.take(Key::Process(process), at));
+        let step = Step {
+            now,
+            serials: &mut || next_serial(&mut self.last_serial),
+            effects: &mut self.spare,
+            catch: &self.options.catch,
+        };
+        match (&entry.state, input) {
+            (State::Starting, _) => {
+                entry.state = State::Running;
+                entry.runner.start(step);
+            }
+            (_, Some(input)) => entry.runner.handle(step, input.into()),
+            (_, None) => return,
+        }
+        self.after_step(now, process);
+    }
+
+    /// A copy of the input that [`ProcessHost::run`] would give to an actor now.
+    #[must_use]
+    pub fn peek(&self, process: Serial) -> Option<Input> {
+        let mailbox = self.mailboxes.get(Key::Process(process))?;
+        mailbox.entries.get(self.next_position(process)?).cloned().map(Input::from)
+    }
+
+    /// Takes the next input of an [attached](ProcessHost::attach) process.
+    pub fn receive(&mut self, process: Serial) -> Option<Input> {
+        let entry = self.processes.get_mut(&process).filter(|entry| entry.is_attached())?;
+        let input = self.mailboxes.take(Key::Process(process), 0)?.into();
+        entry.runner.output_mut().on_step(Some(&input));
+        Some(input)
+    }
+
+    /// Lets an [attached](ProcessHost::attach) process do what an actor can: send, call, reply,
+    /// monitor, set timers, end. Effects for a slow receiver wait in its
+    /// [`Output`](crate::processes::host::Output).
+    ///
+    /// # Errors
+    /// [`CommandError::QueueFull`] while too many effects wait: try again after the next event.
+    /// [`CommandError::NoSuchProcess`] if the process has ended or is not attached.
+    pub fn act<R>(
+        &mut self,
+        now: Instant,
+        process: Serial,
+        code: impl FnOnce(&mut ActorContext<'_>) -> R,
+    ) -> Result<R, CommandError> {
+        let entry = self.processes.get_mut(&process);
+        let entry = entry.filter(|one| one.is_attached() && !one.runner.output().is_ending());
+        let runner = &mut entry.ok_or(CommandError::NoSuchProcess(process))?.runner;
+        if runner.output().is_congested() {
+            return Err(CommandError::QueueFull(self.me.node));
+        }
+        let step = Step {
+            now,
+            serials: &mut || next_serial(&mut self.last_serial),
+            effects: &mut self.spare,
+            catch: &self.options.catch,
+        };
+        let result = runner.with_context(step, |_, cx| code(cx));
+        self.after_step(now, process);
+        Ok(result)
+    }
+
+    /// The actors that have run their first step, by number.
+    pub fn actors(&self) -> impl Iterator<Item = (ProcessId, &dyn Actor)> {
+        let running = self.processes.values().filter(|one| matches!(one.state, State::Running));
+        running.map(|one| (one.runner.me(), one.runner.actor() as &dyn Actor))
+    }
+
+    /// What happened since the start.
+    #[must_use]
+    pub const fn counters(&self) -> HostCounters {
+        self.counters
+    }
+
+    fn after_step(&mut self, now: Instant, process: Serial) {
+        self.effects.extend(self.spare.drain(..).map(|effect| (process, effect)));
+        self.poll_output(now, process);
+    }
+
+    /// The position of the input that a running actor takes next.
+    fn next_position(&self, process: Serial) -> Option<usize> {
+        let entry =
+            self.processes.get(&process).filter(|one| matches!(one.state, State::Running))?;
+        let mailbox = self.mailboxes.get(Key::Process(process))?;
+        entry.runner.next_position(mailbox.entries.iter().map(Into::into))
+    }
+
+    /// Asks the driver to run an actor, if it has something to do and the driver does not know yet.
+    fn schedule(&mut self, process: Serial) {
+        let Some(entry) = self.processes.get(&process).filter(|one| !one.is_ready) else { return };
+        if matches!(entry.state, State::Starting) || self.next_position(process).is_some() {
+            self.processes.entry(process).and_modify(|entry| entry.is_ready = true);
+            self.ready.push_back(process);
+        }
+    }
+
+    const fn id(&self, serial: Serial) -> ProcessId {
+        ProcessId { serial, ..self.me }
+    }
+
+    fn tell_node(&mut self, event: Event) {
+        self.events.push_back(HostEvent::Node(event));
+    }
+}
+
+impl Process {
+    const fn is_attached(&self) -> bool {
+        matches!(self.state, State::Attached)
+    }
+}
+
+const fn next_serial(last: &mut u64) -> Serial {
+    *last += 1;
+    Serial(*last)
+}

@@ -1,0 +1,261 @@
+//! Which mailbox a destination means.
+//!
+//! The node decides which process has which name. A driver that delivers messages must know that
+//! without the node, so it keeps this copy. The copy also has the names of the application's own
+//! mailboxes, which the node does not know: both kinds share one set of names.
+//!
+//! **An alias is a name** that the node makes up. So it goes wherever names go, on every driver and
+//! to nodes that know nothing of aliases.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::is_service;
+use super::stop::Role;
+use crate::interface::{Alias, Command, Event, Signal};
+use crate::types::{CommandError, Incarnation, ProcessName, Serial};
+use crate::wire::{Destination, ProcessAt};
+
+/// The processes and named mailboxes of one incarnation of a node. `M` is the driver's handle of a
+/// mailbox.
+///
+/// The driver claims a name here before it asks the node for it ([`Directory::add`],
+/// [`Directory::claim`]). After each event and signal that may have changed a name
+/// ([`Directory::changed_by`], [`Directory::ended_by`]), it copies the node's decision with
+/// [`Directory::update`].
+#[derive(Debug)]
+pub struct Directory<M> {
+    birth: Incarnation,
+    processes: BTreeMap<Serial, Listed<M>>,
+    /// Each name with its process, or with `None` for a mailbox of the application.
+    names: BTreeMap<Box<str>, (Option<Serial>, M)>,
+    names_by_process: BTreeSet<(Serial, Box<str>)>,
+}
+
+#[derive(Debug)]
+struct Listed<M> {
+    mailbox: M,
+    supervisor: Option<Serial>,
+}
+
+/// Why a name is not given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NameRefused {
+    /// The name begins with [`ProcessName::RESERVED`].
+    #[error("names that begin with `partisan.` are reserved; choose another one")]
+    Reserved,
+    /// This process has the name.
+    #[error("process {} has this name; choose another one", .0.0)]
+    OfProcess(Serial),
+    /// A mailbox, a function or a program of the application has the name.
+    #[error("the name is in use; choose another one")]
+    InUse,
+}
+
+impl NameRefused {
+    /// The error that a process gets for this name.
+    #[must_use]
+    pub const fn error(self, name: ProcessName) -> CommandError {
+        match self {
+            Self::Reserved => CommandError::ReservedName(name),
+            Self::OfProcess(holder) => CommandError::NameTaken { name, holder },
+            Self::InUse => CommandError::NameTaken { name, holder: Serial::NODE },
+        }
+    }
+}
+
+impl<M: Clone> Directory<M> {
+    /// An empty directory for a node that has started in this incarnation.
+    #[must_use]
+    pub const fn new(birth: Incarnation) -> Self {
+        Self {
+            birth,
+            processes: BTreeMap::new(),
+            names: BTreeMap::new(),
+            names_by_process: BTreeSet::new(),
+        }
+    }
+
+    /// Adds a process, with its first name and with the supervisor that ends it when the node stops.
+    ///
+    /// # Errors
+    /// If the name is not free. The process is not added then.
+    pub fn add(
+        &mut self,
+        process: Serial,
+        mailbox: M,
+        name: Option<&ProcessName>,
+        supervisor: Option<Serial>,
+    ) -> Result<(), NameRefused> {
+        name.map_or(Ok(()), |name| self.check(name.as_str()))?;
+        self.processes.insert(process, Listed { mailbox, supervisor });
+        name.inspect(|name| self.update(name, Some(process)));
+        Ok(())
+    }
+
+    /// Removes a process with its names and aliases, and returns its mailbox.
+    pub fn remove(&mut self, process: Serial) -> Option<M> {
+        let names: Vec<Box<str>> = self.names_of(process).map(Box::from).collect();
+        for name in names {
+            self.names.remove(&name);
+            self.names_by_process.remove(&(process, name));
+        }
+        self.processes.remove(&process).map(|listed| listed.mailbox)
+    }
+
+    /// Gives a process a name for which the driver is about to ask the node.
+    ///
+    /// # Errors
+    /// If the name is not free.
+    pub fn claim(&mut self, name: &ProcessName, process: Serial) -> Result<(), NameRefused> {
+        self.check(name.as_str())?;
+        self.update(name, Some(process));
+        Ok(())
+    }
+
+    /// Notes which process has a name or an alias according to [`Node::whereis`](crate::Node::whereis).
+    /// A mailbox of the application keeps its name.
+    pub fn update(&mut self, name: &ProcessName, holder: Option<Serial>) {
+        let name = name.as_str();
+        match self.names.get(name) {
+            Some((None, _)) => return,
+            Some((Some(former), _)) => {
+                self.names_by_process.remove(&(*former, name.into()));
+                self.names.remove(name);
+            }
+            None => {}
+        }
+        if let Some((process, listed)) = holder.and_then(|one| self.processes.get_key_value(&one)) {
+            self.names.insert(name.into(), (holder, listed.mailbox.clone()));
+            self.names_by_process.insert((*process, name.into()));
+        }
+    }
+
+    /// The name or alias that may change its process when the node handles this event.
+    #[must_use]
+    pub fn changed_by(&self, event: &Event) -> Option<ProcessName> {
+        match event {
+            Event::Command { command: Command::Register { name, .. }, .. }
+            | Event::Command { command: Command::Unregister(name), .. } => Some(name.clone()),
+            Event::Process { process, act } => {
+                let number = act.aliased()?;
+                let may_change = act.begins_alias() || self.has_aliases(*process);
+                may_change.then(|| Alias::name_of(self.birth, *process, number))
+            }
+            _ => None,
+        }
+    }
+
+    /// The alias that may have ended with the monitor of this signal.
+    #[must_use]
+    pub fn ended_by(&self, process: Serial, signal: &Signal) -> Option<ProcessName> {
+        let Signal::Down { number, .. } = signal else { return None };
+        self.has_aliases(process).then(|| Alias::name_of(self.birth, process, *number))
+    }
+
+    /// Adds a mailbox of the application.
+    ///
+    /// # Errors
+    /// If the name is not free.
+    pub fn open(&mut self, name: &str, mailbox: M) -> Result<(), NameRefused> {
+        self.check(name)?;
+        self.names.insert(name.into(), (None, mailbox));
+        Ok(())
+    }
+
+    /// Removes a mailbox of the application, and returns it.
+    pub fn close(&mut self, name: &str) -> Option<M> {
+        self.names.get(name).filter(|(process, _)| process.is_none())?;
+        self.names.remove(name).map(|(_, mailbox)| mailbox)
+    }
+
+    /// The mailbox of a name or of a process. `None` for the inbox, and for a process of another
+    /// incarnation, whose number a process of this one may have again.
+    #[inline]
+    #[must_use]
+    pub fn find(&self, destination: &Destination) -> Option<&M> {
+        match destination {
+            Destination::Inbox => None,
+            Destination::Process(at) => self.process(*at),
+            Destination::Name(_) => self.named(destination.as_name()?),
+        }
+    }
+
+    /// The mailbox of a process of this incarnation.
+    #[inline]
+    #[must_use]
+    pub fn process(&self, ProcessAt { birth, serial }: ProcessAt) -> Option<&M> {
+        let listed = self.processes.get(&serial).filter(|_| birth == self.birth)?;
+        Some(&listed.mailbox)
+    }
+
+    /// Whether a process is listed.
+    #[must_use]
+    pub fn contains(&self, process: Serial) -> bool {
+        self.processes.contains_key(&process)
+    }
+
+    /// The mailbox that has a name: that of a process or of the application.
+    #[inline]
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&M> {
+        self.names.get(name).map(|(_, mailbox)| mailbox)
+    }
+
+    /// The process that has a name or an alias.
+    #[must_use]
+    pub fn whereis(&self, name: &str) -> Option<Serial> {
+        self.names.get(name)?.0
+    }
+
+    /// All processes, by number.
+    pub fn processes(&self) -> impl Iterator<Item = (Serial, &M)> {
+        self.processes.iter().map(|(process, listed)| (*process, &listed.mailbox))
+    }
+
+    /// The names of all processes, sorted, without aliases.
+    pub fn registered(&self) -> impl Iterator<Item = (&str, Serial)> {
+        let names = self.names.iter().filter(|(name, _)| !is_reserved(name));
+        names.filter_map(|(name, (process, _))| Some((&**name, (*process)?)))
+    }
+
+    /// The mailboxes of the application, by name.
+    pub fn mailboxes(&self) -> impl Iterator<Item = &M> {
+        self.names.values().filter(|(process, _)| process.is_none()).map(|(_, mailbox)| mailbox)
+    }
+
+    /// When a process ends in the orderly stop of its node.
+    pub(super) fn role(&self, process: Serial) -> Role {
+        match self.processes.get(&process).and_then(|listed| listed.supervisor) {
+            _ if self.names_of(process).any(is_service) => Role::Service,
+            Some(supervisor) if self.processes.contains_key(&supervisor) => {
+                Role::ChildOf(supervisor)
+            }
+            _ => Role::Free,
+        }
+    }
+
+    fn check(&self, name: &str) -> Result<(), NameRefused> {
+        match self.names.get(name) {
+            _ if is_reserved(name) => Err(NameRefused::Reserved),
+            Some((Some(holder), _)) => Err(NameRefused::OfProcess(*holder)),
+            Some((None, _)) => Err(NameRefused::InUse),
+            None => Ok(()),
+        }
+    }
+
+    fn names_of(&self, process: Serial) -> impl Iterator<Item = &str> {
+        let from_first = self.names_by_process.range((process, Box::default())..);
+        from_first.take_while(move |(owner, _)| *owner == process).map(|(_, name)| &**name)
+    }
+
+    fn has_aliases(&self, process: Serial) -> bool {
+        self.names_of(process).any(is_reserved)
+    }
+}
+
+fn is_reserved(name: &str) -> bool {
+    name.starts_with(ProcessName::RESERVED)
+}

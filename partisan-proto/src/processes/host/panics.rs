@@ -1,0 +1,27 @@
+//! Catches the panics of actors and functions, where the standard library allows it.
+
+use alloc::string::String;
+
+/// Runs code of the application. Returns the text of its panic, if it panics and the driver catches
+/// panics.
+pub type Catch = fn(&mut dyn FnMut()) -> Result<(), String>;
+
+/// The usual [`Catch`]. Without the feature `std` it catches nothing.
+///
+/// # Errors
+/// The text of the panic.
+#[inline]
+pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
+    #[cfg(any(test, feature = "std"))]
+    let outcome = std::panic::catch_unwind(core::panic::AssertUnwindSafe(code));
+    #[cfg(not(any(test, feature = "std")))]
+    let outcome = Ok::<_, alloc::boxed::Box<dyn core::any::Any + Send>>(code).map(|code| code());
+    outcome.map_err(|panic| panic_text(&*panic))
+}
+
+/// The text of a panic that was caught.
+#[must_use]
+pub fn panic_text(panic: &(dyn core::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message").into()
+}

@@ -1,0 +1,187 @@
+//! The steps of one actor.
+//!
+//! **Panics come back to the actor.** The driver catches them and the runner tells the actor, which
+//! decides. So `terminate` runs, a last reply goes out, and one event handler does not harm the others.
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+use core::task::Context;
+
+use super::{Output, Queued, urgent_signal};
+use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
+use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial};
+
+/// An actor, with the numbers of its calls and timers and with its [`Output`].
+///
+/// The driver keeps the mailbox. It calls [`Runner::start`], and then [`Runner::handle`] for each input
+/// that [`Runner::intake`] lets in. It passes the effects of each step through [`Output::admit`] and
+/// performs them before the next step.
+#[derive(Debug)]
+pub struct Runner<A: ?Sized = dyn Actor> {
+    actor: Box<A>,
+    me: ProcessId,
+    numbers: u64,
+    output: Output,
+}
+
+/// What a driver lends to an actor for one step.
+pub struct Step<'a> {
+    /// The current time.
+    pub now: Instant,
+    /// Returns a number that no process of the node has had.
+    pub serials: &'a mut dyn FnMut() -> Serial,
+    /// Receives the effects of the step.
+    pub effects: &'a mut Vec<Effect>,
+    /// Runs code of the actor: see [`Catch`](super::Catch).
+    pub catch: &'a Catcher<'a>,
+}
+
+type Catcher<'a> = dyn Fn(&mut dyn FnMut()) -> Result<(), String> + 'a;
+
+/// Which inputs an actor takes now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intake {
+    /// All, in their order.
+    All,
+    /// Only an [urgent signal](urgent_signal): the actor is full, or too much of its output waits.
+    Urgent,
+    /// None: the actor has ended, and only its output is left.
+    Nothing,
+}
+
+impl<A: Actor + ?Sized> Runner<A> {
+    /// Prepares an actor that runs as the process `me` and starts under this name.
+    #[must_use]
+    pub fn new(actor: Box<A>, me: ProcessId, name: Option<&ProcessName>) -> Self {
+        Self { actor, me, numbers: 0, output: Output::new(me, name) }
+    }
+
+    /// The actor.
+    #[must_use]
+    pub const fn actor(&self) -> &A {
+        &self.actor
+    }
+
+    /// The identifier of the process.
+    #[must_use]
+    pub const fn me(&self) -> ProcessId {
+        self.me
+    }
+
+    /// The effects that wait.
+    #[must_use]
+    pub const fn output(&self) -> &Output {
+        &self.output
+    }
+
+    /// The effects that wait, to add and remove some.
+    pub const fn output_mut(&mut self) -> &mut Output {
+        &mut self.output
+    }
+
+    /// The supervisor of the processes that this actor spawns: itself, if it ends them when the node stops.
+    #[must_use]
+    pub fn supervisor(&self) -> Option<Serial> {
+        self.actor.stops_its_children().then_some(self.me.serial)
+    }
+
+    /// Which inputs the actor takes now.
+    #[inline]
+    #[must_use]
+    pub fn intake(&self) -> Intake {
+        if self.output.is_ending() {
+            Intake::Nothing
+        } else if self.output.is_congested() || self.actor.is_full() {
+            Intake::Urgent
+        } else {
+            Intake::All
+        }
+    }
+
+    /// The position of the entry of a mailbox that the actor takes next.
+    pub fn next_position<'a>(
+        &self,
+        mailbox: impl IntoIterator<Item = Queued<'a>>,
+    ) -> Option<usize> {
+        match self.intake() {
+            Intake::All => mailbox.into_iter().next().map(|_| 0),
+            Intake::Urgent => urgent_signal(&*self.actor, mailbox),
+            Intake::Nothing => None,
+        }
+    }
+
+    /// Runs the first step.
+    pub fn start(&mut self, step: Step<'_>) {
+        self.run(step, |actor, cx| actor.start(cx));
+    }
+
+    /// Lets the actor handle an input.
+    #[inline]
+    pub fn handle(&mut self, step: Step<'_>, input: Input) {
+        self.output.on_step(Some(&input));
+        self.run(step, |actor, cx| actor.handle(cx, input));
+    }
+
+    /// Lets an actor go on that [waits](Actor::is_waiting) for something outside its context.
+    pub fn resume(&mut self, step: Step<'_>, task: &mut Context<'_>) {
+        self.output.on_step(None);
+        self.run(step, |actor, cx| actor.resume(cx, task));
+    }
+
+    /// Runs code in the name of the process, without catching its panics.
+    pub(crate) fn with_context<R>(
+        &mut self,
+        step: Step<'_>,
+        code: impl FnOnce(&mut A, &mut ActorContext<'_>) -> R,
+    ) -> R {
+        self.output.on_step(None);
+        let Step { now, serials, effects, .. } = step;
+        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects);
+        code(&mut self.actor, &mut cx)
+    }
+
+    /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
+    /// again.
+    #[inline]
+    fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
+        let (Step { now, serials, effects, catch }, actor) = (step, &mut *self.actor);
+        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects);
+        let mut code = Some(code);
+        if let Err(text) = catch(&mut || _ = code.take().map(|code| code(actor, &mut cx))) {
+            tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
+        }
+    }
+}
+
+#[cold]
+fn tell_of_panic(
+    cx: &mut ActorContext<'_>,
+    mut text: String,
+    catch: &Catcher<'_>,
+    panicked: &mut dyn FnMut(&mut ActorContext<'_>, ExitReason),
+) {
+    for _ in 0..MAX_PANICS {
+        match catch(&mut || panicked(cx, ExitReason::panicked(&text))) {
+            Ok(()) => return,
+            Err(again) => text = again,
+        }
+    }
+    cx.end(ExitReason::panicked(&text));
+}
+
+impl Effect {
+    /// The end of a process whose [`Effect::Register`] has failed with this error.
+    #[must_use]
+    pub fn name_refused(error: &dyn fmt::Display) -> Self {
+        Self::End(ExitReason::from_text(&error.to_string()))
+    }
+}
+
+impl fmt::Debug for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { now, effects, .. } = self;
+        f.debug_struct("Step").field("now", now).field("effects", effects).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,55 @@
+//! The servers of the library. A node starts each of them when it first needs it.
+
+use alloc::boxed::Box;
+
+use crate::interface::SpawnOptions;
+use crate::processes::Actor;
+use crate::processes::behaviour::ServerProcess;
+use crate::processes::groups::{GROUP_SERVER, GroupServer};
+use crate::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use crate::types::ProcessName;
+
+/// A server of the library. It works for the whole cluster, so it never pauses for one peer, has
+/// limits of its own for monitors and timers, and ends after all other processes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Service {
+    /// The server of [groups](crate::processes::groups) and cluster names.
+    Groups,
+    /// The server of [leases](crate::processes::leases).
+    Leases(LeaseOptions),
+}
+
+impl Service {
+    /// The names of all servers of the library.
+    pub const NAMES: &[&str] = &[GROUP_SERVER, LEASE_SERVER];
+
+    /// The name of the server on each node.
+    #[must_use]
+    pub fn name(&self) -> ProcessName {
+        let name = match self {
+            Self::Groups => GROUP_SERVER,
+            Self::Leases(_) => LEASE_SERVER,
+        };
+        ProcessName::new(name).expect("the constant name is valid")
+    }
+
+    /// The actor of the server, and the options to spawn it with. It traps exits, so that it can say
+    /// goodbye when its node stops.
+    #[must_use]
+    pub fn program(self) -> (Box<dyn Actor>, SpawnOptions) {
+        let options =
+            SpawnOptions { name: Some(self.name()), trap_exit: true, ..SpawnOptions::default() };
+        let actor: Box<dyn Actor> = match self {
+            Self::Groups => Box::new(ServerProcess::new(GroupServer::default())),
+            Self::Leases(options) => Box::new(ServerProcess::new(LeaseServer::new(options))),
+        };
+        (actor, options)
+    }
+}
+
+/// Whether this is the name of a [`Service`].
+#[must_use]
+pub fn is_service(name: &str) -> bool {
+    Service::NAMES.contains(&name)
+}
