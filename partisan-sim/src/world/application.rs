@@ -140,11 +140,7 @@ impl World {
     /// Performs what the application on a node planned.
     pub(super) fn application(&mut self, number: usize, intention: u64) {
         match self.hosts[number].rest.intended.remove(&intention) {
-            Some(Event::Command { ticket, command }) => {
-                if let Some(command) = self.unless_held(number, ticket, command) {
-                    self.deliver(number, Event::Command { ticket, command });
-                }
-            }
+            Some(Event::Command { ticket, command }) => self.give_command(number, ticket, command),
             Some(event) => self.deliver(number, event),
             None => {}
         }

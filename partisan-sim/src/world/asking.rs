@@ -46,10 +46,7 @@ impl World {
             ServerRef::<P>::read_reply(&result?).map_err(AnswerError::Decode)
         };
         let then: Then = Box::new(move |world, result| then(world, read(result)));
-        if self.hosts[node].node.is_none() {
-            return;
-        }
-        let processes = self.hosts[node].rest.processes.get_or_insert_default();
+        let Some((_, processes)) = self.processes_of(node) else { return };
         let (number, first) = processes.expect_answer(then);
         if first {
             let options = SpawnOptions::default();

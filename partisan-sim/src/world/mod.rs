@@ -28,7 +28,7 @@ use mishaps::Mishaps;
 pub(crate) use plans::Operation;
 use plans::Plans;
 pub use receivers::MAILBOX;
-use receivers::Receivers;
+use receivers::WaitingSends;
 pub use script::Restart;
 pub use step::{Happened, Step};
 pub use trial::Application;
@@ -41,6 +41,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use partisan_proto::process_host::Spawnable;
 use partisan_proto::types::CallError;
 use partisan_proto::{
     Address, Config, ConfigError, Event, HandlerId, Instant, Manager, NodeId, NodeName,
@@ -132,7 +133,7 @@ pub enum Happening {
         node: u32,
         /// The start of the node to which the process belongs, counted from 1.
         life: u32,
-        /// The number of the process.
+        /// The number of the process, or 0 for a timer of the process host.
         serial: u64,
     },
 }
@@ -167,6 +168,7 @@ pub struct World {
     /// Returns the processes that a node starts with.
     program: Option<Program>,
     functions: BTreeMap<ProcessName, Function>,
+    spawnables: BTreeMap<ProcessName, Spawnable>,
     /// The servers that store the messages of broadcast handlers.
     keepers: BTreeMap<HandlerId, asking::Keeper>,
     /// The application that runs on the nodes, if there is one.
@@ -179,8 +181,8 @@ pub struct World {
     delayed: BTreeMap<u64, Delayed>,
     /// Whether any node ever had an interposer. If not, no message is checked for interposers.
     interposing: bool,
-    /// Paused receivers, and sends that wait for a receiver, by node.
-    receivers: BTreeMap<usize, Receivers>,
+    /// The sends that wait for a receiver, by node.
+    waiting_sends: BTreeMap<usize, WaitingSends>,
     /// How far the wall clock of a node is ahead, in milliseconds. Only changed clocks are listed.
     clocks: BTreeMap<usize, i64>,
     /// Addresses that a node advertises besides its own; `None` if it advertises no address. Nodes
@@ -221,13 +223,14 @@ impl World {
             messages: 0,
             program: None,
             functions: BTreeMap::new(),
+            spawnables: BTreeMap::new(),
             keepers: BTreeMap::new(),
             application: None,
             answers: VecDeque::new(),
             met: BTreeMap::new(),
             delayed: BTreeMap::new(),
             interposing: false,
-            receivers: BTreeMap::new(),
+            waiting_sends: BTreeMap::new(),
             clocks: BTreeMap::new(),
             told: BTreeMap::new(),
             restarted_without_state: BTreeSet::new(),
@@ -427,7 +430,7 @@ impl World {
         }
         self.happen(happening);
         self.handle_answers();
-        if !self.receivers.is_empty() {
+        if !self.waiting_sends.is_empty() {
             self.send_ready();
         }
         true

@@ -46,6 +46,8 @@ pub struct NodeHost {
     pub(crate) wake: Instant,
     pub(crate) wake_generation: u32,
     pub(crate) paused: bool,
+    /// Whether `rest.processes` is present.
+    pub(crate) has_processes: bool,
     pub(crate) rest: Box<Rest>,
 }
 
@@ -150,6 +152,7 @@ impl NodeHost {
             wake: Instant::FAR_FUTURE,
             wake_generation: 0,
             paused: false,
+            has_processes: false,
             rest: Box::new(rest),
         }
     }

@@ -8,7 +8,7 @@ use partisan_proto::config::BroadcastConfig;
 use partisan_proto::wire::{Destination, PartitionId};
 use partisan_proto::{
     Answer, Broadcast, ChannelId, Command, CommandError, Config, Contact, Delivery, Duration,
-    Event, HandlerId, HandlerName, Incarnation, Instant, Node, NodeOptions, NodeSpec, Notification,
+    HandlerId, HandlerName, Incarnation, Instant, Node, NodeOptions, NodeSpec, Notification,
     Outbox, Send, Snapshot, Ticket,
 };
 
@@ -84,10 +84,10 @@ impl World {
         let host = &mut self.hosts[node];
         host.rest.lost_join |= host.node().is_some_and(|node| !node.joins().is_empty());
         host.node = None;
-        self.receivers.remove(&node);
+        self.waiting_sends.remove(&node);
         host.rest.intended.clear();
         host.rest.exchanges.clear();
-        host.rest.processes = None;
+        (host.has_processes, host.rest.processes) = (false, None);
         host.wake = Instant::FAR_FUTURE;
         host.wake_generation = host.wake_generation.wrapping_add(1);
         self.network.stop(self.now, node, death, &mut self.queue);
@@ -138,7 +138,7 @@ impl World {
             self.hand_over(node, event);
         }
         self.network.pause(self.now, node, false, &mut self.queue);
-        self.plan_turns(node);
+        self.plan_overdue(node);
     }
 
     /// Cuts all connections between two nodes.
@@ -195,9 +195,7 @@ impl World {
     /// Gives a node a command. The ticket identifies the reply.
     pub fn command(&mut self, node: usize, command: Command) -> Ticket {
         let ticket = self.next_ticket();
-        if let Some(command) = self.unless_held(node, ticket, command) {
-            self.deliver(node, Event::Command { ticket, command });
-        }
+        self.give_command(node, ticket, command);
         ticket
     }
 

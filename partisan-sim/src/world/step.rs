@@ -1,6 +1,7 @@
 //! One step: a node handles an event, and the world performs the actions that the node requests.
 
 use bytes::BytesMut;
+use partisan_proto::process_host::HOST_TICKET;
 use partisan_proto::types::Compression;
 use partisan_proto::wire::{self, COMPRESS_FROM, Decoded, Frame};
 use partisan_proto::{
@@ -165,9 +166,15 @@ impl World {
         }
         let told = (!self.checkers.is_empty() && is_told(&event)).then(|| event.clone());
         let mut out = self.out.take().unwrap_or_default();
-        node.handle(now, event, &mut out);
+        match host.has_processes.then(|| host.rest.processes.as_mut()).flatten() {
+            Some(processes) => processes.host.handle(node, now, event, &mut out),
+            None => node.handle(now, event, &mut out),
+        }
         self.after(number, (happened, told.as_ref()), &mut out);
         self.out = Some(out);
+        if self.hosts[number].has_processes {
+            self.poll_host(number);
+        }
     }
 
     /// Hashes, traces, checks and performs what a node requested in a step.
@@ -232,32 +239,24 @@ impl World {
             Action::Close { connection, flush, .. } => {
                 self.network.close(now, number, connection, flush, &mut self.queue);
             }
-            Action::Deliver(delivery) => {
-                let hidden = !self.delivered_to_process(number, &delivery)
-                    && self.is_for_store(number, &delivery);
-                if !hidden {
-                    self.take_in(number, delivery);
-                }
-            }
-            Action::DeliverBroadcast(message) => {
-                let node = self.hosts[number].node.iter();
-                let to_processes = node.flat_map(|node| node.broadcast_deliveries(&message));
-                for delivery in to_processes.collect::<Vec<_>>() {
-                    self.broadcast_to_process(number, &delivery);
-                }
+            Action::Deliver(delivery) => self.on_delivery(number, delivery),
+            Action::DeliverBroadcast(ref message) => {
                 if self.options.record {
-                    self.hosts[number].rest.observed().broadcasts.push((now, message));
+                    self.hosts[number].rest.observed().broadcasts.push((now, message.clone()));
+                }
+                if self.hosts[number].has_processes {
+                    self.give_to_host(number, action);
                 }
             }
+            Action::Reply { ticket: HOST_TICKET, .. }
+            | Action::Signal { .. }
+            | Action::Serve(_)
+            | Action::End { .. } => self.give_to_host(number, action),
             Action::Reply { ticket, result } => {
-                self.answered(number, ticket, result.as_ref().err());
                 if self.options.record {
                     self.hosts[number].rest.observed().replies.insert(ticket, result);
                 }
             }
-            Action::Signal { process, signal } => self.on_signal(number, process, signal),
-            Action::Serve(request) => self.serve(number, request),
-            Action::End { process, .. } => self.process_ended(number, process),
             Action::Ask { id, question } => self.asked(number, id, &question),
             Action::Persist(bytes) => self.hosts[number].rest.disk = Some(bytes),
             Action::Notify(notification) => {
