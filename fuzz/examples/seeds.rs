@@ -47,6 +47,7 @@ fn main() -> std::io::Result<()> {
     write(corpora.join("messages"), messages())?;
     write_scripts(&corpora, "processes", 40, processes)?;
     write_scripts(&corpora, "calls", 12, |random, _| random.bytes(2048))?;
+    write_scripts(&corpora, "host", 12, |random, i| random.bytes(256 + i * 96))?;
     write_scripts(&corpora, "deliveries", 40, deliveries)?;
     for target in ["admission", "order"] {
         write_scripts(&corpora, target, 12, |random, i| random.bytes(256 + i * 128))?;

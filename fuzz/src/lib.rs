@@ -14,6 +14,7 @@ mod calls;
 mod deliveries;
 mod erlang;
 mod handshake;
+mod host;
 mod messages;
 mod order;
 mod processes;
@@ -29,6 +30,7 @@ pub use admission::admission;
 pub use calls::calls;
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
+pub use host::host;
 pub use messages::messages;
 pub use order::order;
 pub use references::references;
@@ -38,7 +40,7 @@ pub use wire::{wire_decode, wire_round_trip};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     ("wire_decode", wire_decode),
     ("wire_round_trip", wire_round_trip),
     ("handshake", handshake),
@@ -49,6 +51,7 @@ pub const TARGETS: [Target; 17] = [
     ("references", references),
     ("messages", messages),
     ("processes", processes),
+    ("host", host),
     ("calls", calls),
     ("deliveries", deliveries),
     ("admission", admission),

@@ -1,0 +1,325 @@
+//! The process host of one node, with tiny mailboxes and a driver that runs processes in any order.
+//!
+//! The promises: messages between two processes arrive once and in order, and all arrive if both
+//! processes live; a mailbox takes nothing from others beyond its limit; a call has one answer; host and
+//! node agree on processes and names; a stop ends every process.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use arbitrary::{Arbitrary, Unstructured};
+use partisan_proto::built_in::{self, SpawnRequest};
+use partisan_proto::interface::{Server, SpawnOptions};
+use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
+use partisan_proto::processes::mailbox::Load;
+use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::wire::Destination;
+use partisan_proto::{
+    Config, Duration, Event, ExitReason, Incarnation, Instant, Node, NodeOptions, NodeSpec, Outbox,
+    ProcessId, ProcessName, Serial, Signal,
+};
+
+const MAX_STEPS: usize = 200;
+const MAX_POLLS: usize = 100_000;
+/// The limit of each mailbox, in messages.
+const LIMIT: usize = 3;
+const GRACE: Duration = Duration::from_secs(1);
+const FUNCTIONS: [&str; 8] = [
+    built_in::WHEREIS,
+    built_in::IS_ALIVE,
+    built_in::PROCESS_INFO,
+    built_in::PROCESSES,
+    built_in::SPAWN,
+    built_in::TAGS,
+    built_in::BROADCAST_TREE,
+    "unknown",
+];
+
+#[derive(Debug, Arbitrary)]
+enum Step {
+    Spawn {
+        is_actor: bool,
+        name: Option<u8>,
+        trap_exit: bool,
+    },
+    /// An attached process does something to another process.
+    Act(u8, u8, Act),
+    /// An attached process sends messages. This has a variant of its own so that mailboxes fill often.
+    Send(u8, u8, u8),
+    /// An attached process takes an input.
+    Receive(u8),
+    /// One of the actors that are ready runs.
+    Run(u8),
+    /// Time passes, in milliseconds.
+    Wait(u8),
+}
+
+#[derive(Debug, Arbitrary)]
+enum Act {
+    Send(u8),
+    /// With a timeout in milliseconds.
+    Call(Option<u8>),
+    Function(u8, Vec<u8>),
+    SpawnOn {
+        name: Option<u8>,
+        held: bool,
+    },
+    SpawnLinked,
+    Monitor,
+    Link,
+    Exit(ExitReason),
+    Alias,
+    Register(u8),
+    End,
+}
+
+/// What the processes have sent and received.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// For each sender and receiver, how many messages were sent and how many have arrived.
+    messages: BTreeMap<(Serial, Serial), (u32, u32)>,
+    /// The calls without an answer.
+    calls: BTreeSet<(Serial, u64)>,
+}
+
+/// Answers requests, and checks its other inputs.
+#[derive(Clone, Debug, Default)]
+struct Receiver(Arc<Mutex<Ledger>>);
+
+impl Actor for Receiver {
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        match input {
+            Input::Request { reply_to, payload } => cx.reply(reply_to, Ok(payload)),
+            input => self.note(cx.me().serial, &input),
+        }
+    }
+}
+
+impl Receiver {
+    fn ledger(&self) -> std::sync::MutexGuard<'_, Ledger> {
+        self.0.lock().expect("no check has failed")
+    }
+
+    fn note(&self, me: Serial, input: &Input) {
+        match input {
+            Input::Message { payload, .. } => {
+                let (from, number): (Serial, u32) = read_whole(payload).expect("it was written");
+                let mut ledger = self.ledger();
+                let (_, arrived) = ledger.messages.entry((from, me)).or_default();
+                assert_eq!(number, *arrived, "a message is lost, repeated or out of order");
+                *arrived += 1;
+            }
+            Input::Signal(Signal::Answer { number, .. }) => {
+                assert!(self.ledger().calls.remove(&(me, *number)), "an answer without a call");
+            }
+            _ => {}
+        }
+    }
+
+    fn act(&self, cx: &mut ActorContext<'_>, other: ProcessId, act: &Act) {
+        let me = cx.me();
+        let mut call = |server, payload: Vec<u8>, timeout| {
+            let number = cx.call(server, payload.into(), timeout);
+            self.ledger().calls.insert((me.serial, number));
+        };
+        let function = |name| Server::Function(me.node, ProcessName::new(name).expect("valid"));
+        match act {
+            Act::Send(count) => {
+                let mut ledger = self.ledger();
+                let (sent, _) = ledger.messages.entry((me.serial, other.serial)).or_default();
+                for _ in 0..=count % 8 {
+                    cx.send(&other.into(), write_whole(&(me.serial, *sent)).expect("plain"));
+                    *sent += 1;
+                }
+            }
+            Act::Call(ms) => {
+                call(other.into(), vec![], ms.map(|ms| Duration::from_millis(ms.into())));
+            }
+            Act::Function(which, payload) => {
+                call(function(FUNCTIONS[usize::from(which % 8)]), payload.clone(), None);
+            }
+            Act::SpawnOn { name, held } => {
+                let request = SpawnRequest::new(name_of(0), vec![]);
+                let request = SpawnRequest { name: name.map(name_of), held: *held, ..request };
+                call(function(built_in::SPAWN), write_whole(&request).expect("plain").into(), None);
+            }
+            Act::SpawnLinked => _ = cx.spawn_link(Box::new(self.clone())),
+            Act::Monitor => _ = cx.monitor(other),
+            Act::Link => cx.link(other),
+            Act::Exit(reason) => cx.exit(other, reason.clone()),
+            Act::Alias => _ = cx.alias(),
+            Act::Register(name) => cx.register(name_of(*name)),
+            Act::End => cx.end(ExitReason::Normal),
+        }
+    }
+}
+
+struct Driver {
+    now: Instant,
+    node: Node,
+    out: Outbox,
+    host: ProcessHost,
+    receiver: Receiver,
+    /// All processes that the script has spawned, and those of them without an actor.
+    spawned: Vec<ProcessId>,
+    attached: Vec<ProcessId>,
+    ready: Vec<Serial>,
+    is_stopped: bool,
+}
+
+/// Runs a script against a process host. Panics when it breaks a promise.
+pub fn host(data: &[u8]) {
+    let (mut data, mut driver) = (Unstructured::new(data), Driver::new());
+    for _ in 0..MAX_STEPS {
+        let Some(step) = (!data.is_empty()).then(|| data.arbitrary().ok()).flatten() else { break };
+        driver.step(step);
+        driver.settle();
+        driver.check();
+    }
+    driver.drain();
+    driver.check_rest();
+    driver.stop();
+}
+
+impl Driver {
+    fn new() -> Self {
+        let (now, config, mut out) = (Instant::ZERO, Config::default(), Outbox::default());
+        let (name, address) = ("a@host".parse(), "127.0.0.1:1".parse());
+        let (name, addresses) = (name.expect("valid"), vec![address.expect("valid")]);
+        let spec = NodeSpec::new(name, addresses, &config.channels, vec![]).expect("valid");
+        let incarnation = Incarnation(1);
+        let start = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
+        let node = Node::start(now, start, Arc::new(config), &mut out).expect("valid");
+        // The checks of the actors must reach the fuzzer.
+        let catch = |code: &mut dyn FnMut()| {
+            code();
+            Ok(())
+        };
+        let mailbox = Load { messages: LIMIT, ..Load::MAILBOX };
+        let options = HostOptions { mailbox, catch, ..HostOptions::default() };
+        let (mut host, receiver) = (ProcessHost::new(now, &node, options), Receiver::default());
+        let program = receiver.clone();
+        let program = Arc::new(move |_: &[u8]| Ok(Box::new(program.clone()) as Box<dyn Actor>));
+        host.register_spawnable(name_of(0), program).expect("the name is free");
+        let attached = vec![host.attach(SpawnOptions::default())];
+        let (spawned, ready) = (attached.clone(), vec![]);
+        Self { now, node, out, host, receiver, spawned, attached, ready, is_stopped: false }
+    }
+
+    fn step(&mut self, step: Step) {
+        let pick = |all: &[ProcessId], which: u8| all[usize::from(which) % all.len()];
+        match step {
+            Step::Spawn { is_actor, name, trap_exit } => {
+                let options =
+                    SpawnOptions { name: name.map(name_of), trap_exit, ..SpawnOptions::default() };
+                let process = match is_actor {
+                    true => self.host.spawn(Box::new(self.receiver.clone()), options),
+                    false => self.host.attach(options),
+                };
+                self.spawned.push(process);
+                self.attached.extend((!is_actor).then_some(process));
+            }
+            Step::Send(from, to, count) => self.step(Step::Act(from, to, Act::Send(count))),
+            Step::Act(from, to, act) => {
+                let (from, to) = (pick(&self.attached, from), pick(&self.spawned, to));
+                _ = self.host.act(self.now, from.serial, |cx| self.receiver.act(cx, to, &act));
+            }
+            Step::Receive(which) => _ = self.receive(pick(&self.attached, which).serial),
+            Step::Run(_) if self.ready.is_empty() => {}
+            Step::Run(which) => {
+                let process = self.ready.remove(usize::from(which) % self.ready.len());
+                self.host.run(self.now, process);
+            }
+            Step::Wait(ms) => {
+                self.now = self.now + Duration::from_millis(ms.into());
+                self.settle();
+                self.handle(Event::Wake);
+            }
+        }
+    }
+
+    /// Lets an attached process handle an input. Returns `false` if it has none.
+    fn receive(&mut self, process: Serial) -> bool {
+        match self.host.receive(process) {
+            Some(request @ Input::Request { .. }) => {
+                _ = self.host.act(self.now, process, |cx| self.receiver.handle(cx, request));
+            }
+            Some(input) => self.receiver.note(process, &input),
+            None => return false,
+        }
+        true
+    }
+
+    fn handle(&mut self, event: Event) {
+        self.host.handle(&mut self.node, self.now, event, &mut self.out);
+        for action in self.out.actions.drain(..) {
+            self.host.on_action(&self.node, action);
+        }
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..MAX_POLLS {
+            match self.host.poll(self.now, &self.node) {
+                Some(HostEvent::Node(event)) => self.handle(event),
+                Some(HostEvent::Ready(process)) => {
+                    assert!(!self.ready.contains(&process), "a process is ready twice");
+                    self.ready.push(process);
+                }
+                Some(HostEvent::Stopped) => self.is_stopped = true,
+                Some(_) => {}
+                None => return,
+            }
+        }
+        panic!("the host does not come to rest");
+    }
+
+    /// Runs all processes until none has anything to do.
+    fn drain(&mut self) {
+        self.settle();
+        loop {
+            if let Some(process) = self.ready.pop() {
+                self.host.run(self.now, process);
+            } else if !self.attached.clone().iter().any(|process| self.receive(process.serial)) {
+                return;
+            }
+            self.settle();
+        }
+    }
+
+    fn check(&self) {
+        for process in &self.spawned {
+            let waiting = self.host.waiting(&Destination::of(&(*process).into()));
+            assert_eq!(waiting.is_some(), self.node.process(process.serial).is_some());
+            let own =
+                self.receiver.ledger().messages.get(&(process.serial, process.serial)).copied();
+            let (sent, arrived) = own.unwrap_or_default();
+            let max = LIMIT + (sent - arrived) as usize;
+            assert!(waiting.is_none_or(|load| load.messages <= max), "a mailbox overflows");
+        }
+        for name in (0..4).map(name_of) {
+            let found = self.host.process_at(&Destination::name(name.as_str()).expect("valid"));
+            assert_eq!(found, self.node.whereis(&name).map(|process| process.serial));
+        }
+    }
+
+    fn check_rest(&self) {
+        let (ledger, lives) = (self.receiver.ledger(), |it| self.node.process(it).is_some());
+        for ((from, to), (sent, arrived)) in &ledger.messages {
+            assert!(sent == arrived || !lives(*from) || !lives(*to), "messages wait forever");
+        }
+        assert!(ledger.calls.iter().all(|(caller, _)| !lives(*caller)), "a call has no answer");
+    }
+
+    fn stop(&mut self) {
+        self.host.stop(self.now, GRACE);
+        self.drain();
+        self.now = self.now + GRACE;
+        self.drain();
+        assert!(self.is_stopped && self.node.processes().next().is_none(), "the stop does not end");
+    }
+}
+
+fn name_of(number: u8) -> ProcessName {
+    ProcessName::new(["a", "b", "c", "d"][usize::from(number % 4)]).expect("the name is valid")
+}
