@@ -12,6 +12,7 @@ mod arena;
 mod broadcasts;
 mod calls;
 mod deliveries;
+mod discovery;
 mod erlang;
 mod handshake;
 mod host;
@@ -28,6 +29,7 @@ use arbitrary::{Arbitrary, Unstructured};
 
 pub use admission::admission;
 pub use calls::calls;
+pub use discovery::discovery;
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use host::host;
@@ -56,6 +58,7 @@ pub const TARGETS: [Target; 18] = [
     ("deliveries", deliveries),
     ("admission", admission),
     ("order", order),
+    ("discovery", discovery),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
     ("erlang_machine", erlang_machine),

@@ -14,6 +14,7 @@
 pub mod client_server;
 mod commands;
 pub mod custom;
+pub mod discovery;
 pub mod fixed;
 mod former;
 pub mod hyparview;

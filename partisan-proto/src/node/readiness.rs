@@ -1,6 +1,12 @@
 //! Whether a node has met its cluster, and so is ready for the traffic of its application.
+//!
+//! Ready means that the node has met its cluster, because a node that is ready and alone gets traffic
+//! and lets a rolling restart go on. The price: a first cluster cannot start while its name server
+//! fails.
 
 use alloc::string::String;
+
+pub use crate::membership::discovery::Finding;
 
 use super::{Node, NodeOptions};
 use crate::interface::Notification;
@@ -32,21 +38,6 @@ pub struct Readiness {
 /// Identifies one discovery of a node: one source that is asked for the nodes of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiscoveryId(u64);
-
-/// What a discovery has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Finding {
-    /// The lookup failed, for this reason. It does not replace the result of an earlier lookup that
-    /// succeeded.
-    Failed(String),
-    /// The lookup names no node but this one.
-    OnlyItself,
-    /// The lookup names a node that this node has not met.
-    Strangers,
-    /// The lookup names other nodes, and each of them is or was a member.
-    Known,
-}
 
 /// Why a node is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ mod broadcast;
 mod clients;
 mod deliveries;
 mod determinism;
+mod discovery;
 mod explore;
 mod faults;
 mod forgetting;

@@ -38,13 +38,13 @@
 //! failure, except that of a list that never changes.
 //!
 //! An answer of a provider proves nothing: only a shared secret or certificates keep strangers out.
+//!
+//! The core decides what to join and when: see [`partisan_proto::membership::discovery`].
 
-mod ask;
 mod dns;
 mod error;
 mod file;
 mod run;
-mod search;
 
 pub use dns::Dns;
 pub use error::DiscoveryError;
@@ -59,7 +59,7 @@ use partisan_proto::Contact;
 
 /// The greatest number of addresses that one answer of a provider may have. Further ones are
 /// ignored.
-pub const MAX_FOUND: usize = 1000;
+pub const MAX_FOUND: usize = partisan_proto::membership::discovery::MAX_FOUND;
 
 /// The answer of a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]

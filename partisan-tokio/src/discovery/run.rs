@@ -1,32 +1,28 @@
-//! The task that asks a provider and joins what it finds.
+//! The task that drives the core's [`Policy`]: it asks a provider, and passes joins to the node.
 
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
+use partisan_proto::membership::discovery::{Discovery as Policy, JoinId, NodeState, Step};
 use partisan_proto::readiness::{DiscoveryId, Finding};
-use partisan_proto::{Answer, Command, CommandError, Contact, Incarnation, NodeId, Notification};
+use partisan_proto::{Answer, Command, CommandError};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 
-use super::Discover;
-use super::ask::ask;
-use super::search::{Known, Search};
+use super::{Discover, DiscoveryError, Found};
 use crate::api::Node;
 use crate::api::events::{EventStream, NodeEvent};
 use crate::config::discovery::DiscoveryConfig;
 use crate::driver::event_loop::Request;
-use crate::driver::shared::Shared;
-use crate::types::error::{NodeError, StartError};
-use crate::types::watch;
-
-/// How long to try to join one contact.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How many contacts are joined at a time.
-const MAX_TRIED: usize = 16;
-/// The longest time between two looks at the members.
-const CHECK: Duration = Duration::from_secs(30);
+use crate::driver::shared::{Shared, View};
+use crate::types::error::StartError;
 
 /// Keeps the discovery of nodes running until it is dropped.
 #[derive(Debug)]
@@ -64,16 +60,7 @@ impl Node {
     /// # }
     /// ```
     pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
-        self.start_discovery(Box::new(provider), Progress::new(&self.shared))
-    }
-
-    fn start_discovery(&self, provider: Box<dyn Discover>, progress: Progress) -> Discovery {
-        let joiner =
-            Joiner { shared: Arc::clone(&self.shared), requests: self.requests.downgrade() };
-        // Subscribed now, so that no event between this call and the start of the task is lost.
-        let events = self.shared.subscribe();
-        let task = tokio::spawn(run(joiner, provider, events, progress));
-        Discovery(Some(task.abort_handle()))
+        Task::new(self, Box::new(provider)).spawn()
     }
 
     /// As [`Node::discover`], for all providers that the settings name.
@@ -81,184 +68,196 @@ impl Node {
     /// # Errors
     /// [`StartError::Discovery`] for a wrong name.
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
-        let providers = config.providers()?;
-        // Readiness knows of all discoveries before the first one answers.
-        let all: Vec<_> = providers.iter().map(|_| Progress::new(&self.shared)).collect();
-        let start = |(provider, progress)| self.start_discovery(provider, progress);
-        Ok(providers.into_iter().zip(all).map(start).collect())
+        // Readiness must know all discoveries before the first one answers.
+        let providers = config.providers()?.into_iter();
+        let tasks: Vec<_> = providers.map(|provider| Task::new(self, provider)).collect();
+        Ok(tasks.into_iter().map(Task::spawn).collect())
     }
 }
 
-/// Tells the readiness of the node what one discovery finds, and when it ends.
-pub(super) struct Progress {
-    shared: Arc<Shared>,
+type Reply = Result<Answer, CommandError>;
+/// A lookup in progress. It holds the provider, and returns it with the result.
+type Lookup = Fuse<BoxFuture<'static, (Box<dyn Discover>, Result<Found, DiscoveryError>)>>;
+
+/// One discovery. It does not keep its node running.
+struct Task {
+    policy: Policy,
     id: DiscoveryId,
+    name: String,
+    /// `None` during a lookup.
+    provider: Option<Box<dyn Discover>>,
+    lookup: Lookup,
+    replies: Vec<(JoinId, oneshot::Receiver<Reply>)>,
+    events: EventStream,
+    shared: Arc<Shared>,
+    requests: mpsc::WeakSender<Request>,
 }
 
-impl Progress {
-    fn new(shared: &Arc<Shared>) -> Self {
-        Self { shared: Arc::clone(shared), id: shared.readiness.lock().begin_discovery() }
+impl Task {
+    fn new(node: &Node, provider: Box<dyn Discover>) -> Self {
+        let shared = Arc::clone(&node.shared);
+        // The subscription comes first, so that the policy misses no change of the view.
+        let events = shared.subscribe();
+        let policy = Policy::new(&shared.config.manager, &state_of(&shared.published.load().view));
+        let id = shared.readiness.lock().begin_discovery();
+        Self {
+            policy,
+            id,
+            name: provider.name(),
+            provider: Some(provider),
+            lookup: Fuse::terminated(),
+            replies: Vec::new(),
+            events,
+            shared,
+            requests: node.requests.downgrade(),
+        }
     }
 
-    pub(super) fn report(&self, finding: Finding) {
+    fn spawn(self) -> Discovery {
+        Discovery(Some(tokio::spawn(self.run()).abort_handle()))
+    }
+
+    /// Runs until the node has left its cluster or stopped.
+    async fn run(mut self) {
+        while let Some(wake_at) = self.policy.wake_at() {
+            tokio::select! {
+                biased;
+                event = self.events.next() => match event {
+                    Some(NodeEvent::Notification(notification)) => {
+                        self.policy.on_notification(&notification);
+                    }
+                    Some(_) => {}
+                    None => return,
+                },
+                (provider, result) = &mut self.lookup => {
+                    self.provider = Some(provider);
+                    self.on_lookup(result);
+                }
+                (id, reply) = poll_fn(|cx| poll_replies(&mut self.replies, cx)) => {
+                    tracing::debug!(?id, ?reply, "the join of a found contact has ended");
+                    self.policy.on_reply(self.shared.clock(), id, &reply);
+                }
+                () = sleep(wake_at.since(self.shared.clock())) => self.poll().await,
+            }
+        }
+    }
+
+    fn on_lookup(&mut self, result: Result<Found, DiscoveryError>) {
+        let (now, had_failed) = (self.shared.clock(), self.policy.has_failed());
+        match result {
+            Ok(Found { contacts, again }) => self.policy.on_found(now, contacts, again),
+            Err(error) => self.policy.on_failure(now, error.to_string()),
+        }
+        if had_failed && !self.policy.has_failed() {
+            tracing::info!(provider = self.name, "discovery works again");
+        }
+    }
+
+    async fn poll(&mut self) {
+        let published = self.shared.published.load_full();
+        for step in self.policy.poll(self.shared.clock(), &state_of(&published.view)) {
+            match step {
+                Step::LookUp { timeout } => {
+                    if let Some(provider) = self.provider.take() {
+                        self.lookup = look_up(provider, timeout).boxed().fuse();
+                    }
+                }
+                Step::Join { id, command } => self.join(id, command).await,
+                Step::Report(finding) => self.report(finding),
+                Step::End => {
+                    tracing::info!("discovery has ended, because the node has left its cluster");
+                }
+                _ => {}
+            }
+        }
+        self.replies.retain(|(id, _)| self.policy.is_joining(*id));
+    }
+
+    async fn join(&mut self, id: JoinId, command: Command) {
+        tracing::debug!(?id, ?command, "joining a found contact");
+        let (sender, reply) = oneshot::channel();
+        if let Some(requests) = self.requests.upgrade()
+            && requests.send(Request::Command(command, sender)).await.is_ok()
+        {
+            self.replies.push((id, reply));
+        }
+    }
+
+    fn report(&mut self, finding: Finding) {
+        let Finding::Failed(error) = finding else {
+            return self.shared.readiness.lock().on_finding(self.id, finding);
+        };
+        let provider = self.name.clone();
+        tracing::warn!(provider, error, "discovery failed; trying again");
+        let finding = Finding::Failed(format!("{provider}: {error}"));
         self.shared.readiness.lock().on_finding(self.id, finding);
+        self.shared.tell(NodeEvent::DiscoveryFailed { provider, error });
     }
 }
 
-impl Drop for Progress {
+impl Drop for Task {
     fn drop(&mut self) {
         self.shared.readiness.lock().end_discovery(self.id);
     }
 }
 
-async fn run(joiner: Joiner, provider: Box<dyn Discover>, events: EventStream, progress: Progress) {
-    let (answers, found) = watch::channel(None);
-    let shared = Arc::clone(&joiner.shared);
-    tokio::select! {
-        biased;
-        () = ask(provider, &shared, answers, &progress) => {}
-        () = join_found(joiner, found, events, &progress) => {}
+fn state_of(view: &View) -> NodeState<'_> {
+    NodeState {
+        spec: &view.spec,
+        incarnation: view.instance.incarnation,
+        members: &view.members,
+        is_connected: view.routes().peers().next().is_some(),
     }
 }
 
-/// Joins contacts until the node has left its cluster or stopped.
-async fn join_found(
-    joiner: Joiner,
-    mut found: watch::Receiver<Option<Vec<Contact>>>,
-    mut events: EventStream,
-    progress: &Progress,
-) {
-    let mut is_answered = false;
-    let mut search = Search::default();
-    let mut stay = Stay::new(&joiner.shared);
-    let sees_all = sees_all(&joiner.shared.config.manager);
-    let mut tried = JoinSet::new();
-    let mut look_at = Instant::now();
-    loop {
-        tokio::select! {
-            biased;
-            event = events.next() => {
-                match event {
-                    None => return,
-                    Some(NodeEvent::Notification(Notification::NodeUp { .. })) => stay.joined = true,
-                    Some(NodeEvent::Notification(Notification::MemberLeft { node })) if sees_all => {
-                        search.on_left(node);
-                    }
-                    Some(_) => {}
-                }
-                continue;
+async fn look_up(
+    mut provider: Box<dyn Discover>,
+    limit: Duration,
+) -> (Box<dyn Discover>, Result<Found, DiscoveryError>) {
+    let lookup = AssertUnwindSafe(async { provider.discover().await }).catch_unwind();
+    let result = match timeout(limit, lookup).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(DiscoveryError::Panicked),
+        Err(_) => Err(DiscoveryError::Slow),
+    };
+    (provider, result)
+}
+
+/// Removes and returns the first reply that has arrived.
+fn poll_replies(
+    replies: &mut Vec<(JoinId, oneshot::Receiver<Reply>)>,
+    cx: &mut Context<'_>,
+) -> Poll<(JoinId, Reply)> {
+    for index in 0..replies.len() {
+        if let Poll::Ready(reply) = Pin::new(&mut replies[index].1).poll(cx) {
+            let reply = reply.unwrap_or(Err(CommandError::Stopping));
+            return Poll::Ready((replies.remove(index).0, reply));
+        }
+    }
+    Poll::Pending
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::discovery::Discovering;
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_and_panicking_providers_are_errors() {
+        struct Stuck;
+        impl Discover for Stuck {
+            fn discover(&mut self) -> Discovering<'_> {
+                Box::pin(std::future::pending())
             }
-            changed = found.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                let own = Arc::clone(&joiner.shared.published.load().view.spec);
-                if let Some(contacts) = &*found.borrow_and_update() {
-                    is_answered = true;
-                    search.update(contacts, &own, Instant::now());
-                }
+        }
+        struct Broken;
+        impl Discover for Broken {
+            fn discover(&mut self) -> Discovering<'_> {
+                panic!("a bug of the application")
             }
-            Some(ended) = tried.join_next(), if !tried.is_empty() => {
-                if let Ok((contact, result)) = ended {
-                    search.on_joined(&contact, &result, Instant::now());
-                }
-            }
-            () = sleep_until(look_at) => {}
         }
-        let now = Instant::now();
-        let published = joiner.shared.published.load_full();
-        if stay.is_over(published.view.instance.incarnation) {
-            tracing::info!("discovery has ended, because the node has left its cluster");
-            return;
-        }
-        let known = Known::of(&published.view);
-        while tried.len() < MAX_TRIED
-            && let Some(contact) = search.next(&known, now)
-        {
-            tracing::debug!(?contact, "joining a found contact");
-            let joiner = joiner.clone();
-            tried.spawn(async move {
-                let result = joiner.join(contact.clone()).await;
-                (contact, result)
-            });
-        }
-        if is_answered {
-            progress.report(search.finding());
-        }
-        look_at = search.wake_at().map_or(now + CHECK, |at| at.min(now + CHECK));
-        if tried.len() >= MAX_TRIED {
-            look_at = now + CHECK;
-        }
-    }
-}
-
-/// Whether a node that is no member any longer has left the cluster or was removed. In a partial
-/// view it may just have made room for another one.
-const fn sees_all(manager: &ManagerConfig) -> bool {
-    match manager {
-        ManagerConfig::Pluggable(pluggable) => matches!(pluggable.strategy, StrategyConfig::Full),
-        ManagerConfig::Static(_) => true,
-        _ => false,
-    }
-}
-
-/// The stay of the node in its cluster.
-struct Stay {
-    incarnation: Incarnation,
-    /// Whether the node has been connected in this incarnation.
-    joined: bool,
-}
-
-impl Stay {
-    fn new(shared: &Shared) -> Self {
-        let published = shared.published.load();
-        let view = &published.view;
-        let joined = view.routes().peers().next().is_some();
-        Self { incarnation: view.instance.incarnation, joined }
-    }
-
-    /// Whether the node has left its cluster, or was removed from it. A node that returns and
-    /// learns that it was removed while it was away has not joined yet, so it goes on.
-    fn is_over(&mut self, incarnation: Incarnation) -> bool {
-        let is_new = incarnation != self.incarnation;
-        self.incarnation = incarnation;
-        is_new && self.joined
-    }
-}
-
-/// Gives commands to a node without keeping it running.
-#[derive(Clone)]
-struct Joiner {
-    shared: Arc<Shared>,
-    requests: mpsc::WeakSender<Request>,
-}
-
-impl Joiner {
-    async fn join(&self, contact: Contact) -> Result<NodeId, NodeError> {
-        let attempt = Command::TryJoin { contact: contact.clone(), deadline: PATIENCE };
-        match self.command(attempt).await {
-            Ok(Answer::Joined(node)) => Ok(node),
-            // A manager of the application may know only the commands of the first release.
-            Err(NodeError::Command(CommandError::NotSupported(_))) => {
-                let join = Command::SyncJoin { contact, deadline: PATIENCE };
-                match self.command(join).await? {
-                    Answer::Joined(node) => Ok(node),
-                    _ => Err(CommandError::NotSupported("sync_join").into()),
-                }
-            }
-            Ok(_) => Err(CommandError::NotSupported("try_join").into()),
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn command(&self, command: Command) -> Result<Answer, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        let requests = self.requests.upgrade().ok_or(NodeError::Stopped)?;
-        let sent = requests.send(Request::Command(command, reply)).await;
-        sent.map_err(|_| NodeError::Stopped)?;
-        drop(requests);
-        // A manager of the application may never answer.
-        let answer = timeout(PATIENCE * 2, answer).await.map_err(|_| NodeError::Deadline)?;
-        Ok(answer.map_err(|_| NodeError::Stopped)??)
+        let limit = Duration::from_secs(30);
+        assert!(matches!(look_up(Box::new(Stuck), limit).await.1, Err(DiscoveryError::Slow)));
+        assert!(matches!(look_up(Box::new(Broken), limit).await.1, Err(DiscoveryError::Panicked)));
     }
 }

@@ -1,0 +1,218 @@
+//! The rules of discovery, for one node.
+
+use alloc::{format, vec};
+
+use super::*;
+use crate::config::{Channels, HyParViewConfig};
+use crate::types::{Epoch, Instance};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn contact(number: u16) -> Contact {
+    Contact::at(format!("10.0.0.1:{number}").parse().unwrap())
+}
+
+fn member(number: u16) -> Member {
+    let name = format!("n{number}").parse().unwrap();
+    let spec = NodeSpec::new(name, contact(number).addresses, &Channels::default(), vec![]);
+    Member { incarnation: Incarnation(1), spec: spec.unwrap().into() }
+}
+
+fn node_up() -> Notification {
+    let Member { incarnation, spec } = member(3);
+    let instance = Instance { node: spec.id(), incarnation };
+    Notification::NodeUp { instance, spec, epoch: Epoch::default() }
+}
+
+/// The discovery of node 2, which is the first of its members.
+struct Driver {
+    members: Vec<Member>,
+    discovery: Discovery,
+    now: Instant,
+}
+
+fn state(members: &[Member]) -> NodeState<'_> {
+    let Member { incarnation, spec } = &members[0];
+    NodeState { spec, incarnation: *incarnation, members, is_connected: members.len() > 1 }
+}
+
+impl Driver {
+    /// A discovery whose first lookup has begun.
+    fn with(manager: &ManagerConfig) -> Self {
+        let members = vec![member(2)];
+        let discovery = Discovery::new(manager, &state(&members));
+        let mut driver = Self { members, discovery, now: Instant::ZERO };
+        assert_eq!(driver.poll(), [Step::LookUp { timeout: LOOKUP_TIMEOUT }]);
+        driver
+    }
+
+    fn new(found: impl IntoIterator<Item = u16>) -> Self {
+        let mut driver = Self::with(&ManagerConfig::default());
+        driver.find(found);
+        driver
+    }
+
+    fn find(&mut self, found: impl IntoIterator<Item = u16>) {
+        self.discovery.on_found(self.now, found.into_iter().map(contact).collect(), HOUR);
+    }
+
+    fn set_members(&mut self, others: &[u16]) {
+        self.members.splice(1.., others.iter().copied().map(member));
+    }
+
+    fn poll(&mut self) -> Vec<Step> {
+        self.now = self.now.max(self.discovery.wake_at().unwrap());
+        self.discovery.poll(self.now, &state(&self.members))
+    }
+
+    /// The next join within this time, with the number of its contact.
+    fn next_join(&mut self, within: Duration) -> Option<(JoinId, u16)> {
+        let end = self.now + within;
+        while self.discovery.wake_at().unwrap() <= end {
+            for step in self.poll() {
+                if let Step::Join { id, command: Command::TryJoin { contact, .. } } = step {
+                    return Some((id, contact.addresses[0].port));
+                }
+            }
+        }
+        None
+    }
+
+    fn time_out(&mut self, id: JoinId, last: Option<JoinError>) {
+        self.discovery.on_reply(self.now, id, &Err(CommandError::JoinTimeout { last }));
+    }
+}
+
+#[test]
+fn a_node_begins_after_its_own_address_and_joins_no_member() {
+    let mut driver = Driver::new([4, 1, 3, 2, 5]);
+    driver.set_members(&[4]);
+    let mut next = || driver.next_join(SECOND).map(|(_, number)| number);
+    assert_eq!([next(), next(), next(), next()], [Some(3), Some(5), Some(1), None]);
+}
+
+#[test]
+fn a_contact_that_does_not_answer_is_tried_later_and_later() {
+    let mut driver = Driver::new([3]);
+    let mut pauses = Vec::new();
+    for _ in 0..9 {
+        let before = driver.now;
+        let (id, _) = driver.next_join(HOUR).unwrap();
+        pauses.push(driver.now.since(before).as_secs());
+        driver.time_out(id, None);
+        // A new answer does not end the pause.
+        driver.find([3]);
+    }
+    assert_eq!(pauses, [0, 5, 10, 20, 40, 80, 160, 300, 300]);
+}
+
+#[test]
+fn a_contact_that_turns_out_to_be_this_node_is_not_tried_again() {
+    let mut driver = Driver::new([9]);
+    let (id, _) = driver.next_join(SECOND).unwrap();
+    driver.time_out(id, Some(JoinError::Refused(Refusal::SelfConnection)));
+    assert_eq!(driver.poll(), [Step::Report(Finding::OnlyItself)]);
+    assert_eq!(driver.next_join(2 * HOUR), None);
+}
+
+#[test]
+fn a_node_that_left_is_not_joined_unless_the_view_is_partial() {
+    let partial = HyParViewConfig::default().into();
+    for (manager, expected) in [(ManagerConfig::default(), 4), (partial, 3)] {
+        let mut driver = Driver::with(&manager);
+        driver.find([2, 3, 4]);
+        driver.set_members(&[3, 4]);
+        assert_eq!(driver.poll(), [Step::Report(Finding::Known)]);
+        driver.discovery.on_notification(&Notification::MemberLeft { node: member(3).spec.id() });
+        driver.set_members(&[]);
+        assert_eq!(driver.next_join(HOUR - SECOND), None, "a view may lack members for a while");
+        assert_eq!(driver.next_join(HOUR).unwrap().1, expected);
+    }
+}
+
+#[test]
+fn the_nodes_of_a_large_cluster_take_turns() {
+    let mut driver = Driver::new(3..=202);
+    driver.set_members(&[3]);
+    driver.next_join(HOUR).unwrap();
+    driver.next_join(HOUR).unwrap();
+    assert_eq!(driver.now, Instant::from_secs(20));
+}
+
+#[test]
+fn joins_are_bounded_and_end_without_a_reply() {
+    let mut driver = Driver::new(3..100);
+    let open: Vec<_> = core::iter::from_fn(|| driver.next_join(SECOND)).collect();
+    assert_eq!(open.len(), MAX_JOINS);
+    driver.next_join(HOUR).unwrap();
+    assert_eq!(driver.now, Instant::ZERO + REPLY_TIMEOUT);
+    assert!(!driver.discovery.is_joining(open[0].0) && driver.discovery.is_joining(open[1].0));
+}
+
+#[test]
+fn a_manager_without_try_join_gets_sync_join_once() {
+    let mut driver = Driver::new([3]);
+    let (id, _) = driver.next_join(SECOND).unwrap();
+    let refusal = Err(CommandError::NotSupported("join"));
+    driver.discovery.on_reply(driver.now, id, &refusal);
+    let command = Command::SyncJoin { contact: contact(3), deadline: JOIN_DEADLINE };
+    assert_eq!(driver.poll(), [Step::Join { id, command }]);
+    driver.discovery.on_reply(driver.now, id, &refusal);
+    assert!(!driver.discovery.is_joining(id));
+}
+
+#[test]
+fn failed_lookups_back_off_and_each_reason_is_reported_once() {
+    let mut driver = Driver::with(&ManagerConfig::default());
+    let (mut pauses, mut steps) = (Vec::new(), Vec::new());
+    for reason in ["a", "a", "a", "b", "b", "b", "b", "b"] {
+        let failed_at = driver.now;
+        driver.discovery.on_failure(failed_at, reason.into());
+        while steps.pop_if(|step| matches!(step, Step::LookUp { .. })).is_none() {
+            steps.extend(driver.poll());
+        }
+        pauses.push(driver.now.since(failed_at).as_secs());
+    }
+    assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(steps, ["a", "b"].map(|reason| Step::Report(Finding::Failed(reason.into()))));
+}
+
+#[test]
+fn only_an_answer_that_never_changes_may_be_empty() {
+    let undialable = vec![Contact::at("0.0.0.0:1".parse().unwrap())];
+    let failed = Finding::Failed("no address was found".into());
+    for (contacts, again, finding) in [
+        (vec![], Duration::MAX, Finding::OnlyItself),
+        (vec![], HOUR, failed.clone()),
+        (undialable, Duration::MAX, failed),
+    ] {
+        let mut driver = Driver::with(&ManagerConfig::default());
+        driver.discovery.on_found(driver.now, contacts, again);
+        assert_eq!(driver.poll(), [Step::Report(finding)]);
+    }
+}
+
+#[test]
+fn an_answer_is_sorted_and_bounded() {
+    assert_eq!(contacts::usable([2, 0, 1, 2].map(contact).into()), [1, 2].map(contact));
+    assert_eq!(contacts::usable((1..=2000).map(contact).collect()).len(), MAX_FOUND);
+}
+
+#[test]
+fn discovery_ends_when_the_node_leaves() {
+    let mut driver = Driver::new([3]);
+    driver.discovery.on_notification(&node_up());
+    driver.members[0].incarnation = Incarnation(2);
+    assert_eq!(driver.poll(), [Step::End]);
+    assert_eq!(driver.discovery.wake_at(), None);
+}
+
+#[test]
+fn a_node_that_was_removed_while_it_was_away_goes_on() {
+    let mut driver = Driver::new([3]);
+    driver.members[0].incarnation = Incarnation(2);
+    driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(2) });
+    driver.discovery.on_notification(&node_up());
+    assert!(driver.next_join(SECOND).is_some());
+}
