@@ -12,6 +12,8 @@ pub mod process;
 pub(crate) mod reliable;
 pub(crate) mod rpc;
 pub(crate) mod sending;
+mod simulated;
+mod start;
 pub(crate) mod streams;
 pub(crate) mod tags;
 

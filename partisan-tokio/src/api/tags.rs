@@ -8,9 +8,7 @@ use partisan_proto::{NodeId, Tag};
 
 use crate::api::Node;
 use crate::driver::rpc::built_in::TAGS;
-
-/// The tags of one node, sorted.
-pub(crate) type Tags = Bounded<Tag, MAX_TAGS>;
+use crate::driver::shared::Tags;
 
 impl Node {
     /// The tags of this node, sorted: those of its settings, or those of [`Node::set_tags`].

@@ -9,6 +9,7 @@ use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::file::{SettingsFile, parse, read_text};
 use crate::config::tls::TlsConfig;
+use crate::io::Machine;
 use crate::io::files::disk::Disk;
 use crate::types::error::StartError;
 
@@ -134,8 +135,11 @@ impl Settings {
     /// is tested in a [`SimulatedNetwork`](crate::SimulatedNetwork).
     #[must_use]
     pub fn disk(&self) -> Disk {
-        let network = self.driver.network.as_ref();
-        network.map_or_else(Disk::default, |network| network.disk(self.name.id()))
+        self.machine().disk()
+    }
+
+    pub(crate) fn machine(&self) -> Machine {
+        Machine::new(self.driver.network.as_ref(), &self.name)
     }
 
     /// Reads settings from TOML.

@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{Discover, DiscoveryError, Found};
 use crate::api::Node;
-use crate::api::events::{EventStream, NodeEvent};
 use crate::config::discovery::DiscoveryConfig;
 use crate::driver::event_loop::Request;
+use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::shared::{Shared, View};
 use crate::types::error::StartError;
 

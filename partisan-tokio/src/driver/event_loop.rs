@@ -6,7 +6,6 @@ use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use partisan_proto::interface::TlsBinding;
 use partisan_proto::processes::mailbox::INBOX_GRACE;
 use partisan_proto::wire::Frame;
@@ -16,7 +15,7 @@ use partisan_proto::{
     Response, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::api::Node;
 use crate::driver::calls::{Ended, is_call_event};
@@ -26,12 +25,12 @@ use crate::driver::message_tickets::{Asker, MessageTickets};
 use crate::driver::processes::{Held, Order, Processes, QueuedOperation};
 use crate::driver::reliable::Begun;
 use crate::driver::shared::Shared;
+use crate::driver::status::Status;
+use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
 use crate::io::tls::secret::NewSecrets;
-use crate::telemetry::Status;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::scheduling::pass;
-use crate::types::watch;
 
 /// How many events are handled in one turn at most.
 const EVENTS_A_TURN: usize = 256;
@@ -97,15 +96,6 @@ pub(crate) enum Request {
     Secrets(NewSecrets, oneshot::Sender<Result<(), ConfigError>>),
     /// Drop everything at once, as a crash would.
     Abort,
-}
-
-/// The channel for the state to store, and the task that stores it.
-#[derive(Debug)]
-pub(crate) struct Store {
-    pub(crate) latest: watch::Sender<Bytes>,
-    pub(crate) task: JoinHandle<()>,
-    /// Held while a file is being written, even after the task has ended.
-    pub(crate) writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What the event loop handles in one turn, in this order.
@@ -430,20 +420,15 @@ impl EventLoop {
         }
         self.tasks.shutdown().await;
         tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
-        if let Some(Store { latest, task, .. }) = self.store.take() {
-            drop(latest);
-            report_panic(task.await);
+        if let Some(store) = self.store.take() {
+            report_panic(store.finish().await);
         }
     }
 
     async fn end_at_once(mut self, events: mpsc::Receiver<LoopEvent>) {
         drop(events);
-        if let Some(Store { task, writing, .. }) = self.store.take() {
-            task.abort();
-            // After this the task begins no further write, whether it was canceled or had ended.
-            let _ = task.await;
-            // A write that goes on could overwrite the state of the node's next incarnation.
-            drop(writing.lock().await);
+        if let Some(store) = self.store.take() {
+            store.abort().await;
         }
         self.helpers.shutdown().await;
         self.tasks.shutdown().await;

@@ -7,7 +7,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
 use super::event_loop::{EventLoop, LoopEvent};
-use super::start::random_seed;
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Connection, serve};
 use crate::driver::processes::Held;
@@ -19,10 +18,7 @@ impl EventLoop {
             LoopEvent::Accepted { stream, place } => {
                 let connection = ConnectionId::accepted(self.accepted);
                 self.accepted += 1;
-                let source = match &stream {
-                    Stream::Tcp(stream) => stream.peer_addr().ok().map(|address| address.ip()),
-                    Stream::Simulated(_) => None,
-                };
+                let source = stream.peer_ip();
                 self.open(connection, stream, Some(place));
                 self.reseed();
                 self.feed(match source {
@@ -76,7 +72,7 @@ impl EventLoop {
     /// restored from a snapshot would otherwise repeat its random numbers. The restore breaks its
     /// connections, so it always opens new ones.
     fn reseed(&mut self) {
-        match random_seed(&self.driver.config) {
+        match self.shared.machine.seed() {
             Ok(seed) => self.feed(Event::Reseeded { seed }),
             Err(error) => tracing::error!(%error, "the operating system gave no random numbers"),
         }

@@ -7,15 +7,13 @@ use partisan_proto::wire::{BroadcastMessage, Frame};
 use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
 use tracing::Instrument;
 
-use crate::api::events::NodeEvent;
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Congestion, EnqueueError, Lane, Outgoing, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
+use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::Asker;
 use crate::driver::messaging::mailboxes::Arrived;
 use crate::driver::shared::Shared;
-use crate::io::network::dialler::{dial, dial_simulated};
-use crate::io::network::stream::Stream;
 
 /// The target of log events about the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -35,14 +33,9 @@ impl EventLoop {
             Action::Open { connection, addresses, timeout } => {
                 let events = self.driver.events.clone();
                 let tcp_timeout = self.driver.config.tcp_timeout;
-                let simulated = self.driver.config.network.clone().zip(Some(self.driver.me));
+                let machine = self.shared.machine.clone();
                 let dialing = async move {
-                    let result = match simulated {
-                        None => dial(addresses, timeout, tcp_timeout).await.map(Stream::Tcp),
-                        Some(from) => {
-                            dial_simulated(from, addresses, timeout).await.map(Stream::Simulated)
-                        }
-                    };
+                    let result = machine.dial(&addresses, timeout, tcp_timeout).await;
                     // This fails when the event loop has ended; then no task needs the result.
                     let _ = events.send(LoopEvent::Dialled { connection, result }).await;
                 };
@@ -64,7 +57,7 @@ impl EventLoop {
             Action::End { process, reason } => self.on_process_ended(process, &reason),
             Action::Persist(bytes) => {
                 if let Some(store) = &self.store {
-                    store.latest.send_replace(bytes);
+                    store.write(bytes);
                 }
             }
             Action::Ask { id, question } => {

@@ -7,30 +7,34 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use partisan_proto::readiness::Readiness;
+use partisan_proto::types::{Bounded, MAX_TAGS};
 use partisan_proto::wire::PartitionId;
 use partisan_proto::{
     Config, ConnectionId, ConnectionInfo, Counters, Instance, Instant, Member, NodeId, NodeName,
-    NodeSpec, Notification, ProcessId, Routes, Serial,
+    NodeSpec, Notification, ProcessId, Routes, Serial, Tag,
 };
 use tokio::sync::broadcast;
 
-use crate::api::events::{EventStream, NodeEvent};
-use crate::api::tags::Tags;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
 use crate::driver::calls::CallTables;
 use crate::driver::connections::Connection;
+use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
+use crate::driver::traffic::Traffic;
+use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
-use crate::telemetry::Traffic;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
 use crate::types::watch;
+
+/// The tags of one node, sorted.
+pub(crate) type Tags = Bounded<Tag, MAX_TAGS>;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -153,7 +157,7 @@ pub struct NodeCounters {
 /// The counters of the driver.
 #[derive(Debug, Default)]
 pub(crate) struct DriverCounters {
-    pub(crate) accept_errors: Arc<AtomicU64>,
+    pub(crate) accept_errors: AtomicU64,
     pub(crate) persist_failures: Arc<StoreFailures>,
     pub(crate) stalled: AtomicU64,
     pub(crate) errors: AtomicU64,
@@ -167,6 +171,7 @@ pub(crate) struct DriverCounters {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: Arc<Config>,
+    pub(crate) machine: Machine,
     pub(crate) published: ArcSwap<Published>,
     /// Incremented with every publication, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,
@@ -201,7 +206,7 @@ pub(crate) struct Shared {
     pub(crate) ready_guards: Arc<()>,
     pub(crate) recovered: Option<Recovered>,
     pub(crate) names: Names,
-    pub(crate) erlang: Arc<ErlangConnections>,
+    pub(crate) erlang: ErlangConnections,
     /// `None` once the node has stopped, so that event streams end.
     pub(crate) events: Mutex<Option<broadcast::Sender<NodeEvent>>>,
 }

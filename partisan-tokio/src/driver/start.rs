@@ -4,43 +4,41 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::readiness::Readiness;
 use partisan_proto::types::{Bounded, Seed};
 use partisan_proto::{
     Address, Config, ConfigError, Counters, Incarnation, Instance, Instant, Manager, NodeOptions,
-    NodeSpec, Outbox, ProcessId, Serial,
+    NodeSpec, Notification, Outbox, ProcessId, Serial,
 };
+use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-use crate::api::Node;
-use crate::api::events::{EventStream, NodeEvent};
 use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
 use crate::driver::calls::CallTables;
 use crate::driver::connections::Driver;
-use crate::driver::event_loop::{EventLoop, Store};
+use crate::driver::event_loop::{EventLoop, Request};
+use crate::driver::events::{EventStream, NodeEvent};
+use crate::driver::listening::accept;
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
-use crate::driver::processes::{OperationSender, Order, ProcessState};
+use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
 use crate::driver::shared::{DriverCounters, Published, Shared, View};
 use crate::io::files::claim::Claim;
-use crate::io::files::store::{self, Loaded};
-use crate::io::network::listener::{accept, bind};
-use crate::io::network::reach::{advertised, warn_of_loopback};
+use crate::io::files::store::{self, Loaded, Store};
+use crate::io::network::reach::advertised;
 use crate::io::network::stream::Listener;
-use crate::io::simulated::{TaskKind, pausable};
 use crate::io::tls::{self, Security};
+use crate::io::{Machine, TaskKind};
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -50,104 +48,67 @@ const EVENT_QUEUE: usize = 1024;
 /// How many requests of handles may wait for the event loop.
 const REQUEST_QUEUE: usize = 256;
 
-impl Node {
-    /// Starts a node: binds its listeners, reads its stored membership and runs it in the
-    /// background.
-    ///
-    /// # Errors
-    /// [`StartError`]. Nothing of the node is left running then.
-    pub async fn start(settings: Settings) -> Result<Self, StartError> {
-        Ok(Self::start_with_events(settings).await?.0)
-    }
+/// A node that has started.
+pub(crate) struct Started {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) requests: mpsc::Sender<Request>,
+    /// All events since the start.
+    pub(crate) events: EventStream,
+}
 
-    /// As [`Node::start`], and returns all events since the start. [`Node::events`] may come too late
-    /// for the first ones: a node dials its stored members and begins its discovery at once.
-    ///
-    /// # Errors
-    /// [`StartError`]. Nothing of the node is left running then.
-    pub async fn start_with_events(settings: Settings) -> Result<(Self, EventStream), StartError> {
-        Self::start_as(settings, true, |_| Ok(None)).await
-    }
-
-    /// As [`Node::start`], with a membership manager of the application in place of the configured
-    /// one. `manager` creates it when the node's name, addresses and incarnation are known.
-    ///
-    /// ```
-    /// use partisan_proto::membership::pluggable::Pluggable;
-    /// use partisan_proto::config::PluggableConfig;
-    /// use partisan_tokio::{Node, NodeName, Settings};
-    ///
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let settings = Settings::new(NodeName::new("alice@127.0.0.1")?);
-    /// let alice = Node::start_with(settings, |birth| {
-    ///     let (me, config) = (birth.me(), PluggableConfig::default());
-    ///     Ok(Box::new(Pluggable::new(&me, config, &birth.seed, birth.snapshot.clone())?))
-    /// })
-    /// .await?;
-    /// # alice.shutdown().await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`StartError`]. Nothing of the node is left running then.
-    pub async fn start_with(
-        settings: Settings,
-        manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
-    ) -> Result<Self, StartError> {
-        Ok(Self::start_as(settings, false, |birth| manager(birth).map(Some)).await?.0)
-    }
-
-    async fn start_as(
-        settings: Settings,
-        built_in: bool,
-        manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
-    ) -> Result<(Self, EventStream), StartError> {
-        settings.validate()?;
-        let security = tls::prepare(&settings).await?;
-        let file = settings.state_dir.as_deref();
-        let file = file.map(|directory| store::file_of(directory, settings.name.id()));
-        let claim = match &file {
-            Some(file) => {
-                let writer = writer(&settings.config).filter(|_| built_in);
-                Claim::new(settings.disk(), file, writer).await?
-            }
-            None => Claim::default(),
-        };
-        let listeners = listeners(&settings).await?;
-        let bound = listeners.iter().filter_map(|listener| listener.local_addr().ok());
-        let bound = bound.map(Address::from).collect();
-        let advertised = advertised(&settings, bound).await?;
-        let spec = NodeSpec::new(
-            settings.name.clone(),
-            advertised,
-            &settings.config.channels,
-            settings.tags.clone(),
-        )?;
-        let loaded = file.as_deref().map(|file| store::load(file, &claim)).transpose()?;
-        let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
-        let mut birth = NodeOptions {
-            spec,
-            incarnation: incarnation(&settings, stored),
-            seed: random_seed(&settings.driver).map_err(StartError::Random)?,
-            snapshot,
-            manager: None,
-        };
-        birth.manager = manager(&birth)?;
-        let warnings = settings.warnings();
-        let discovery = settings.driver.discovery.clone();
-        let state = file.map(|file| (file, claim));
-        let (node, events) = run(settings, birth, recovered, listeners, state, security)?;
-        tracing::info!(node = %node.spec(), "started");
-        for warning in warnings {
-            tracing::warn!("{warning}");
+/// Binds the listeners, reads the stored membership and spawns the event loop. `manager` may replace
+/// the configured manager; `built_in` says that it does not.
+pub(crate) async fn start(
+    settings: Settings,
+    built_in: bool,
+    manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
+) -> Result<Started, StartError> {
+    settings.validate()?;
+    let machine = settings.machine();
+    let security = tls::prepare(&settings).await?;
+    let file = settings.state_dir.as_deref();
+    let file = file.map(|directory| store::file_of(directory, settings.name.id()));
+    let claim = match &file {
+        Some(file) => {
+            let writer = writer(&settings.config).filter(|_| built_in);
+            Claim::new(machine.disk(), file, writer).await?
         }
-        for discovery in node.discover_all(&discovery)? {
-            discovery.detach();
-        }
-        Ok((node, events))
+        None => Claim::default(),
+    };
+    let listeners = machine.bind(&settings.listen, settings.driver.accept_backlog).await?;
+    let bound = listeners.iter().filter_map(|listener| listener.local_addr().ok());
+    let bound = bound.map(Address::from).collect();
+    let advertised = match settings.advertise.is_empty() {
+        true => advertised(&settings.name, bound).await?,
+        false => settings.advertise.clone(),
+    };
+    let spec = NodeSpec::new(
+        settings.name.clone(),
+        advertised,
+        &settings.config.channels,
+        settings.tags.clone(),
+    )?;
+    let loaded = file.as_deref().map(|file| store::load(file, &claim)).transpose()?;
+    let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
+    let mut birth = NodeOptions {
+        spec,
+        // Greater than every earlier one, even when the clock was set back.
+        incarnation: Incarnation(machine.start_millis()).max(stored.next()),
+        seed: machine.seed().map_err(StartError::Random)?,
+        snapshot,
+        manager: None,
+    };
+    birth.manager = manager(&birth)?;
+    let warnings = settings.warnings();
+    let state = file.map(|file| (file, claim));
+    let spec = birth.spec.clone();
+    let started = run(settings, birth, recovered, listeners, state, security)?;
+    tracing::info!(node = %spec, "started");
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
+    Ok(started)
 }
 
 /// The name under which a stored membership is marked as written by this manager. Both versions of
@@ -166,36 +127,6 @@ const fn writer(config: &Config) -> Option<&'static str> {
     }
 }
 
-async fn listeners(settings: &Settings) -> Result<Vec<Listener>, StartError> {
-    let Settings { name, listen, driver: limits, .. } = settings;
-    Ok(match &limits.network {
-        Some(network) => network.bind(name, listen)?.into_iter().map(Listener::Simulated).collect(),
-        None => bind(listen, limits.accept_backlog).await?.into_iter().map(Listener::Tcp).collect(),
-    })
-}
-
-/// Randomness from the operating system, or in a simulated network from its seed.
-pub(crate) fn random_seed(limits: &DriverConfig) -> Result<Seed, getrandom::Error> {
-    if let Some(network) = &limits.network {
-        return Ok(network.seed());
-    }
-    let mut seed = Seed::default();
-    getrandom::fill(&mut seed).map(|()| seed)
-}
-
-/// An incarnation greater than every earlier one of this node, even when the clock was set back.
-fn incarnation(settings: &Settings, stored: Incarnation) -> Incarnation {
-    let millis = settings.driver.network.as_ref().map_or_else(
-        || {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH);
-            since.map_or(1, |since| u64::try_from(since.as_millis()).unwrap_or(1))
-        },
-        |network| network.millis(settings.name.id()),
-    );
-    let now = Incarnation(millis.max(1));
-    now.max(stored.next())
-}
-
 fn run(
     settings: Settings,
     birth: NodeOptions,
@@ -203,9 +134,10 @@ fn run(
     listeners: Vec<Listener>,
     state: Option<(PathBuf, Claim)>,
     security: Option<Security>,
-) -> Result<(Node, EventStream), ConfigError> {
+) -> Result<Started, ConfigError> {
     // Each line that the node and its processes log names the node: a program may run several.
     let _speaks = tracing::error_span!("partisan", name = %settings.name).entered();
+    let machine = settings.machine();
     let Settings { config, driver: limits, .. } = settings;
     let config = Arc::new(config);
     let readiness = Readiness::new(&birth);
@@ -225,8 +157,9 @@ fn run(
     let counters = DriverCounters::default();
     let store = state.map(|(file, claim)| keep(file, claim, &counters, &told));
     let warning = warn_of_loopback(Arc::clone(core.spec()), told.subscribe());
-    let shared =
-        Arc::new(share(config, &limits, &core, recovered, readiness, counters, told, operations));
+    let shared = Arc::new(share(
+        config, machine, &limits, &core, recovered, readiness, counters, told, operations,
+    ));
     let driver = Arc::new(Driver {
         shared: Arc::clone(&shared),
         max_frame: shared.config.connections.max_frame,
@@ -245,20 +178,17 @@ fn run(
     let mut helpers = listen(listeners, &driver, &shared);
     helpers.spawn(warning.in_current_span());
     let weak = requests.downgrade();
-    let (id, order) = (core.instance().node, Order::default());
-    let (shared_here, around_here) = (Arc::clone(&shared), Arc::clone(&driver));
-    let node = Node { id, shared: shared_here, requests, driver: around_here, order };
-    let first_events = node.events();
+    let first_events =
+        shared.subscribe().starting_with(shared.recovered.clone().map(NodeEvent::Recovered));
     // After the subscription, since this task may warn at once.
     if let Some(tls) = &driver.tls {
         helpers.spawn(tls::renew_for(Arc::clone(tls), Arc::clone(&shared)).in_current_span());
     }
-    let event_loop = EventLoop::new(core, out, shared, driver, helpers, store, weak);
+    let event_loop =
+        EventLoop::new(core, out, Arc::clone(&shared), Arc::clone(&driver), helpers, store, weak);
     let running = event_loop.run(events_received, requests_received, told_by_processes);
-    let network = node.driver.config.network.as_ref();
-    network.inspect(|network| network.on_start(&node));
-    tokio::spawn(pausable(network, id, TaskKind::Node, running.in_current_span()));
-    Ok((node, first_events))
+    tokio::spawn(shared.machine.task(TaskKind::Node, running.in_current_span()));
+    Ok(Started { shared, driver, requests, events: first_events })
 }
 
 /// Starts the task that stores the membership.
@@ -268,22 +198,18 @@ fn keep(
     counters: &DriverCounters,
     told: &broadcast::Sender<NodeEvent>,
 ) -> Store {
-    let (latest, receiver) = watch::channel(Bytes::new());
-    let failures = Arc::clone(&counters.persist_failures);
-    let writing = Arc::default();
-    let writer = store::write_latest(
-        file,
-        Arc::new(claim),
-        receiver,
-        Arc::clone(&writing),
-        failures,
-        told.downgrade(),
-    );
-    Store { latest, task: tokio::spawn(writer.in_current_span()), writing }
+    let events = told.downgrade();
+    Store::start(file, claim, Arc::clone(&counters.persist_failures), move |error| {
+        if let Some(events) = events.upgrade() {
+            // This fails when there is no subscriber, which is fine.
+            let _ = events.send(NodeEvent::PersistFailed { error });
+        }
+    })
 }
 
 fn share(
     config: Arc<Config>,
+    machine: Machine,
     limits: &DriverConfig,
     core: &partisan_proto::Node,
     recovered: Option<store::Recovered>,
@@ -321,7 +247,8 @@ fn share(
         ready_guards: Arc::default(),
         recovered,
         names: Names::of(&core.members()),
-        erlang: Arc::default(),
+        erlang: Default::default(),
+        machine,
         events: Mutex::new(Some(told)),
         config,
     }
@@ -331,15 +258,39 @@ fn listen(listeners: Vec<Listener>, driver: &Arc<Driver>, shared: &Arc<Shared>) 
     let pending = Arc::new(Semaphore::new(driver.config.accept_backlog));
     let mut tasks = JoinSet::new();
     for listener in listeners {
-        let accepting = accept(
-            listener,
-            Arc::clone(&pending),
-            driver.events.clone(),
-            Arc::clone(&shared.counters.accept_errors),
-            driver.config.tcp_timeout,
-            Arc::clone(&shared.erlang),
-        );
+        let accepting =
+            accept(listener, Arc::clone(&pending), Arc::clone(driver), Arc::clone(shared));
         tasks.spawn(accepting.in_current_span());
     }
     tasks
+}
+
+/// Whether only this machine can dial these addresses.
+fn only_loopback(addresses: &[Address]) -> bool {
+    !addresses.is_empty() && addresses.iter().all(Address::is_loopback)
+}
+
+/// Logs one warning when a node on another machine connects while this node advertises only
+/// addresses that its own machine can dial.
+async fn warn_of_loopback(spec: Arc<NodeSpec>, mut events: broadcast::Receiver<NodeEvent>) {
+    if !only_loopback(spec.addresses()) {
+        return;
+    }
+    loop {
+        match events.recv().await {
+            Ok(NodeEvent::Notification(Notification::NodeUp { spec: peer, .. })) => {
+                let addresses = peer.addresses();
+                if !addresses.is_empty() && !only_loopback(addresses) {
+                    tracing::warn!(
+                        peer = %peer, told = %spec,
+                        "other machines cannot dial the loopback address that the node advertises; \
+                         set `listen` or `advertise` to an address at which they reach it"
+                    );
+                    return;
+                }
+            }
+            Ok(_) | Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => return,
+        }
+    }
 }

@@ -9,11 +9,12 @@ use bytes::{Bytes, BytesMut};
 use partisan_proto::erlang::{Event, FrameReader};
 use partisan_proto::types::{CloseReason, ConnectionId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::event_loop::{Deliveries, Input};
+use crate::io::Machine;
+use crate::io::network::stream::Stream;
 use crate::io::tls::{Tls, close_reason};
 
 /// How much is read at once, and about how much is written at once.
@@ -27,9 +28,10 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How a TLS handshake begins.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 
-/// What a connection needs of its surroundings.
+/// What the tasks of all connections share.
 #[derive(Clone, Debug)]
 pub(super) struct Driver {
+    pub(super) machine: Machine,
     pub(super) inputs: mpsc::Sender<Input>,
     /// `None` if connections are not encrypted.
     pub(super) tls: Option<Arc<Tls>>,
@@ -70,13 +72,10 @@ impl Link {
     /// `max_frame` is the limit for the first frame that arrives.
     pub(super) fn start(
         id: ConnectionId,
-        stream: TcpStream,
+        stream: Stream,
         max_frame: usize,
         driver: &Driver,
     ) -> Self {
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "TCP_NODELAY refused");
-        }
         let (frames, receiver) = mpsc::unbounded_channel();
         let queue = Arc::new(Queue::default());
         let task =
@@ -127,18 +126,19 @@ impl Link {
 /// Runs a connection until it has ended in both directions.
 async fn run(
     id: ConnectionId,
-    stream: TcpStream,
+    mut stream: Stream,
     max_frame: usize,
     frames: mpsc::UnboundedReceiver<Bytes>,
     queue: Arc<Queue>,
     driver: Driver,
 ) {
     let Some(tls) = &driver.tls else {
-        let (from, to) = stream.into_split();
+        let (from, to) = stream.split();
         tokio::join!(read(id, from, max_frame, &driver), write(id, to, frames, &queue, &driver));
         return;
     };
     let secured = async {
+        let stream = stream.into_tcp()?;
         if !id.is_dialled() {
             return tls.accept(stream, None).await;
         }

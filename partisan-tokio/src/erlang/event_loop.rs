@@ -1,10 +1,8 @@
 //! The task that owns the protocol. It never waits for a peer.
 
-use std::collections::HashMap;
-use std::io;
-use std::net::SocketAddr;
-
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,19 +12,21 @@ use partisan_proto::erlang::{
     Outbox,
 };
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{Driver, Link, Sent};
 use super::error::NodeError;
 use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
+use crate::io::network::stream::{Listener, Stream};
 use crate::types::watch;
 
 /// How long a sender waits at most before it tries again.
 const RETRY: Duration = Duration::from_millis(100);
+/// The time of silence after which the system probes a connection.
+const TCP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Messages for mailboxes.
 pub(super) type Deliveries = Vec<(mpsc::Sender<Received>, Received)>;
@@ -41,8 +41,8 @@ pub(super) enum Input {
     Command(Command, Option<oneshot::Sender<Done>>),
     /// A name, and its mailbox.
     Register(String, mpsc::Sender<Received>, oneshot::Sender<Done>),
-    Accepted(TcpStream),
-    Opened(ConnectionId, Result<TcpStream, OpenError>),
+    Accepted(Stream),
+    Opened(ConnectionId, Result<Stream, OpenError>),
     /// The channel binding of a connection with TLS.
     Encrypted(ConnectionId, [u8; 32]),
     /// A frame, and where its messages and the limit for the next frame go.
@@ -117,11 +117,11 @@ pub(super) struct EventLoop {
 /// What the event loop keeps for the node.
 #[derive(Default)]
 pub(super) struct State {
-    links: HashMap<ConnectionId, Link>,
-    dialing: HashMap<ConnectionId, AbortHandle>,
-    mailboxes: HashMap<String, mpsc::Sender<Received>>,
-    replies: HashMap<Ticket, oneshot::Sender<Done>>,
-    monitors: HashMap<MonitorId, oneshot::Sender<Term>>,
+    links: BTreeMap<ConnectionId, Link>,
+    dialing: BTreeMap<ConnectionId, AbortHandle>,
+    mailboxes: BTreeMap<String, mpsc::Sender<Received>>,
+    replies: BTreeMap<Ticket, oneshot::Sender<Done>>,
+    monitors: BTreeMap<MonitorId, oneshot::Sender<Term>>,
     /// The messages that the present event brought.
     deliveries: Deliveries,
     closing: JoinSet<()>,
@@ -129,13 +129,19 @@ pub(super) struct State {
     accepted: u64,
 }
 
+/// A node that is killed leaves no task behind.
+impl Drop for State {
+    fn drop(&mut self) {
+        self.dialing.values().for_each(AbortHandle::abort);
+        for link in std::mem::take(&mut self.links).into_values() {
+            link.close(false, Duration::ZERO);
+        }
+    }
+}
+
 impl EventLoop {
-    /// Runs until the node stops. Ends the task that accepts connections then.
-    pub(super) async fn run(
-        mut self,
-        accepting: JoinHandle<()>,
-        mut inputs: mpsc::Receiver<Input>,
-    ) {
+    /// Runs until the node stops. `helpers` accept connections and renew certificates.
+    pub(super) async fn run(mut self, mut helpers: JoinSet<()>, mut inputs: mpsc::Receiver<Input>) {
         self.perform();
         loop {
             let wake_at = self.outbox.wake_at.unwrap_or(Instant::FAR_FUTURE);
@@ -159,9 +165,8 @@ impl EventLoop {
                 break;
             }
         }
-        accepting.abort();
-        // The port is free once the task has ended.
-        let _ = accepting.await;
+        // The port is free once these tasks have ended.
+        helpers.shutdown().await;
         inputs.close();
         // Tasks of connections wait for this.
         while inputs.try_recv().is_ok() {}
@@ -242,7 +247,7 @@ impl EventLoop {
         }
     }
 
-    fn link(&mut self, connection: ConnectionId, stream: TcpStream) {
+    fn link(&mut self, connection: ConnectionId, stream: Stream) {
         let link = Link::start(connection, stream, self.node.max_frame(connection), &self.driver);
         self.state.links.insert(connection, link);
     }
@@ -274,9 +279,12 @@ impl EventLoop {
     fn perform_one(&mut self, action: Action) {
         match action {
             Action::Open { connection, address, timeout } => {
-                let inputs = self.driver.inputs.clone();
+                let Driver { machine, inputs, .. } = self.driver.clone();
                 let dialing = tokio::spawn(async move {
-                    let result = dial(address, timeout).await;
+                    let addresses = [address.into()];
+                    let dialed = machine.dial(&addresses, timeout, TCP_TIMEOUT);
+                    let result = tokio::time::timeout(timeout, dialed).await;
+                    let result = result.unwrap_or(Err(OpenError::TimedOut));
                     let _ = inputs.send(Input::Opened(connection, result)).await;
                 });
                 self.state.dialing.insert(connection, dialing.abort_handle());
@@ -375,26 +383,19 @@ impl EventLoop {
 }
 
 /// Accepts the connections to a listener of the node.
-pub(super) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
+pub(super) async fn accept(mut listener: Listener, inputs: mpsc::Sender<Input>) {
+    let errors = AtomicU64::new(0);
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                if inputs.send(Input::Accepted(stream)).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                // Usually there are no free file descriptors, and some time helps.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
+        let stream = listener.accept(TCP_TIMEOUT, &errors).await;
+        if inputs.send(Input::Accepted(stream)).await.is_err() {
+            return;
         }
     }
 }
 
 /// Takes the connections that a native node accepts for this one.
 pub(super) async fn accept_shared(
-    mut accepted: mpsc::Receiver<TcpStream>,
+    mut accepted: mpsc::Receiver<Stream>,
     inputs: mpsc::Sender<Input>,
 ) {
     while let Some(stream) = accepted.recv().await {
@@ -402,17 +403,4 @@ pub(super) async fn accept_shared(
             return;
         }
     }
-}
-
-async fn dial(address: SocketAddr, timeout: Duration) -> Result<TcpStream, OpenError> {
-    let opened = tokio::time::timeout(timeout, TcpStream::connect(address)).await;
-    let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    opened.map_err(|error| match error.kind() {
-        io::ErrorKind::ConnectionRefused => OpenError::Refused,
-        io::ErrorKind::TimedOut => OpenError::TimedOut,
-        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
-            OpenError::Unreachable
-        }
-        _ => OpenError::System,
-    })
 }

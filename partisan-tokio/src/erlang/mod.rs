@@ -1,4 +1,4 @@
-//! A member of an Erlang cluster with Partisan 5.0 or 6, on TCP.
+//! A member of an Erlang cluster with Partisan 5.0 or 6, on TCP or in a simulated network.
 //!
 //! [`Node`] joins a cluster of Erlang nodes as one of them: their processes can call it, and it can
 //! call theirs. It is another kind of node than [`crate::Node`] and speaks another protocol; one

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use partisan_proto::erlang::{Channel, Config, Manager};
 
+use crate::io::simulated::SimulatedNetwork;
+
 /// What a [`Node`](super::Node) needs to start.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -37,6 +39,9 @@ pub struct Settings {
     pub send_queue: usize,
     /// How long the last frames of a connection may take that the node closes.
     pub flush_timeout: Duration,
+    /// Runs the node in a simulated network, for tests. Only the port of `listen` counts there, and
+    /// connections are not encrypted. Default: TCP.
+    pub network: Option<SimulatedNetwork>,
 }
 
 impl Settings {
@@ -53,6 +58,7 @@ impl Settings {
             mailbox_patience: Duration::from_secs(5),
             send_queue: 64 << 20,
             flush_timeout: Duration::from_secs(5),
+            network: None,
         }
     }
 
@@ -67,6 +73,13 @@ impl Settings {
     #[must_use]
     pub const fn manager(mut self, manager: Manager) -> Self {
         self.config.manager = manager;
+        self
+    }
+
+    /// Runs the node in a simulated network.
+    #[must_use]
+    pub fn network(mut self, network: SimulatedNetwork) -> Self {
+        self.network = Some(network);
         self
     }
 

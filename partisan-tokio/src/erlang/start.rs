@@ -3,23 +3,25 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use partisan_proto::erlang::{self, NodeSpec, Outbox};
-use partisan_proto::types::{Host, Instant};
-use tokio::net::TcpListener;
+use partisan_proto::erlang::{self, NodeSpec, Outbox, SpecError};
+use partisan_proto::types::{Host, Instant, NodeName};
 use tokio::sync::{broadcast, mpsc};
+use tokio::task::JoinSet;
 
 use super::connection::{Driver, deliver_all};
 use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
 use super::settings::Settings;
-use crate::io::tls;
+use crate::io::{Machine, TaskKind, tls};
 use crate::types::watch;
 
 /// How many requests may wait for the event loop.
 const INPUTS: usize = 1024;
 /// How many events a slow subscriber may be behind.
 const EVENTS: usize = 1024;
+/// How many connections may wait until the node accepts them.
+const BACKLOG: usize = 1024;
 
 impl Node {
     /// Starts a node. It listens and is alone.
@@ -28,12 +30,15 @@ impl Node {
     /// [`StartError`].
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let bind = |error| StartError::Bind { address: settings.listen, error };
-        let listener = TcpListener::bind(settings.listen).await.map_err(bind)?;
+        let name = NodeName::new(&settings.name).map_err(|_| SpecError::Name)?;
+        let machine = Machine::new(settings.network.as_ref(), &name);
+        let listener = machine.bind_one(settings.listen, BACKLOG).map_err(bind)?;
         let address = listener.local_addr().map_err(bind)?;
-        Self::run(settings, vec![address], |inputs| accept(listener, inputs))
+        Self::run(settings, machine, vec![address], |inputs| accept(listener, inputs))
     }
 
-    /// Starts a node that shares the port of a native node. [`Settings::listen`] has no effect.
+    /// Starts a node that shares the machine and the port of a native node. [`Settings::listen`] and
+    /// [`Settings::network`] have no effect.
     ///
     /// The first bytes of a connection tell the two protocols apart. A peer that is silent for 200 ms
     /// speaks that of Erlang clusters, whose nodes wait for a greeting. The port works as long as the
@@ -69,22 +74,24 @@ impl Node {
             Host::Ip(ip) => Some(SocketAddr::new(ip, address.port)),
             Host::Name(_) => None,
         });
-        Self::run(settings, addresses.collect(), |inputs| accept_shared(accepted, inputs))
+        let machine = native.shared.machine.clone();
+        Self::run(settings, machine, addresses.collect(), |inputs| accept_shared(accepted, inputs))
     }
 
     /// Runs a node in the background. `accept` accepts its connections.
     fn run<A: Future<Output = ()> + Send + 'static>(
         settings: Settings,
+        machine: Machine,
         listening: Vec<SocketAddr>,
         accept: impl FnOnce(mpsc::Sender<Input>) -> A,
     ) -> Result<Self, StartError> {
-        let tls = settings.tls.as_ref().map(tls::of_erlang).transpose();
+        let tls =
+            settings.tls.as_ref().filter(|_| machine.can_encrypt()).map(tls::of_erlang).transpose();
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
         let told =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
         let spec = NodeSpec::new(&settings.name, told)?.with_channels(&settings.channels)?;
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).map_err(StartError::Random)?;
+        let seed = machine.seed().map_err(StartError::Random)?;
         let mut outbox = Outbox::default();
         let config = settings.config.clone();
         let node = erlang::Node::start(Instant::ZERO, spec, &seed, config, &mut outbox);
@@ -99,15 +106,13 @@ impl Node {
             view: published,
             events: events.downgrade(),
         };
-        let (accepted, renewed) = (accept(inputs.clone()), tls.clone());
-        let accepting = tokio::spawn(async {
-            tokio::join!(accepted, async {
-                if let Some(tls) = renewed {
-                    tls::renew(tls).await;
-                }
-            });
-        });
-        let driver = Driver { inputs, tls, mailbox_patience: settings.mailbox_patience };
+        let mut helpers = JoinSet::new();
+        helpers.spawn(accept(inputs.clone()));
+        if let Some(tls) = &tls {
+            helpers.spawn(tls::renew(Arc::clone(tls)));
+        }
+        let mailbox_patience = settings.mailbox_patience;
+        let driver = Driver { machine: machine.clone(), inputs, tls, mailbox_patience };
         let started = tokio::time::Instant::now();
         let (local, waiting) = mpsc::channel(INPUTS);
         tokio::spawn(deliver_all(waiting, settings.mailbox_patience));
@@ -124,7 +129,8 @@ impl Node {
             local,
             state,
         };
-        tokio::spawn(event_loop.run(accepting, receiver));
+        let task = machine.task(TaskKind::Node, event_loop.run(helpers, receiver));
+        machine.on_start(tokio::spawn(task).abort_handle());
         Ok(Self(Arc::new(running)))
     }
 }

@@ -4,6 +4,7 @@ mod encryption;
 mod hyparview;
 mod serving;
 mod sharing;
+mod simulated;
 
 use std::time::Duration;
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use partisan_proto::readiness::NotReady;
 use thiserror::Error;
 
-use super::sample::{Sample, Status};
+use super::sample::Sample;
 use crate::api::Node;
+use crate::driver::status::Status;
 
 /// Why a node is not healthy, or not ready.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -6,8 +6,8 @@ use std::time::UNIX_EPOCH;
 
 use super::counters;
 use super::sample::{Peer, Sample};
-use super::traffic::ChannelTraffic;
 use crate::driver::messaging::mailboxes::Waiting;
+use crate::driver::traffic::ChannelTraffic;
 
 /// The value of the label `peer` that stands for all peers without a name of their own here. It has a
 /// space, so no node can have this name.

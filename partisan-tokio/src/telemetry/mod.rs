@@ -13,8 +13,6 @@ mod metrics;
 mod recorder;
 mod sample;
 mod text;
-mod traffic;
 
+pub(crate) use crate::driver::traffic::{Amount, Traffic};
 pub use health::{HealthError, ReadyGuard};
-pub(crate) use sample::Status;
-pub(crate) use traffic::{Amount, Traffic};

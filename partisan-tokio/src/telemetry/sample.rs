@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::readiness::{NotReady, Readiness};
-use partisan_proto::{ChannelId, ChannelName, Config, Instant, NodeId, PeerInfo};
+use partisan_proto::{ChannelId, ChannelName, Config, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::traffic::ChannelTraffic;
 use crate::api::Node;
 use crate::driver::event_loop::Request;
 use crate::driver::messaging::mailboxes::Waiting;
 use crate::driver::shared::{NodeCounters, View};
+use crate::driver::status::Status;
+use crate::driver::traffic::ChannelTraffic;
 use crate::io::tls::CertificateStatus;
 use crate::types::error::NodeError;
 
@@ -64,41 +64,6 @@ pub(crate) struct Peer {
     /// Dials that failed since its last session.
     pub(crate) failures: u32,
     pub(crate) last_failure: Option<String>,
-}
-
-/// What only the core knows.
-#[derive(Debug)]
-pub(crate) struct Status {
-    /// The peers that were asked for, if anything is known of them.
-    peers: BTreeMap<NodeId, PeerInfo>,
-    /// Joins under way.
-    pub(crate) joins: usize,
-    /// Calls of this node that wait for an answer, and requests that it has to answer.
-    pub(crate) calls: (usize, usize),
-    pub(crate) ready: Result<(), NotReady>,
-    pub(crate) company: Result<(), NotReady>,
-    /// Whether the node looks for its first peer.
-    pub(crate) is_seeking: bool,
-}
-
-impl Status {
-    pub(crate) fn of(
-        core: &partisan_proto::Node,
-        readiness: &Readiness,
-        now: Instant,
-        calls: (usize, usize),
-        peers: Vec<NodeId>,
-    ) -> Self {
-        let peers = peers.into_iter().filter_map(|id| Some((id, core.peer(id)?)));
-        Self {
-            peers: peers.collect(),
-            joins: core.joins().len(),
-            calls,
-            ready: readiness.check_ready(core, now),
-            company: readiness.check_company(core),
-            is_seeking: readiness.is_seeking(core),
-        }
-    }
 }
 
 impl Sample {

@@ -20,7 +20,7 @@ use super::{Operation, ProcessState, QueuedOperation, Spawn, Start};
 use crate::driver::calls::Ended;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailboxes::name_error;
-use crate::io::simulated::{TaskKind, pausable};
+use crate::io::TaskKind;
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 
@@ -263,8 +263,7 @@ impl EventLoop {
     }
 
     fn run_process(&mut self, serial: Serial, task: Task) {
-        let (network, kind) = (self.driver.config.network.as_ref(), TaskKind::Process(serial));
-        let task = pausable(network, self.driver.me, kind, task.in_current_span());
+        let task = self.shared.machine.task(TaskKind::Process(serial), task.in_current_span());
         let task = self.processes.tasks.spawn(task);
         if let Some(entry) = self.processes.entries.get_mut(&serial) {
             entry.task = Some(task);

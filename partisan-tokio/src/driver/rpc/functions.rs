@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
-use partisan_proto::{ExitReason, NodeId, ProcessName};
+use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -17,7 +17,6 @@ use tokio::sync::Semaphore;
 use super::runners::{Job, Runners};
 use crate::api::process::{IntoExitReason, Process};
 use crate::driver::connections::Driver;
-use crate::io::simulated::SimulatedNetwork;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
 
@@ -55,11 +54,6 @@ impl Functions {
             permits: Arc::new(Semaphore::new(permits)),
             runners: Runners::new(),
         }
-    }
-
-    /// Lets the functions pause with the simulated machine of their node.
-    pub(crate) fn simulate(&self, network: &SimulatedNetwork, node: NodeId) {
-        self.runners.machine.get_or_init(|| (network.clone(), node));
     }
 
     pub(crate) fn add(&self, name: &str, function: Function) -> Result<(), NodeError> {

@@ -6,12 +6,12 @@
 
 use std::mem;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{ExitReason, NodeId, ProcessName};
+use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
@@ -20,7 +20,7 @@ use tracing::{Instrument, Span};
 use super::functions::Function;
 use crate::driver::connections::Driver;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
-use crate::io::simulated::{SimulatedNetwork, TaskKind, pausable};
+use crate::io::TaskKind;
 use crate::types::sync::Mutex;
 
 /// How many tasks wait for a function at most. The others end.
@@ -46,20 +46,12 @@ pub(crate) struct Runners {
     /// The runtime and the span of the node. A caller may have others.
     runtime: Handle,
     span: AssertUnwindSafe<Span>,
-    /// The simulated machine with which the tasks pause.
-    pub(crate) machine: OnceLock<(SimulatedNetwork, NodeId)>,
 }
 
 impl Runners {
     pub(super) fn new() -> Self {
         let (runtime, span) = (Handle::current(), AssertUnwindSafe(Span::current()));
-        Self {
-            idle: Arc::default(),
-            tasks: Mutex::default(),
-            runtime,
-            span,
-            machine: OnceLock::new(),
-        }
+        Self { idle: Arc::default(), tasks: Mutex::default(), runtime, span }
     }
 
     /// Gives a job to a task that waits, or else to a new one.
@@ -72,14 +64,10 @@ impl Runners {
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
+            let machine = job.driver.shared.machine.clone();
             let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.0.clone());
             let _entered = self.runtime.enter();
-            match self.machine.get() {
-                Some((network, node)) => {
-                    tasks.spawn(pausable(Some(network), *node, TaskKind::Node, task))
-                }
-                None => tasks.spawn(task),
-            };
+            tasks.spawn(machine.task(TaskKind::Node, task));
         }
     }
 

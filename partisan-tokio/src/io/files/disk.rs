@@ -150,7 +150,7 @@ impl Disk {
         }
     }
 
-    pub(crate) const fn is_simulated(&self) -> bool {
+    pub(super) const fn is_simulated(&self) -> bool {
         self.0.is_some()
     }
 

@@ -11,9 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::types::SnapshotError;
 use partisan_proto::{Incarnation, NodeId, Snapshot};
-use tokio::sync::{Mutex, broadcast};
+use tokio::sync::Mutex;
+use tokio::task::{JoinError, JoinHandle};
+use tracing::Instrument;
 
-use crate::api::events::NodeEvent;
 use crate::io::files::claim::Claim;
 use crate::io::files::disk::Disk;
 use crate::types::error::StartError;
@@ -142,18 +143,62 @@ fn is_refused(error: &io::Error) -> bool {
     matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
 }
 
+/// Stores the membership in the background.
+#[derive(Debug)]
+pub(crate) struct Store {
+    latest: watch::Sender<Bytes>,
+    task: JoinHandle<()>,
+    /// Held while a file is being written, even after the task has ended.
+    writing: Arc<Mutex<()>>,
+}
+
+impl Store {
+    /// Starts the task. It counts each failed write in `failures`, and calls `on_failure`.
+    pub(crate) fn start(
+        file: PathBuf,
+        claim: Claim,
+        failures: Arc<StoreFailures>,
+        on_failure: impl Fn(String) + Send + 'static,
+    ) -> Self {
+        let (latest, receiver) = watch::channel(Bytes::new());
+        let writing = Arc::default();
+        let writer =
+            write_latest(file, claim.into(), receiver, Arc::clone(&writing), failures, on_failure);
+        Self { latest, task: tokio::spawn(writer.in_current_span()), writing }
+    }
+
+    /// Replaces what waits to be written.
+    pub(crate) fn write(&self, bytes: Bytes) {
+        self.latest.send_replace(bytes);
+    }
+
+    /// Waits until the last value is written.
+    pub(crate) async fn finish(self) -> Result<(), JoinError> {
+        drop(self.latest);
+        self.task.await
+    }
+
+    /// Begins no further write, and waits for one that has begun. That write could otherwise replace
+    /// the state of the node's next incarnation.
+    pub(crate) async fn abort(self) {
+        self.task.abort();
+        let _ = self.task.await;
+        drop(self.writing.lock().await);
+    }
+}
+
 /// Writes the latest value of `latest` each time it changes. Returns when the sender is gone and
 /// the last value is written.
 ///
 /// Aborting this task does not abort a write that has begun. `writing` and the claim are held until
 /// that write has ended.
-pub(crate) async fn write_latest(
+async fn write_latest(
     file: PathBuf,
     claim: Arc<Claim>,
     mut latest: watch::Receiver<Bytes>,
     writing: Arc<Mutex<()>>,
     failures: Arc<StoreFailures>,
-    events: broadcast::WeakSender<NodeEvent>,
+    on_failure: impl Fn(String),
 ) {
     let mut pause = FIRST_PAUSE;
     let mut unwritten = false;
@@ -189,10 +234,7 @@ pub(crate) async fn write_latest(
                 tracing::warn!(%error, file = %file.display(), "the membership cannot be stored");
                 let error = error.to_string();
                 *failures.last.lock() = Some(error.clone());
-                if let Some(events) = events.upgrade() {
-                    // This fails when there is no subscriber, which is fine.
-                    let _ = events.send(NodeEvent::PersistFailed { error });
-                }
+                on_failure(error);
                 pause = (pause * 2).min(LONGEST_PAUSE);
             } else {
                 pause = FIRST_PAUSE;
@@ -236,23 +278,11 @@ mod tests {
     async fn the_last_value_is_written_even_when_the_sender_is_gone() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
-        let (latest, receiver) = watch::channel(Bytes::new());
-        let events = broadcast::Sender::new(4);
-        let failures = Arc::default();
-        let writer = write_latest(
-            file.clone(),
-            Arc::default(),
-            receiver,
-            Arc::default(),
-            failures,
-            events.downgrade(),
-        );
-        let writer = tokio::spawn(writer);
+        let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
         for text in ["one", "two", "three"] {
-            latest.send_replace(Bytes::from_static(text.as_bytes()));
+            store.write(Bytes::from_static(text.as_bytes()));
         }
-        drop(latest);
-        writer.await.unwrap();
+        store.finish().await.unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"three");
     }
 
@@ -260,27 +290,13 @@ mod tests {
     async fn the_end_of_a_write_can_be_awaited_after_its_task_was_aborted() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
-        let (latest, receiver) = watch::channel(Bytes::new());
-        let events = broadcast::Sender::new(4);
-        let writing = Arc::<Mutex<()>>::default();
-        let held = Arc::clone(&writing);
-        let writer = write_latest(
-            file.clone(),
-            Arc::default(),
-            receiver,
-            held,
-            Arc::default(),
-            events.downgrade(),
-        );
-        let writer = tokio::spawn(writer);
+        let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
         let new = file.with_extension("new");
-        latest.send_replace(Bytes::from(vec![1; 32 << 20]));
+        store.write(Bytes::from(vec![1; 32 << 20]));
         while !new.exists() && !file.exists() {
             tokio::task::yield_now().await;
         }
-        writer.abort();
-        assert!(writer.await.is_err());
-        drop(writing.lock().await);
+        store.abort().await;
         assert!(!new.exists());
         assert_eq!(fs::metadata(&file).unwrap().len(), 32 << 20);
     }
@@ -290,28 +306,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let parent = directory.path().join("gone");
         let file = parent.join("membership.state");
-        let (latest, receiver) = watch::channel(Bytes::new());
-        let events = broadcast::Sender::new(4);
-        let mut told = events.subscribe();
+        let (sender, mut errors) = tokio::sync::mpsc::unbounded_channel();
         let failures = Arc::new(StoreFailures::default());
-        let count = Arc::clone(&failures);
-        let writer = write_latest(
-            file.clone(),
-            Arc::default(),
-            receiver,
-            Arc::default(),
-            count,
-            events.downgrade(),
-        );
-        let writer = tokio::spawn(writer);
-        latest.send_replace(Bytes::from_static(b"x"));
-        let event = told.recv().await.unwrap();
-        assert!(matches!(event, NodeEvent::PersistFailed { .. }));
+        let on_failure = move |error| drop(sender.send(error));
+        let store = Store::start(file.clone(), Claim::default(), Arc::clone(&failures), on_failure);
+        store.write(Bytes::from_static(b"x"));
+        errors.recv().await.unwrap();
         assert!(failures.count.load(Ordering::Relaxed) >= 1);
         assert!(failures.last.lock().is_some());
         fs::create_dir(&parent).unwrap();
-        drop(latest);
-        writer.await.unwrap();
+        store.finish().await.unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"x");
         assert_eq!(*failures.last.lock(), None);
     }

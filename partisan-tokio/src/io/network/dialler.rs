@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, SocketAddrV6};
-use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::{Address, Host, NodeId, OpenError};
+use partisan_proto::{Address, Host, OpenError};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -15,7 +14,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::interfaces::scopes;
 use super::resolve::resolve;
 use super::socket::prepare;
-use crate::io::simulated::{SimulatedNetwork, SimulatedStream};
 use crate::types::sync::Mutex;
 
 /// How long the latest dial runs before the next one starts beside it.
@@ -38,26 +36,17 @@ static DIALED: Mutex<Turns> = Mutex::new(Turns { last: 0, of: BTreeMap::new() })
 /// name start with different records, because the name may stand for several nodes, even for this
 /// one, and only the handshake shows which node answers.
 pub(crate) async fn dial(
-    addresses: Arc<[Address]>,
+    addresses: &[Address],
     per_address: Duration,
     tcp_timeout: Duration,
 ) -> Result<TcpStream, OpenError> {
-    let stream = race(&addresses, per_address, resolve, TcpStream::connect).await?;
+    let stream = race(addresses, per_address, resolve, TcpStream::connect).await?;
     prepare(&stream, tcp_timeout);
     Ok(stream)
 }
 
-/// As [`dial`], from a node in a simulated network.
-pub(crate) async fn dial_simulated(
-    (network, from): (SimulatedNetwork, NodeId),
-    addresses: Arc<[Address]>,
-    per_address: Duration,
-) -> Result<SimulatedStream, OpenError> {
-    let look_up = |address| network.clone().look_up(address);
-    race(&addresses, per_address, look_up, |to| network.clone().connect(from, to)).await
-}
-
-async fn race<S, L, C>(
+/// As [`dial`], with these ways to look up a name and to connect.
+pub(crate) async fn race<S, L, C>(
     addresses: &[Address],
     per_address: Duration,
     look_up: impl Fn(Address) -> L,
@@ -190,9 +179,9 @@ mod tests {
     use tokio::net::TcpListener;
 
     async fn try_dial(texts: &[String]) -> Result<TcpStream, OpenError> {
-        let addresses = texts.iter().map(|text| text.parse().unwrap()).collect();
+        let addresses: Vec<_> = texts.iter().map(|text| text.parse().unwrap()).collect();
         let second = Duration::from_secs(1);
-        dial(addresses, second, second).await
+        dial(&addresses, second, second).await
     }
 
     async fn closed_port() -> String {

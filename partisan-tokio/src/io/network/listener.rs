@@ -1,24 +1,15 @@
-//! Listening sockets, each with its own task.
+//! Binds listening sockets.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use partisan_proto::Address;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::{Semaphore, mpsc};
 
-use super::protocols::{ErlangConnections, sort};
 use super::resolve::resolve;
-use super::stream::{Listener, Stream};
-use crate::driver::event_loop::LoopEvent;
 use crate::types::error::StartError;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// How many ports are tried to find one that is free for all records of a name.
 const MAX_PORTS_TRIED: usize = 32;
 
@@ -103,7 +94,11 @@ fn bind_group(
     }
 }
 
-fn bind_socket(target: SocketAddr, only_v6: bool, backlog: usize) -> io::Result<TcpListener> {
+pub(crate) fn bind_socket(
+    target: SocketAddr,
+    only_v6: bool,
+    backlog: usize,
+) -> io::Result<TcpListener> {
     let socket = match target {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -116,49 +111,6 @@ fn bind_socket(target: SocketAddr, only_v6: bool, backlog: usize) -> io::Result<
     socket.set_reuseaddr(true)?;
     socket.bind(target)?;
     socket.listen(u32::try_from(backlog).unwrap_or(u32::MAX))
-}
-
-/// Accepts connections until the node stops. Errors, such as too many open files or a connection
-/// that is closed already, are counted. After an error this task pauses, longer each time, up to
-/// one second.
-pub(crate) async fn accept(
-    mut listener: Listener,
-    pending: Arc<Semaphore>,
-    events: mpsc::Sender<LoopEvent>,
-    errors: Arc<AtomicU64>,
-    tcp_timeout: Duration,
-    erlang: Arc<ErlangConnections>,
-) {
-    let mut pause = FIRST_PAUSE;
-    loop {
-        // The semaphore is never closed.
-        let Ok(place) = Arc::clone(&pending).acquire_owned().await else {
-            return;
-        };
-        match listener.accept(tcp_timeout).await {
-            Ok(stream) => {
-                pause = FIRST_PAUSE;
-                let stream = match (stream, erlang.receiver()) {
-                    (Stream::Tcp(stream), Some(erlang)) => {
-                        tokio::spawn(sort(stream, place, events.clone(), erlang));
-                        continue;
-                    }
-                    (stream, _) => stream,
-                };
-                let accepted = LoopEvent::Accepted { stream, place };
-                if events.send(accepted).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                if errors.fetch_add(1, Ordering::Relaxed) == 0 {
-                    tracing::warn!(%error, "cannot accept connections; pausing");
-                }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
-            }
-        }
-    }
 }
 
 #[cfg(test)]

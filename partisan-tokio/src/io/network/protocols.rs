@@ -3,12 +3,10 @@
 
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::stream::Stream;
-use crate::driver::event_loop::LoopEvent;
 use crate::types::sync::Mutex;
 
 /// In both protocols the first byte after the length of a frame tells what follows. Erlang's terms
@@ -28,12 +26,12 @@ const WAITING: usize = 64;
 
 /// Where the connections of Erlang nodes go, if an Erlang node shares the port.
 #[derive(Debug, Default)]
-pub(crate) struct ErlangConnections(Mutex<Option<mpsc::Sender<TcpStream>>>);
+pub(crate) struct ErlangConnections(Mutex<Option<mpsc::Sender<Stream>>>);
 
 impl ErlangConnections {
     /// Takes the connections of Erlang nodes from now on, until the receiver is dropped. `None` if
     /// another node takes them.
-    pub(crate) fn claim(&self) -> Option<mpsc::Receiver<TcpStream>> {
+    pub(crate) fn claim(&self) -> Option<mpsc::Receiver<Stream>> {
         let mut receiver = self.0.lock();
         if receiver.as_ref().is_some_and(|receiver| !receiver.is_closed()) {
             return None;
@@ -44,28 +42,13 @@ impl ErlangConnections {
     }
 
     /// The way to the Erlang node that shares the port.
-    pub(super) fn receiver(&self) -> Option<mpsc::Sender<TcpStream>> {
+    pub(crate) fn receiver(&self) -> Option<mpsc::Sender<Stream>> {
         self.0.lock().as_ref().filter(|receiver| !receiver.is_closed()).cloned()
     }
 }
 
-/// Gives a new connection to the node whose protocol it speaks.
-pub(super) async fn sort(
-    stream: TcpStream,
-    place: OwnedSemaphorePermit,
-    native: mpsc::Sender<LoopEvent>,
-    erlang: mpsc::Sender<TcpStream>,
-) {
-    // An error means that the node has stopped. Then the connection is closed.
-    if speaks_erlang(&stream, &place).await {
-        let _ = erlang.send(stream).await;
-    } else {
-        let _ = native.send(LoopEvent::Accepted { stream: Stream::Tcp(stream), place }).await;
-    }
-}
-
 /// Looks at the first bytes without taking them.
-async fn speaks_erlang(stream: &TcpStream, place: &OwnedSemaphorePermit) -> bool {
+pub(crate) async fn speaks_erlang(stream: &mut Stream, place: &OwnedSemaphorePermit) -> bool {
     let deadline = Instant::now() + FIRST_BYTES;
     // When the listener has no room left, the native node takes the connection and bounds the idle ones.
     let can_wait = || Instant::now() < deadline && place.semaphore().available_permits() > 0;
@@ -87,7 +70,7 @@ mod tests {
     use super::*;
     use std::sync::Arc;
     use tokio::io::AsyncWriteExt;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::Semaphore;
 
     #[tokio::test]
@@ -97,7 +80,8 @@ mod tests {
         idle.write_all(&[0]).await.unwrap();
         let stream = listener.accept().await.unwrap().0;
         stream.readable().await.unwrap();
+        let mut stream = Stream::Tcp(stream);
         let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        assert_eq!(timeout(FIRST_BYTES / 2, speaks_erlang(&stream, &place)).await, Ok(false));
+        assert_eq!(timeout(FIRST_BYTES / 2, speaks_erlang(&mut stream, &place)).await, Ok(false));
     }
 }

@@ -1,32 +1,25 @@
 //! The addresses that a node advertises to other nodes.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use partisan_proto::{Address, Host, NodeName, NodeSpec, Notification};
-use tokio::sync::broadcast::{self, error::RecvError};
+use partisan_proto::{Address, Host, NodeName};
 
-use crate::api::events::NodeEvent;
-use crate::config::settings::Settings;
 use crate::io::network::interfaces;
 use crate::io::network::resolve::resolve;
 use crate::types::error::StartError;
 
-/// The addresses to advertise: the configured ones, or else those that the node listens at.
+/// The addresses at which other nodes reach a node that listens at these.
 pub(crate) async fn advertised(
-    settings: &Settings,
+    name: &NodeName,
     bound: Vec<Address>,
 ) -> Result<Vec<Address>, StartError> {
-    if !settings.advertise.is_empty() {
-        return Ok(settings.advertise.clone());
-    }
     let mut advertised = Vec::new();
     for address in bound {
         if address.is_dialable() {
             advertised.push(address);
             continue;
         }
-        let found = of_every_interface(&settings.name, &address).await;
+        let found = of_every_interface(name, &address).await;
         if found.is_empty() {
             return Err(StartError::NothingToAdvertise { address });
         }
@@ -60,37 +53,4 @@ async fn of_every_interface(name: &NodeName, bound: &Address) -> Vec<Address> {
         found.extend(own.map(|ip| Address { host: Host::Ip(ip), port }));
     }
     found
-}
-
-/// Whether only this machine can dial these addresses.
-fn only_loopback(addresses: &[Address]) -> bool {
-    !addresses.is_empty() && addresses.iter().all(Address::is_loopback)
-}
-
-/// Logs one warning when a node on another machine connects while this node advertises only
-/// addresses that its own machine can dial.
-pub(crate) async fn warn_of_loopback(
-    spec: Arc<NodeSpec>,
-    mut events: broadcast::Receiver<NodeEvent>,
-) {
-    if !only_loopback(spec.addresses()) {
-        return;
-    }
-    loop {
-        match events.recv().await {
-            Ok(NodeEvent::Notification(Notification::NodeUp { spec: peer, .. })) => {
-                let addresses = peer.addresses();
-                if !addresses.is_empty() && !only_loopback(addresses) {
-                    tracing::warn!(
-                        peer = %peer, told = %spec,
-                        "other machines cannot dial the loopback address that the node advertises; \
-                         set `listen` or `advertise` to an address at which they reach it"
-                    );
-                    return;
-                }
-            }
-            Ok(_) | Err(RecvError::Lagged(_)) => {}
-            Err(RecvError::Closed) => return,
-        }
-    }
 }

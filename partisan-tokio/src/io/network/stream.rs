@@ -1,20 +1,66 @@
 //! Connections and listeners, on TCP or in a simulated network.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::either::Either;
 
 use super::socket::prepare;
 use crate::io::simulated::{SimulatedListener, SimulatedStream};
 
-/// A connection to another node that is not served yet.
+/// The pause after the first failure to accept. It doubles with each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A connection to another node.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Tcp(TcpStream),
     Simulated(SimulatedStream),
+}
+
+impl Stream {
+    /// The reading and the writing half. On TCP they share no lock.
+    pub(crate) fn split(&mut self) -> (impl AsyncRead + Unpin, impl AsyncWrite + Unpin) {
+        match self {
+            Self::Tcp(stream) => {
+                let (from, to) = stream.split();
+                (Either::Left(from), Either::Left(to))
+            }
+            Self::Simulated(stream) => {
+                let (from, to) = tokio::io::split(stream);
+                (Either::Right(from), Either::Right(to))
+            }
+        }
+    }
+
+    /// The address of the peer, if the operating system knows it.
+    pub(crate) fn peer_ip(&self) -> Option<IpAddr> {
+        match self {
+            Self::Tcp(stream) => stream.peer_addr().ok().map(|address| address.ip()),
+            Self::Simulated(_) => None,
+        }
+    }
+
+    /// Waits for bytes, and copies them without taking them.
+    pub(super) async fn peek(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Tcp(stream) => stream.peek(into).await,
+            Self::Simulated(stream) => stream.peek(into).await,
+        }
+    }
+
+    /// The socket, for TLS. Simulated connections are never encrypted.
+    pub(crate) fn into_tcp(self) -> io::Result<TcpStream> {
+        match self {
+            Self::Tcp(stream) => Ok(stream),
+            Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
 }
 
 /// What is read and written through one more layer: encryption, or a simulated network.
@@ -38,7 +84,25 @@ impl Listener {
     }
 
     /// The next connection. `tcp_timeout` is the time of silence after which the system probes it.
-    pub(super) async fn accept(&mut self, tcp_timeout: Duration) -> io::Result<Stream> {
+    ///
+    /// Errors, such as too many open files or a connection that is closed already, are counted in
+    /// `errors`. The listener pauses after each, and tries again.
+    pub(crate) async fn accept(&mut self, tcp_timeout: Duration, errors: &AtomicU64) -> Stream {
+        let mut pause = PAUSE_MIN;
+        loop {
+            match self.try_accept(tcp_timeout).await {
+                Ok(stream) => return stream,
+                Err(error) if errors.fetch_add(1, Ordering::Relaxed) == 0 => {
+                    tracing::warn!(%error, "cannot accept connections; pausing");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn try_accept(&mut self, tcp_timeout: Duration) -> io::Result<Stream> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;

@@ -18,8 +18,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::pause::Pauses;
-pub(crate) use self::pause::{TaskKind, pausable};
-use self::running::Running;
+pub(crate) use self::pause::TaskKind;
+pub(crate) use self::running::Program;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
 use crate::io::files::disk::{Disk, SimulatedDisk};
@@ -96,7 +96,7 @@ struct SimulatedHost {
     node: NodeId,
     /// Unknown until the node starts.
     name: Option<NodeName>,
-    running: Option<Running>,
+    programs: Vec<Arc<dyn Program>>,
     pauses: Arc<Mutex<Pauses>>,
     /// How many milliseconds its wall clock is ahead.
     clock_offset: i64,
@@ -275,14 +275,12 @@ impl SimulatedNetwork {
         state.listeners.retain(|at, _| at.ip() != address);
         let host = state.host(node);
         host.disk.end_programs();
-        let (running, name) = (host.running.take(), host.name.clone());
+        let (programs, name) = (std::mem::take(&mut host.programs), host.name.clone());
         if let Some(name) = &name {
             state.tell(NetworkEvent::Stopped(name));
         }
         drop(state);
-        if let Some(running) = running {
-            running.abort();
-        }
+        programs.iter().for_each(|program| program.abort());
         // The event loop must run to end.
         self.change_pauses(node, |pauses| (pauses.of_machine, pauses.of_receivers) = (0, 0));
     }
@@ -375,14 +373,14 @@ impl SimulatedNetwork {
     }
 
     /// A seed for a node.
-    pub(crate) fn seed(&self) -> Seed {
+    pub(in crate::io) fn seed(&self) -> Seed {
         let (mut seed, mut state) = (Seed::default(), self.0.lock());
         seed.fill_with(|| state.random.below(256) as u8);
         seed
     }
 
     /// Starts the machine of a node, which listens at the ports of these addresses.
-    pub(crate) fn bind(
+    pub(in crate::io) fn bind(
         &self,
         node: &NodeName,
         addresses: &[Address],
@@ -419,7 +417,7 @@ impl SimulatedNetwork {
     }
 
     /// Where a host name leads: to the node with this host that listens at the port.
-    pub(crate) async fn look_up(self, address: Address) -> io::Result<Vec<SocketAddr>> {
+    pub(in crate::io) async fn look_up(self, address: Address) -> io::Result<Vec<SocketAddr>> {
         let state = self.0.lock();
         let Host::Name(wanted) = &address.host else { return Err(ErrorKind::NotFound.into()) };
         let is_wanted =
@@ -432,7 +430,11 @@ impl SimulatedNetwork {
     }
 
     /// Connects a node to an address.
-    pub(crate) async fn connect(self, from: NodeId, to: SocketAddr) -> io::Result<SimulatedStream> {
+    pub(in crate::io) async fn connect(
+        self,
+        from: NodeId,
+        to: SocketAddr,
+    ) -> io::Result<SimulatedStream> {
         let here = self.0.lock().address(from);
         sleep(self.delay()).await;
         while !self.answers(here, to.ip()) {
@@ -472,7 +474,7 @@ impl State {
             self.hosts.push(SimulatedHost {
                 node,
                 name: None,
-                running: None,
+                programs: Vec::new(),
                 pauses: Arc::default(),
                 clock_offset: 0,
                 is_off: false,

@@ -4,9 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use futures_util::future::Either;
-use partisan_proto::processes::host::is_service;
-use partisan_proto::{NodeId, ProcessName, Serial};
+use partisan_proto::{NodeId, Serial};
 
 use super::SimulatedNetwork;
 use crate::types::sync::Mutex;
@@ -67,18 +65,6 @@ impl<F: Future> Future for Pausable<F> {
     }
 }
 
-/// Makes a task of a node subject to the pauses of its machine, if the network is simulated.
-pub(crate) fn pausable<F: Future>(
-    network: Option<&SimulatedNetwork>,
-    node: NodeId,
-    kind: TaskKind,
-    task: F,
-) -> Either<F, Pausable<F>> {
-    let Some(network) = network else { return Either::Left(task) };
-    let pauses = Arc::clone(&network.0.lock().host(node).pauses);
-    Either::Right(Pausable { pauses, kind, task: Box::pin(task) })
-}
-
 impl SimulatedNetwork {
     /// Pauses a node as `SIGSTOP` does, until [`SimulatedNetwork::resume`]. Its processes and
     /// functions do not run, and its connections stay open and silent. Time goes on.
@@ -92,18 +78,11 @@ impl SimulatedNetwork {
         self.wake();
     }
 
-    /// Pauses the receivers of a node until [`SimulatedNetwork::resume_receivers`], so that their
-    /// mailboxes fill. Receivers are the application's processes that have a name now, and the
-    /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
-    pub fn pause_receivers(&self, node: NodeId) {
-        let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
-        let is_of_node = |name: &ProcessName| {
-            name.as_str().starts_with("partisan.") || is_service(name.as_str())
-        };
-        let own = named.iter().filter(|(name, _)| !is_of_node(name));
+    /// Begins a pause of the receivers of a node, among which are these processes.
+    pub(crate) fn pause_processes(&self, node: NodeId, processes: Vec<Serial>) {
         self.change_pauses(node, |pauses| {
             pauses.of_receivers += 1;
-            pauses.receivers = own.map(|(_, process)| process.serial).collect();
+            pauses.receivers = processes;
         });
     }
 
@@ -121,7 +100,18 @@ impl SimulatedNetwork {
         node: NodeId,
         task: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        pausable(Some(self), node, TaskKind::Application, task)
+        self.with_pauses(node, TaskKind::Application, task)
+    }
+
+    /// Makes a task subject to the pauses of a node's machine.
+    pub(in crate::io) fn with_pauses<F>(
+        &self,
+        node: NodeId,
+        kind: TaskKind,
+        task: F,
+    ) -> Pausable<F> {
+        let pauses = Arc::clone(&self.0.lock().host(node).pauses);
+        Pausable { pauses, kind, task: Box::pin(task) }
     }
 
     /// Changes the pauses of a machine, and lets its waiting tasks look again.

@@ -1,51 +1,38 @@
-//! The node that runs on a simulated machine, and the machine's wall clock.
+//! The programs that run on a simulated machine, and the machine's wall clock.
 
-use std::sync::{Arc, Weak};
+use std::any::Any;
+use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use partisan_proto::NodeId;
-use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
 
 use super::{SimulatedNetwork, State};
-use crate::api::Node;
-use crate::driver::connections::Driver;
-use crate::driver::event_loop::Request;
-use crate::driver::processes::Order;
-use crate::driver::shared::Shared;
 
 /// The wall-clock time at which every simulated network begins, in milliseconds.
 const BEGIN: u64 = 1_700_000_000_000;
 
-/// Refers to a node without keeping it running.
-#[derive(Debug)]
-pub(super) struct Running {
-    shared: Weak<Shared>,
-    requests: mpsc::WeakSender<Request>,
-    driver: Weak<Driver>,
+/// A node that runs on a machine. This value must not keep it running.
+pub(crate) trait Program: Any + Debug + Send + Sync {
+    /// Ends the node without waiting for its end.
+    fn abort(&self);
+
+    fn has_ended(&self) -> bool;
 }
 
-impl Running {
-    /// Ends the node without waiting for its end.
-    pub(super) fn abort(&self) {
-        if let Some(requests) = self.requests.upgrade() {
-            tokio::spawn(async move { requests.send(Request::Abort).await });
-        }
+/// A node that ends with one task.
+impl Program for AbortHandle {
+    fn abort(&self) {
+        Self::abort(self);
+    }
+
+    fn has_ended(&self) -> bool {
+        self.is_finished()
     }
 }
 
 impl SimulatedNetwork {
-    /// A handle of the node that runs on a machine now.
-    #[must_use]
-    pub fn node(&self, id: NodeId) -> Option<Node> {
-        let mut state = self.0.lock();
-        let running = state.host(id).running.as_ref()?;
-        let (shared, driver) = (running.shared.upgrade(), running.driver.upgrade());
-        let requests = running.requests.upgrade();
-        drop(state);
-        let (shared, driver) = (shared.filter(|shared| !shared.has_stopped())?, driver?);
-        Some(Node { id, shared, requests: requests?, driver, order: Order::default() })
-    }
-
     /// The wall clock of a node's machine. Use it in place of `SystemTime::now`.
     #[must_use]
     pub fn wall_clock(&self, node: NodeId) -> SystemTime {
@@ -64,20 +51,24 @@ impl SimulatedNetwork {
 
     /// The wall-clock time in milliseconds for a node that starts. Each start adds a millisecond,
     /// so that two starts at one instant differ.
-    pub(crate) fn millis(&self, node: NodeId) -> u64 {
+    pub(in crate::io) fn millis(&self, node: NodeId) -> u64 {
         let mut state = self.0.lock();
         state.starts += 1;
         state.wall_millis(node) + state.starts
     }
 
-    /// Notes the node that runs on its machine from now on.
-    pub(crate) fn on_start(&self, node: &Node) {
-        node.shared.functions.simulate(self, node.id);
-        self.0.lock().host(node.id).running = Some(Running {
-            shared: Arc::downgrade(&node.shared),
-            requests: node.requests.downgrade(),
-            driver: Arc::downgrade(&node.driver),
-        });
+    /// Notes a program that runs on a node's machine from now on.
+    pub(in crate::io) fn on_start(&self, node: NodeId, program: Arc<dyn Program>) {
+        // A program may use the network, so it is asked without the lock.
+        let mut programs = self.programs(node);
+        programs.retain(|program| !program.has_ended());
+        programs.push(program);
+        self.0.lock().host(node).programs = programs;
+    }
+
+    /// The programs of a node's machine, in the order of their starts.
+    pub(crate) fn programs(&self, node: NodeId) -> Vec<Arc<dyn Program>> {
+        self.0.lock().host(node).programs.clone()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections of the simulated network.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -119,9 +120,44 @@ pub(super) fn connection(
     (end(&back, &there), end(&there, &back))
 }
 
+/// Whether a read takes the bytes that it returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Take,
+    Peek,
+}
+
 impl SimulatedStream {
     pub(super) const fn pipes(&self) -> [&Arc<Mutex<Pipe>>; 2] {
         [&self.outgoing, &self.incoming]
+    }
+
+    /// Waits for bytes, and copies them without taking them.
+    pub(crate) async fn peek(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let mut into = ReadBuf::new(into);
+        poll_fn(|cx| self.poll_bytes(cx, &mut into, Access::Peek)).await?;
+        Ok(into.filled().len())
+    }
+
+    fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+        access: Access,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            match self.read(cx, into, access) {
+                Ok(read) => return Poll::Ready(read),
+                Err(None) => return Poll::Pending,
+                Err(Some(at)) => {
+                    let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(at)));
+                    if sleep.deadline() != at {
+                        sleep.as_mut().reset(at);
+                    }
+                    ready!(sleep.as_mut().poll(cx));
+                }
+            }
+        }
     }
 
     /// Reads what has arrived, or returns when to look again. `None`: when woken.
@@ -129,6 +165,7 @@ impl SimulatedStream {
         &self,
         cx: &Context<'_>,
         into: &mut ReadBuf<'_>,
+        access: Access,
     ) -> Result<io::Result<()>, Option<Instant>> {
         let mut pipe = self.incoming.lock();
         if pipe.is_reset {
@@ -146,6 +183,9 @@ impl SimulatedStream {
             Some((_, bytes)) => {
                 let fits = bytes.len().min(into.remaining());
                 into.put_slice(&bytes[..fits]);
+                if access == Access::Peek {
+                    return Ok(Ok(()));
+                }
                 bytes.advance(fits);
                 if bytes.is_empty() {
                     pipe.flying.pop_front();
@@ -165,19 +205,7 @@ impl AsyncRead for SimulatedStream {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        loop {
-            match self.read(cx, into) {
-                Ok(read) => return Poll::Ready(read),
-                Err(None) => return Poll::Pending,
-                Err(Some(at)) => {
-                    let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(at)));
-                    if sleep.deadline() != at {
-                        sleep.as_mut().reset(at);
-                    }
-                    ready!(sleep.as_mut().poll(cx));
-                }
-            }
-        }
+        self.poll_bytes(cx, into, Access::Take)
     }
 }
 

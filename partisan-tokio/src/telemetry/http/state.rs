@@ -11,9 +11,9 @@ use self::concerns::{concerns, has_keys, is_missing};
 use super::events::Recent;
 use crate::api::Node;
 use crate::driver::messaging::mailboxes::Waiting;
+use crate::driver::traffic::ChannelTraffic;
 use crate::telemetry::counters;
 use crate::telemetry::sample::{Peer, Sample};
-use crate::telemetry::traffic::ChannelTraffic;
 
 /// How many peers the page shows.
 pub(super) const MAX_PEERS: usize = 500;

@@ -1,0 +1,77 @@
+//! The ways to start a node.
+
+use partisan_proto::{ConfigError, Manager, NodeOptions};
+
+use super::Node;
+use super::simulated::WeakNode;
+use crate::config::settings::Settings;
+use crate::driver::events::EventStream;
+use crate::driver::processes::Order;
+use crate::driver::start::{Started, start};
+use crate::types::error::StartError;
+
+impl Node {
+    /// Starts a node: binds its listeners, reads its stored membership and runs it in the
+    /// background.
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing of the node is left running then.
+    pub async fn start(settings: Settings) -> Result<Self, StartError> {
+        Ok(Self::start_with_events(settings).await?.0)
+    }
+
+    /// As [`Node::start`], and returns all events since the start. [`Node::events`] may come too late
+    /// for the first ones: a node dials its stored members and begins its discovery at once.
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing of the node is left running then.
+    pub async fn start_with_events(settings: Settings) -> Result<(Self, EventStream), StartError> {
+        Self::start_as(settings, true, |_| Ok(None)).await
+    }
+
+    /// As [`Node::start`], with a membership manager of the application in place of the configured
+    /// one. `manager` creates it when the node's name, addresses and incarnation are known.
+    ///
+    /// ```
+    /// use partisan_proto::membership::pluggable::Pluggable;
+    /// use partisan_proto::config::PluggableConfig;
+    /// use partisan_tokio::{Node, NodeName, Settings};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let settings = Settings::new(NodeName::new("alice@127.0.0.1")?);
+    /// let alice = Node::start_with(settings, |birth| {
+    ///     let (me, config) = (birth.me(), PluggableConfig::default());
+    ///     Ok(Box::new(Pluggable::new(&me, config, &birth.seed, birth.snapshot.clone())?))
+    /// })
+    /// .await?;
+    /// # alice.shutdown().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing of the node is left running then.
+    pub async fn start_with(
+        settings: Settings,
+        manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
+    ) -> Result<Self, StartError> {
+        Ok(Self::start_as(settings, false, |birth| manager(birth).map(Some)).await?.0)
+    }
+
+    async fn start_as(
+        settings: Settings,
+        built_in: bool,
+        manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
+    ) -> Result<(Self, EventStream), StartError> {
+        let discovery = settings.driver.discovery.clone();
+        let Started { shared, driver, requests, events } =
+            start(settings, built_in, manager).await?;
+        let node = Self { id: driver.me, shared, requests, driver, order: Order::default() };
+        node.shared.machine.on_start(WeakNode::new(&node));
+        for discovery in node.discover_all(&discovery)? {
+            discovery.detach();
+        }
+        Ok((node, events))
+    }
+}

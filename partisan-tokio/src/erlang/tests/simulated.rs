@@ -1,0 +1,77 @@
+//! Erlang nodes in a simulated network, in virtual time.
+
+use tokio::time::Instant;
+
+use super::*;
+use crate::SimulatedNetwork;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+async fn start_in(network: &SimulatedNetwork, name: &str, port: u16) -> Node {
+    let settings = Settings::new(name).listen(([127, 0, 0, 1], port).into());
+    Node::start(settings.network(network.clone())).await.unwrap()
+}
+
+async fn add(from: &Node, to: &Node) -> Result<i64, NodeError> {
+    from.call(&RemoteRef::name(to.name().clone(), "calc"), &Request::Add(2, 3), DEADLINE).await
+}
+
+/// A cluster survives a cut, a kill and a restart. Returns the fingerprint of its traffic.
+async fn run(seed: u64) -> u64 {
+    let network = SimulatedNetwork::new(seed);
+    let (a, b) = (start_in(&network, "a@one", 0).await, start_in(&network, "b@two", 9000).await);
+    a.sync_join(b.address(), DEADLINE).await.unwrap();
+    tokio::spawn(serve(b.register("calc").await.unwrap()));
+    assert_eq!(add(&a, &b).await, Ok(5));
+
+    network.cut(a.name().id(), b.name().id());
+    let cut_at = Instant::now();
+    assert!(add(&a, &b).await.is_err());
+    assert!(cut_at.elapsed() >= Duration::from_secs(1), "a cut is silent");
+    network.heal();
+    form(&[&a, &b]).await;
+    assert_eq!(add(&a, &b).await, Ok(5));
+
+    network.kill(b.name().id());
+    a.wait_until(HOUR, |view| view.connected.is_empty()).await.unwrap();
+    assert_eq!(b.leave().await, Err(NodeError::Stopped));
+    let b = start_in(&network, "b@two", 9000).await;
+    tokio::spawn(serve(b.register("calc").await.unwrap()));
+    b.sync_join(a.address(), HOUR).await.unwrap();
+    form(&[&a, &b]).await;
+    assert_eq!(add(&a, &b).await, Ok(5));
+    network.fingerprint()
+}
+
+#[test]
+fn a_cluster_survives_faults_and_each_seed_repeats() {
+    let run = |seed| {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(run(seed))
+    };
+    let first = [0, 1, 2].map(run);
+    assert_eq!(first, [0, 1, 2].map(run));
+    assert_ne!(first[0], first[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_beside_a_native_node_shares_its_machine() {
+    let network = SimulatedNetwork::new(1);
+    let start_native = async |name| {
+        let mut settings = crate::Settings::new(NodeName::new(name).unwrap());
+        settings.driver.network = Some(network.clone());
+        crate::Node::start(settings).await.unwrap()
+    };
+    let (alice, bob) = (start_native("alice@one").await, start_native("bob@two").await);
+    let member = Node::start_beside(&alice, Settings::new("member@one")).await.unwrap();
+    tokio::spawn(serve(member.register("calc").await.unwrap()));
+    bob.sync_join(crate::Contact::from(&*alice.spec()), DEADLINE).await.unwrap();
+    let other = start_in(&network, "other@three", 0).await;
+    other.sync_join(member.address(), DEADLINE).await.unwrap();
+    assert_eq!(add(&other, &member).await, Ok(5));
+
+    assert_eq!(network.node(alice.id()).unwrap().id(), alice.id());
+    network.kill(alice.id());
+    other.wait_until(HOUR, |view| view.connected.is_empty()).await.unwrap();
+    assert_eq!(member.leave().await, Err(NodeError::Stopped));
+}

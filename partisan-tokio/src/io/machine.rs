@@ -1,0 +1,116 @@
+//! The machine on which a node runs: the real one, or one in a simulated network.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::future::Either;
+use partisan_proto::types::Seed;
+use partisan_proto::{Address, NodeName, OpenError};
+
+use super::files::disk::Disk;
+use super::network::stream::{Listener, Stream};
+use super::network::{dialler, listener};
+use super::simulated::{Program, SimulatedNetwork, TaskKind};
+use crate::types::error::StartError;
+
+/// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. The floors above
+/// cannot tell whether it is simulated. The default is the real machine.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Machine(Option<(SimulatedNetwork, NodeName)>);
+
+impl Machine {
+    /// The machine of a node in this network, or the real one without a network.
+    pub(crate) fn new(network: Option<&SimulatedNetwork>, node: &NodeName) -> Self {
+        Self(network.map(|network| (network.clone(), node.clone())))
+    }
+
+    /// Listens at all these addresses. A simulated machine uses only their ports.
+    pub(crate) async fn bind(
+        &self,
+        addresses: &[Address],
+        backlog: usize,
+    ) -> Result<Vec<Listener>, StartError> {
+        Ok(match &self.0 {
+            None => {
+                listener::bind(addresses, backlog).await?.into_iter().map(Listener::Tcp).collect()
+            }
+            Some((network, node)) => {
+                network.bind(node, addresses)?.into_iter().map(Listener::Simulated).collect()
+            }
+        })
+    }
+
+    /// As [`Machine::bind`], for one address that needs no lookup.
+    pub(crate) fn bind_one(&self, address: SocketAddr, backlog: usize) -> io::Result<Listener> {
+        let Some((network, node)) = &self.0 else {
+            return listener::bind_socket(address, false, backlog).map(Listener::Tcp);
+        };
+        let bound = network.bind(node, &[address.into()]).ok().and_then(|mut all| all.pop());
+        bound.map(Listener::Simulated).ok_or_else(|| ErrorKind::AddrInUse.into())
+    }
+
+    /// Connects to the first of these addresses that answers. `tcp_timeout` is the time of silence
+    /// after which the system probes the connection.
+    pub(crate) async fn dial(
+        &self,
+        addresses: &[Address],
+        per_address: Duration,
+        tcp_timeout: Duration,
+    ) -> Result<Stream, OpenError> {
+        let Some((network, node)) = &self.0 else {
+            return dialler::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
+        };
+        let look_up = |address| network.clone().look_up(address);
+        let connect = |to| network.clone().connect(node.id(), to);
+        dialler::race(addresses, per_address, look_up, connect).await.map(Stream::Simulated)
+    }
+
+    /// Randomness from the operating system, or from the seed of the simulated network.
+    pub(crate) fn seed(&self) -> Result<Seed, getrandom::Error> {
+        if let Some((network, _)) = &self.0 {
+            return Ok(network.seed());
+        }
+        let mut seed = Seed::default();
+        getrandom::fill(&mut seed).map(|()| seed)
+    }
+
+    /// The wall-clock time for a node that starts, in milliseconds since 1970.
+    pub(crate) fn start_millis(&self) -> u64 {
+        if let Some((network, node)) = &self.0 {
+            return network.millis(node.id());
+        }
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(0)
+    }
+
+    /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte
+    /// leaves the process.
+    pub(crate) const fn can_encrypt(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(crate) fn disk(&self) -> Disk {
+        self.0.as_ref().map_or_else(Disk::default, |(network, node)| network.disk(node.id()))
+    }
+
+    /// Makes a task of the node stand still while the machine is paused.
+    pub(crate) fn task<F: Future>(
+        &self,
+        kind: TaskKind,
+        task: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        match &self.0 {
+            None => Either::Left(task),
+            Some((network, node)) => Either::Right(network.with_pauses(node.id(), kind, task)),
+        }
+    }
+
+    /// Notes a program that has started, so that it ends when the machine is killed or crashes.
+    pub(crate) fn on_start(&self, program: impl Program) {
+        if let Some((network, node)) = &self.0 {
+            network.on_start(node.id(), Arc::new(program));
+        }
+    }
+}
