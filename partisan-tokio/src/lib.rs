@@ -91,14 +91,13 @@ pub use config::discovery::DiscoveryConfig;
 pub use config::driver::DriverConfig;
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
-pub use config::tls::{EncryptionMode, TlsConfig};
 pub use driver::messaging::mailbox::{Mailbox, Message};
 pub use driver::reliable::DeliveryHandle;
 pub use driver::shared::{NodeCounters, View};
 pub use io::files::disk::Disk;
 pub use io::files::store::Recovered;
 pub use io::simulated::{NetworkEvent, SimulatedNetwork};
-pub use io::tls::CertificateStatus;
+pub use io::tls::{CertificateStatus, EncryptionMode, TlsConfig};
 #[cfg(feature = "http")]
 pub use telemetry::http::{HttpOptions, HttpServer};
 pub use telemetry::{HealthError, ReadyGuard};

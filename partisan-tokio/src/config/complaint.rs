@@ -11,8 +11,8 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::excerpt::excerpt;
 use crate::config::shape::shape;
+use crate::types::excerpt::excerpt;
 
 /// Stands for a value that is not repeated.
 const HIDDEN: &str = "a value that is not shown";

@@ -9,7 +9,8 @@ use partisan_proto::{Address, ConfigError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::file::SettingsFile;
-use crate::discovery::{ContactFile, Discover, DiscoveryError, Dns};
+use crate::io::network::records::Records;
+use crate::types::discovery_error::DiscoveryError;
 use crate::types::error::StartError;
 
 /// Where the node finds others to join: the table `[discovery]`. Without any of `dns`, `srv` and
@@ -56,7 +57,9 @@ impl DiscoveryConfig {
         if self.every.is_zero() {
             return Err(ConfigError::Zero { key: "discovery.every" }.into());
         }
-        self.providers().map(drop)
+        self.dns.as_ref().map(Records::host).transpose()?;
+        self.srv.as_deref().map(Records::service).transpose()?;
+        Ok(())
     }
 
     /// Replaces a leading `~` in the path with the home directory.
@@ -64,24 +67,12 @@ impl DiscoveryConfig {
         self.file = self.file.as_deref().map(SettingsFile::full_path).transpose()?;
         Ok(self)
     }
-
-    /// The providers that the settings name.
-    pub(crate) fn providers(&self) -> Result<Vec<Box<dyn Discover>>, StartError> {
-        let host = self.dns.as_ref().map(Dns::host);
-        let service = self.srv.as_deref().map(Dns::service);
-        let mut providers: Vec<Box<dyn Discover>> = Vec::new();
-        for dns in host.into_iter().chain(service) {
-            let resolvers = self.resolvers.iter().copied();
-            providers.push(Box::new(dns?.resolvers(resolvers).every(self.every)));
-        }
-        if let Some(path) = &self.file {
-            providers.push(Box::new(ContactFile::new(path).every(self.every)));
-        }
-        Ok(providers)
-    }
 }
 
-fn checked<T>(value: T, check: Result<Dns, DiscoveryError>) -> Result<Option<T>, DiscoveryError> {
+fn checked<T>(
+    value: T,
+    check: Result<Records, DiscoveryError>,
+) -> Result<Option<T>, DiscoveryError> {
     check.map(|_| Some(value))
 }
 
@@ -89,7 +80,7 @@ mod host_text {
     use partisan_proto::Address;
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    use super::{Dns, checked};
+    use super::{Records, checked};
 
     pub(super) fn serialize<S: Serializer>(at: &Option<Address>, to: S) -> Result<S::Ok, S::Error> {
         match at {
@@ -106,7 +97,7 @@ mod host_text {
             let advice = "write a host name and a port, as in store.example:9000";
             de::Error::custom(format!("`{text}` is no address: {error}; {advice}"))
         })?;
-        let check = Dns::host(&address);
+        let check = Records::host(&address);
         checked(address, check).map_err(de::Error::custom)
     }
 }
@@ -114,7 +105,7 @@ mod host_text {
 mod service_text {
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    use super::{Dns, checked};
+    use super::{Records, checked};
 
     pub(super) fn serialize<S: Serializer>(
         name: &Option<String>,
@@ -130,7 +121,7 @@ mod service_text {
         from: D,
     ) -> Result<Option<String>, D::Error> {
         let name = String::deserialize(from)?;
-        let check = Dns::service(&name);
+        let check = Records::service(&name);
         checked(name, check).map_err(de::Error::custom)
     }
 }

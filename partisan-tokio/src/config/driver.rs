@@ -10,8 +10,8 @@ use partisan_proto::processes::mailbox::{Load, OVERFLOW_BYTES};
 use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;
-use crate::config::tls::TlsConfig;
 use crate::io::simulated::SimulatedNetwork;
+use crate::io::tls::TlsConfig;
 
 /// The limits of the driver. They bound every queue that it has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
 use crate::config::complaint::correction;
-use crate::config::excerpt::excerpt;
 use crate::config::file::mistake;
 use crate::config::shape::{Shape, shape};
 use crate::types::error::StartError;
+use crate::types::excerpt::excerpt;
 
 const PREFIX: &str = "PARTISAN_";
 /// The table whose keys stand at the top in the names of variables.

@@ -1,8 +1,6 @@
 //! Reading settings files, in the encodings in which editors save them.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use partisan_proto::config::Secret;
@@ -15,10 +13,11 @@ use crate::config::complaint::{complaint, decode};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::environment::Variables;
-use crate::config::excerpt::{excerpt, path_of_secret};
 use crate::config::settings::{Settings, addresses_as_text, loopback};
-use crate::config::tls::TlsConfig;
+use crate::io::files::disk::read_bounded;
+use crate::io::tls::TlsConfig;
 use crate::types::error::StartError;
+use crate::types::excerpt::{excerpt, path_of_secret};
 
 /// The longest file with settings or a secret, in MiB.
 const TEXT_MIB_MAX: u64 = 1;
@@ -235,15 +234,16 @@ pub(crate) fn read_text(path: &Path) -> Result<String, StartError> {
     decode(&read_bounded(path, TEXT_MIB_MAX).map_err(failed)?).map_err(failed)
 }
 
-/// Reads a file of at most this many MiB. A device or a pipe has no length, and may never end.
-pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
-    let (max, mut bytes) = (mib_max << 20, Vec::new());
-    File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max {
-        let text = format!("it has more than {mib_max} MiB; is it the right file?");
-        return Err(io::Error::new(ErrorKind::FileTooLarge, text));
+impl TlsConfig {
+    /// Replaces a leading `~` in all paths with the home directory.
+    pub(crate) fn with_full_paths(mut self) -> Result<Self, StartError> {
+        for path in
+            [&mut self.certificate, &mut self.key, &mut self.authority, &mut self.revocation_list]
+        {
+            *path = path.as_deref().map(SettingsFile::full_path).transpose()?;
+        }
+        Ok(self)
     }
-    Ok(bytes)
 }
 
 /// Reads settings from the text of a file. The parser's own error holds the whole text, secrets

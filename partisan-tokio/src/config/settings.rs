@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::file::{SettingsFile, parse, read_text};
-use crate::config::tls::TlsConfig;
 use crate::io::Machine;
 use crate::io::files::disk::Disk;
+use crate::io::tls::TlsConfig;
 use crate::types::error::StartError;
 
 /// The settings with which a node starts. Only the name is required.

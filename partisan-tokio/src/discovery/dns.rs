@@ -1,4 +1,8 @@
 //! Finds nodes in the domain name system.
+//!
+//! The system resolves host names (`getaddrinfo`), as it does for dials, because only the system knows
+//! its hosts file, search list and other sources. The price is a second query, for the lifetime of the
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
+use crate::io::network::records::Records;
 use crate::io::network::resolve::resolve;
 
 /// How many hosts of one service are looked up at a time.
@@ -36,27 +41,13 @@ pub struct Dns {
     every: Duration,
 }
 
-/// The records to look up.
-#[derive(Clone, Debug)]
-enum Records {
-    /// The addresses (A and AAAA) of a host whose nodes all use one port.
-    Host(String, u16),
-    /// The hosts and ports (SRV) of a service.
-    Service(String),
-}
-
 impl Dns {
     /// All addresses of a host name, each with the given port.
     ///
     /// # Errors
     /// [`DiscoveryError::BadName`] if the address has an IP address in place of the name.
     pub fn host(address: &Address) -> Result<Self, DiscoveryError> {
-        match &address.host {
-            Host::Name(name) if address.is_dialable() && parsed(name).is_some() => {
-                Ok(Self::new(Records::Host(name.to_string(), address.port)))
-            }
-            _ => Err(DiscoveryError::BadName(address.to_string())),
-        }
+        Records::host(address).map(Self::new)
     }
 
     /// All hosts and ports of a service (RFC 2782), such as `_partisan._tcp.store.example`.
@@ -64,13 +55,7 @@ impl Dns {
     /// # Errors
     /// [`DiscoveryError::BadService`].
     pub fn service(name: &str) -> Result<Self, DiscoveryError> {
-        let mut labels = name.split('.');
-        let marked = labels.by_ref().take(2).filter(|label| label.len() > 1);
-        let is_service = marked.filter(|label| label.starts_with('_')).count() == 2;
-        if !is_service || labels.next().is_none() || parsed(name).is_none() {
-            return Err(DiscoveryError::BadService(name.to_owned()));
-        }
-        Ok(Self::new(Records::Service(name.to_owned())))
+        Records::service(name).map(Self::new)
     }
 
     const fn new(records: Records) -> Self {
@@ -232,10 +217,6 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
 fn lifetime(records: &[Record]) -> Duration {
     let shortest = records.iter().map(|record| record.ttl).min();
     Duration::from_secs(shortest.unwrap_or(0).into())
-}
-
-fn parsed(name: &str) -> Option<Name> {
-    Name::from_str_relaxed(name).ok()
 }
 
 fn server(address: SocketAddr) -> NameServerConfig {

@@ -7,8 +7,8 @@ use partisan_proto::{Address, Contact};
 
 use super::{Discover, Discovering, DiscoveryError, Found};
 use crate::config::complaint::decode;
-use crate::config::excerpt::excerpt;
-use crate::config::file::read_bounded;
+use crate::io::files::disk::read_bounded;
+use crate::types::excerpt::excerpt;
 
 /// The greatest length of the file in MiB. It has room for many more addresses than are used.
 const MAX_MIB: u64 = 1;

@@ -3,7 +3,7 @@
 //! A provider knows where to look: [`Dns`], [`ContactFile`], a list of contacts, or one that
 //! you write by implementing [`Discover`]. [`Node::discover`](crate::Node::discover) asks it again
 //! and again, and joins the nodes that it finds. The settings file can name providers too: see
-//! [`DiscoveryConfig`](crate::DiscoveryConfig).
+//! [`DiscoveryConfig`].
 //!
 //! ```
 //! use partisan_tokio::discovery::{Discover, Discovering, Found};
@@ -42,20 +42,24 @@
 //! The core decides what to join and when: see [`partisan_proto::membership::discovery`].
 
 mod dns;
-mod error;
 mod file;
 mod run;
 
 pub use dns::Dns;
-pub use error::DiscoveryError;
 pub use file::ContactFile;
 pub use run::Discovery;
+pub(crate) use run::Task;
+
+pub use crate::types::discovery_error::DiscoveryError;
 
 use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
 use partisan_proto::Contact;
+
+use crate::config::discovery::DiscoveryConfig;
+use crate::types::error::StartError;
 
 /// The greatest number of addresses that one answer of a provider may have. Further ones are
 /// ignored.
@@ -113,5 +117,22 @@ impl Discover for Vec<Contact> {
 
     fn name(&self) -> String {
         "list of contacts".into()
+    }
+}
+
+impl DiscoveryConfig {
+    /// The providers that the settings name.
+    pub(crate) fn providers(&self) -> Result<Vec<Box<dyn Discover>>, StartError> {
+        let host = self.dns.as_ref().map(Dns::host);
+        let service = self.srv.as_deref().map(Dns::service);
+        let mut providers: Vec<Box<dyn Discover>> = Vec::new();
+        for dns in host.into_iter().chain(service) {
+            let resolvers = self.resolvers.iter().copied();
+            providers.push(Box::new(dns?.resolvers(resolvers).every(self.every)));
+        }
+        if let Some(path) = &self.file {
+            providers.push(Box::new(ContactFile::new(path).every(self.every)));
+        }
+        Ok(providers)
     }
 }

@@ -17,12 +17,9 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Discover, DiscoveryError, Found};
-use crate::api::Node;
-use crate::config::discovery::DiscoveryConfig;
 use crate::driver::event_loop::Request;
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::shared::{Shared, View};
-use crate::types::error::StartError;
 
 /// Keeps the discovery of nodes running until it is dropped.
 #[derive(Debug)]
@@ -44,43 +41,12 @@ impl Drop for Discovery {
     }
 }
 
-impl Node {
-    /// Finds other nodes through a provider and joins them, for as long as the returned guard
-    /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time. Must
-    /// be called within a tokio runtime.
-    ///
-    /// A failure of the provider is told as [`NodeEvent::DiscoveryFailed`].
-    ///
-    /// ```
-    /// # fn doc(node: &partisan_tokio::Node) -> Result<(), Box<dyn std::error::Error>> {
-    /// use partisan_tokio::discovery::Dns;
-    ///
-    /// node.discover(Dns::host(&"store.example:9000".parse()?)?).detach();
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
-        Task::new(self, Box::new(provider)).spawn()
-    }
-
-    /// As [`Node::discover`], for all providers that the settings name.
-    ///
-    /// # Errors
-    /// [`StartError::Discovery`] for a wrong name.
-    pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
-        // Readiness must know all discoveries before the first one answers.
-        let providers = config.providers()?.into_iter();
-        let tasks: Vec<_> = providers.map(|provider| Task::new(self, provider)).collect();
-        Ok(tasks.into_iter().map(Task::spawn).collect())
-    }
-}
-
 type Reply = Result<Answer, CommandError>;
 /// A lookup in progress. It holds the provider, and returns it with the result.
 type Lookup = Fuse<BoxFuture<'static, (Box<dyn Discover>, Result<Found, DiscoveryError>)>>;
 
 /// One discovery. It does not keep its node running.
-struct Task {
+pub(crate) struct Task {
     policy: Policy,
     id: DiscoveryId,
     name: String,
@@ -94,8 +60,12 @@ struct Task {
 }
 
 impl Task {
-    fn new(node: &Node, provider: Box<dyn Discover>) -> Self {
-        let shared = Arc::clone(&node.shared);
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        requests: &mpsc::Sender<Request>,
+        provider: Box<dyn Discover>,
+    ) -> Self {
+        let shared = Arc::clone(shared);
         // The subscription comes first, so that the policy misses no change of the view.
         let events = shared.subscribe();
         let policy = Policy::new(&shared.config.manager, &state_of(&shared.published.load().view));
@@ -109,11 +79,11 @@ impl Task {
             replies: Vec::new(),
             events,
             shared,
-            requests: node.requests.downgrade(),
+            requests: requests.downgrade(),
         }
     }
 
-    fn spawn(self) -> Discovery {
+    pub(crate) fn spawn(self) -> Discovery {
         Discovery(Some(tokio::spawn(self.run()).abort_handle()))
     }
 

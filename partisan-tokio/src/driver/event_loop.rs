@@ -337,7 +337,7 @@ impl EventLoop {
             Request::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),
             Request::Exchanges(reply) => drop(reply.send(self.core.exchanges())),
             Request::Secrets(new, reply) => {
-                drop(reply.send(new.apply(&mut self.core, &self.driver)));
+                drop(reply.send(new.apply(&mut self.core, self.driver.tls.as_deref())));
             }
         }
         false

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use arc_swap::ArcSwap;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::readiness::Readiness;
-use partisan_proto::types::{Bounded, Seed};
+use partisan_proto::types::Bounded;
 use partisan_proto::{
-    Address, Config, ConfigError, Counters, Incarnation, Instance, Instant, Manager, NodeOptions,
-    NodeSpec, Notification, Outbox, ProcessId, Serial,
+    Address, Config, ConfigError, Counters, Instance, Instant, Manager, NodeOptions, NodeSpec,
+    Notification, Outbox, ProcessId, Serial,
 };
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, broadcast, mpsc};
@@ -66,7 +66,8 @@ pub(crate) async fn start(
 ) -> Result<Started, StartError> {
     settings.validate()?;
     let machine = settings.machine();
-    let security = tls::prepare(&settings).await?;
+    let security =
+        tls::prepare(&machine, &settings.name, &settings.config, &settings.driver.tls).await?;
     let file = settings.state_dir.as_deref();
     let file = file.map(|directory| store::file_of(directory, settings.name.id()));
     let claim = match &file {
@@ -93,8 +94,7 @@ pub(crate) async fn start(
     let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
     let mut birth = NodeOptions {
         spec,
-        // Greater than every earlier one, even when the clock was set back.
-        incarnation: Incarnation(machine.start_millis()).max(stored.next()),
+        incarnation: stored.at_restart(machine.start_time()),
         seed: machine.seed().map_err(StartError::Random)?,
         snapshot,
         manager: None,
@@ -182,7 +182,12 @@ fn run(
         shared.subscribe().starting_with(shared.recovered.clone().map(NodeEvent::Recovered));
     // After the subscription, since this task may warn at once.
     if let Some(tls) = &driver.tls {
-        helpers.spawn(tls::renew_for(Arc::clone(tls), Arc::clone(&shared)).in_current_span());
+        let shared = Arc::clone(&shared);
+        let warn = move |text| {
+            tracing::warn!(target: "partisan::cluster", "{text}");
+            shared.tell(NodeEvent::CertificateWarning { text });
+        };
+        helpers.spawn(tls::renew(Arc::clone(tls), warn).in_current_span());
     }
     let event_loop =
         EventLoop::new(core, out, Arc::clone(&shared), Arc::clone(&driver), helpers, store, weak);

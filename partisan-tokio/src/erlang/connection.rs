@@ -138,7 +138,6 @@ async fn run(
         return;
     };
     let secured = async {
-        let stream = stream.into_tcp()?;
         if !id.is_dialled() {
             return tls.accept(stream, None).await;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use partisan_proto::erlang::{Channel, Config, Manager};
 
 use crate::io::simulated::SimulatedNetwork;
+use crate::io::tls::{EncryptionMode, TlsConfig};
 
 /// What a [`Node`](super::Node) needs to start.
 #[derive(Clone, Debug)]
@@ -117,5 +118,15 @@ impl TlsFiles {
     pub fn authority(mut self, file: impl Into<PathBuf>) -> Self {
         self.authority = Some(file.into());
         self
+    }
+
+    pub(super) fn config(&self) -> TlsConfig {
+        TlsConfig {
+            encryption: EncryptionMode::Required,
+            certificate: Some(self.certificate.clone()),
+            key: Some(self.key.clone()),
+            authority: self.authority.clone(),
+            ..TlsConfig::default()
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::connection::{Driver, deliver_all};
 use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
-use super::settings::Settings;
+use super::settings::{Settings, TlsFiles};
 use crate::io::{Machine, TaskKind, tls};
 use crate::types::watch;
 
@@ -85,8 +85,8 @@ impl Node {
         listening: Vec<SocketAddr>,
         accept: impl FnOnce(mpsc::Sender<Input>) -> A,
     ) -> Result<Self, StartError> {
-        let tls =
-            settings.tls.as_ref().filter(|_| machine.can_encrypt()).map(tls::of_erlang).transpose();
+        let config = settings.tls.as_ref().map(TlsFiles::config);
+        let tls = config.map_or(Ok(None), |config| tls::prepare_unnamed(&machine, &config));
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
         let told =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
@@ -109,7 +109,7 @@ impl Node {
         let mut helpers = JoinSet::new();
         helpers.spawn(accept(inputs.clone()));
         if let Some(tls) = &tls {
-            helpers.spawn(tls::renew(Arc::clone(tls)));
+            helpers.spawn(tls::renew(Arc::clone(tls), |text| tracing::warn!("{text}")));
         }
         let mailbox_patience = settings.mailbox_patience;
         let driver = Driver { machine: machine.clone(), inputs, tls, mailbox_patience };

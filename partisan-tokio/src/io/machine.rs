@@ -76,18 +76,17 @@ impl Machine {
         getrandom::fill(&mut seed).map(|()| seed)
     }
 
-    /// The wall-clock time for a node that starts, in milliseconds since 1970.
-    pub(crate) fn start_millis(&self) -> u64 {
+    /// The wall-clock time for a node that starts, since 1970.
+    pub(crate) fn start_time(&self) -> Duration {
         if let Some((network, node)) = &self.0 {
-            return network.millis(node.id());
+            return Duration::from_millis(network.millis(node.id()));
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(0)
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
     /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte
     /// leaves the process.
-    pub(crate) const fn can_encrypt(&self) -> bool {
+    pub(super) const fn can_encrypt(&self) -> bool {
         self.0.is_none()
     }
 

@@ -1,7 +1,7 @@
 //! What operators ask of a running node: metrics, health, and a page to look at.
 //!
 //! Nothing here is on the path of a message, except that the task of each connection adds up what it
-//! writes and reads ([`Amount`]). Everything else is read from the published state when it is asked
+//! writes and reads. Everything else is read from the published state when it is asked
 //! for, and from the event loop, which is asked once for each sample.
 
 mod counters;
@@ -14,5 +14,4 @@ mod recorder;
 mod sample;
 mod text;
 
-pub(crate) use crate::driver::traffic::{Amount, Traffic};
 pub use health::{HealthError, ReadyGuard};

@@ -7,7 +7,7 @@ use partisan_proto::types::{NameError, NotWritten, SpecError};
 use partisan_proto::{Address, CommandError, ConfigError};
 use thiserror::Error;
 
-use crate::discovery::DiscoveryError;
+use crate::types::discovery_error::DiscoveryError;
 
 /// Why a node did not start. Nothing of the node is left running.
 #[derive(Debug, Error)]

@@ -1,6 +1,8 @@
 //! Errors, and small types that every module uses.
 
+pub(crate) mod discovery_error;
 pub(crate) mod error;
+pub(crate) mod excerpt;
 pub(crate) mod id_hasher;
 pub(crate) mod scheduling;
 pub(crate) mod sync;

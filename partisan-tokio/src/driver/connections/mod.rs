@@ -22,7 +22,7 @@ use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::config::driver::DriverConfig;
-use crate::telemetry::Amount;
+use crate::driver::traffic::Amount;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 use queue::Queue;

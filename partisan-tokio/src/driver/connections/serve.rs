@@ -12,7 +12,6 @@ use partisan_proto::connections::tls::Greeting;
 use partisan_proto::types::TlsError;
 use partisan_proto::{CloseReason, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
@@ -27,9 +26,9 @@ use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::processes::OperationSender;
 use crate::driver::rpc::Functions;
 use crate::driver::shared::Shared;
-use crate::io::network::stream::{Duplex, Stream};
+use crate::driver::traffic::Traffic;
+use crate::io::network::stream::Stream;
 use crate::io::tls::{Encrypted, Tls, close_reason};
-use crate::telemetry::Traffic;
 
 /// What the tasks of all connections of a node share.
 #[derive(Debug)]
@@ -85,34 +84,29 @@ pub(crate) async fn serve(connection: Arc<Connection>, stream: Stream, driver: A
     let guard = FinishOnDrop(connection);
     let connection = &guard.0;
     let _counted = driver.traffic.count(connection);
-    let (mut reader, mut writer) = (Reader::new(), Writer::default());
-    // Plain TCP has the shortest way.
-    let layered: Result<Box<dyn Duplex>, Ended> = match stream {
-        Stream::Simulated(stream) => Ok(Box::new(stream)),
-        Stream::Tcp(mut stream) => {
-            match run(connection, stream.split(), (&mut reader, &mut writer), &driver).await {
-                Ended::Greeted => {
-                    let secured =
-                        secure(connection, stream, (&mut reader, &mut writer), &driver).await;
-                    secured.map(|stream| Box::new(stream) as Box<dyn Duplex>)
-                }
-                ended => Err(ended),
-            }
-        }
-    };
-    let ended = match layered {
-        Ok(stream) => {
-            let halves = tokio::io::split(stream);
-            match run(connection, halves, (&mut reader, &mut writer), &driver).await {
-                // A second hello.
-                Ended::Greeted => Ended::For(CloseReason::Tls(TlsError::Corrupt)),
-                ended => ended,
-            }
-        }
-        Err(ended) => ended,
-    };
-    if let Ended::For(reason) = ended {
+    if let Ended::For(reason) = run_plain_then_encrypted(connection, stream, &driver).await {
         fail(connection, reason, &driver).await;
+    }
+}
+
+async fn run_plain_then_encrypted(
+    connection: &Arc<Connection>,
+    mut stream: Stream,
+    driver: &Arc<Driver>,
+) -> Ended {
+    let (mut reader, mut writer) = (Reader::new(), Writer::default());
+    match run(connection, stream.split(), (&mut reader, &mut writer), driver).await {
+        Ended::Greeted => {}
+        ended => return ended,
+    }
+    let stream = match secure(connection, stream, (&mut reader, &mut writer), driver).await {
+        Ok(stream) => stream,
+        Err(ended) => return ended,
+    };
+    match run(connection, tokio::io::split(stream), (&mut reader, &mut writer), driver).await {
+        // A second hello.
+        Ended::Greeted => Ended::For(CloseReason::Tls(TlsError::Corrupt)),
+        ended => ended,
     }
 }
 
@@ -198,7 +192,7 @@ async fn run(
 /// Turns the connection to TLS after the hellos, and tells the core.
 async fn secure(
     connection: &Arc<Connection>,
-    stream: TcpStream,
+    stream: Stream,
     (reader, writer): (&mut Reader, &mut Writer),
     driver: &Arc<Driver>,
 ) -> Result<Encrypted, Ended> {
@@ -262,7 +256,7 @@ mod tests {
     use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     struct Served {
         connection: Arc<Connection>,

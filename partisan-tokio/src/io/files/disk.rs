@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::future::pending;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -323,6 +323,18 @@ impl Content {
 fn is_in(file: &Path, directory: &Path) -> bool {
     let plain = |path: &Path| path.strip_prefix(".").unwrap_or(path).to_owned();
     file.parent().is_some_and(|parent| plain(parent) == plain(directory))
+}
+
+/// Reads a file of the real machine, of at most this many MiB. A device or a pipe has no length,
+/// and may never end.
+pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
+    let (max, mut bytes) = (mib_max << 20, Vec::new());
+    File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max {
+        let text = format!("it has more than {mib_max} MiB; is it the right file?");
+        return Err(io::Error::new(ErrorKind::FileTooLarge, text));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub(crate) mod interfaces;
 pub(crate) mod listener;
 pub(crate) mod protocols;
 pub(crate) mod reach;
+pub(crate) mod records;
 pub(crate) mod resolve;
 mod socket;
 pub(crate) mod stream;

@@ -55,18 +55,13 @@ impl Stream {
     }
 
     /// The socket, for TLS. Simulated connections are never encrypted.
-    pub(crate) fn into_tcp(self) -> io::Result<TcpStream> {
+    pub(in crate::io) fn into_tcp(self) -> io::Result<TcpStream> {
         match self {
             Self::Tcp(stream) => Ok(stream),
             Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
-
-/// What is read and written through one more layer: encryption, or a simulated network.
-pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Accepts connections.
 #[derive(Debug)]

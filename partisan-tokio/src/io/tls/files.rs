@@ -7,11 +7,11 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
+use super::config::TlsConfig;
 use super::x509::RevocationList;
-use crate::config::excerpt::path_of_secret;
-use crate::config::file::read_bounded;
-use crate::config::tls::TlsConfig;
+use crate::io::files::disk::read_bounded;
 use crate::types::error::StartError;
+use crate::types::excerpt::path_of_secret;
 
 /// The longest file, in MiB. A revocation list of this size has about 300,000 entries.
 const MIB_MAX: u64 = 16;

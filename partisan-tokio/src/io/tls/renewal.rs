@@ -9,31 +9,15 @@ use tokio::time::sleep;
 use super::files::Files;
 use super::identity::Identity;
 use super::session::Tls;
-use crate::api::events::NodeEvent;
-use crate::driver::shared::Shared;
 use crate::types::error::StartError;
 
 /// How long changed files must stay the same before they count. A file of authorities that is half
 /// written would end the connections of the missing ones.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// As [`renew_and_warn`], with warnings as events of a node.
-pub(crate) async fn renew_for(tls: Arc<Tls>, shared: Arc<Shared>) {
-    let warn = |text| {
-        tracing::warn!(target: "partisan::cluster", "{text}");
-        shared.tell(NodeEvent::CertificateWarning { text });
-    };
-    renew_and_warn(tls, warn).await;
-}
-
-/// As [`renew_and_warn`], with warnings in the log alone.
-pub(crate) async fn renew(tls: Arc<Tls>) {
-    renew_and_warn(tls, |text| tracing::warn!("{text}")).await;
-}
-
 /// Uses new certificates, keys, authorities and revocation lists soon after their files have changed.
 /// Calls `warn` once for each thing that needs attention.
-async fn renew_and_warn(tls: Arc<Tls>, warn: impl Fn(String)) {
+pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
     let (mut last_error, mut told) = (None, Vec::new());
     while tls.files.lock().is_some() {
         let concerns = tls.concerns();

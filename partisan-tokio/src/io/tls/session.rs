@@ -11,10 +11,11 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use super::config::TlsConfig;
 use super::files::Files;
 use super::identity::Identity;
 use super::validity::Session;
-use crate::config::tls::TlsConfig;
+use crate::io::network::stream::Stream;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -70,13 +71,13 @@ impl Tls {
     /// have any name.
     pub(crate) async fn connect(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         greeting: Option<&Greeting>,
     ) -> io::Result<(Encrypted, Session)> {
         let identity = self.identity();
         let (config, name) =
             self.credentials(&identity).client(greeting).map_err(io::Error::other)?;
-        let stream = BufReader::with_capacity(READ_CHUNK, stream);
+        let stream = BufReader::with_capacity(READ_CHUNK, stream.into_tcp()?);
         let stream = TlsConnector::from(config).connect(name, stream).await?;
         self.session(stream.into(), &identity, greeting)
     }
@@ -84,12 +85,12 @@ impl Tls {
     /// Turns a connection that this node accepted to TLS. `greeting` is the same.
     pub(crate) async fn accept(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         greeting: Option<&Greeting>,
     ) -> io::Result<(Encrypted, Session)> {
         let identity = self.identity();
         let config = self.credentials(&identity).server(greeting).map_err(io::Error::other)?;
-        let stream = BufReader::with_capacity(READ_CHUNK, stream);
+        let stream = BufReader::with_capacity(READ_CHUNK, stream.into_tcp()?);
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         self.session(stream.into(), &identity, greeting)
     }

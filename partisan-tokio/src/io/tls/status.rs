@@ -3,11 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use partisan_proto::NodeId;
 use rustls::pki_types::UnixTime;
 
 use super::session::Tls;
-use crate::api::Node;
 
 const DAY: u64 = 24 * 60 * 60;
 /// The first warning comes no earlier than this many seconds before the expiry.
@@ -15,7 +13,8 @@ const NOTICE_MAX: u64 = 30 * DAY;
 /// The shortest time between two warnings of the expiry, in seconds.
 const NOTICE_MIN: u64 = 10;
 
-/// The state of the certificate that a node uses, as [`Node::certificate`] reports it.
+/// The state of the certificate that a node uses, as [`Node::certificate`](crate::Node::certificate)
+/// reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertificateStatus {
@@ -25,29 +24,6 @@ pub struct CertificateStatus {
     pub renewal_failed: bool,
     /// What needs attention now, and what to do. Empty if all is well.
     pub warnings: Vec<String>,
-}
-
-impl Node {
-    /// Whether this node is connected to the peer, and all connections to it are encrypted.
-    #[must_use]
-    pub fn is_encrypted(&self, peer: NodeId) -> bool {
-        let published = self.shared.published.load();
-        let is_encrypted = |id| published.connections.get(&id).is_none_or(|it| it.is_encrypted());
-        published.view.routes().peer(peer).is_some_and(|peer| peer.connections().all(is_encrypted))
-    }
-
-    /// The state of this node's certificate. `None` if it uses none.
-    #[must_use]
-    pub fn certificate(&self) -> Option<CertificateStatus> {
-        let tls = self.driver.tls.as_ref()?;
-        let end = *tls.identity().validity.as_ref()?.end();
-        let concerns = tls.concerns();
-        Some(CertificateStatus {
-            expires: UNIX_EPOCH.checked_add(Duration::from_secs(end))?,
-            renewal_failed: concerns.iter().any(|(it, _)| matches!(it, Concern::NotRenewed(_))),
-            warnings: concerns.into_iter().map(|(_, text)| text).collect(),
-        })
-    }
 }
 
 /// Something that needs attention. The node warns once of each value.
@@ -62,6 +38,17 @@ pub(super) enum Concern {
 }
 
 impl Tls {
+    /// The state of the node's certificate. `None` if it uses none.
+    pub(crate) fn status(&self) -> Option<CertificateStatus> {
+        let end = *self.identity().validity.as_ref()?.end();
+        let concerns = self.concerns();
+        Some(CertificateStatus {
+            expires: UNIX_EPOCH.checked_add(Duration::from_secs(end))?,
+            renewal_failed: concerns.iter().any(|(it, _)| matches!(it, Concern::NotRenewed(_))),
+            warnings: concerns.into_iter().map(|(_, text)| text).collect(),
+        })
+    }
+
     /// What needs attention now, each with its text.
     pub(super) fn concerns(&self) -> Vec<(Concern, String)> {
         let (identity, now) = (self.identity(), UnixTime::now().as_secs());

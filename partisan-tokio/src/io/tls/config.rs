@@ -7,7 +7,6 @@ use partisan_proto::ConfigError;
 use partisan_proto::config::duration_text;
 use serde::{Deserialize, Serialize};
 
-use crate::config::file::SettingsFile;
 use crate::types::error::StartError;
 
 /// How connections are encrypted, and how nodes identify themselves: the table `[tls]`.
@@ -100,14 +99,9 @@ impl TlsConfig {
         self
     }
 
-    /// Replaces a leading `~` in all paths with the home directory.
-    pub(crate) fn with_full_paths(mut self) -> Result<Self, StartError> {
-        for path in
-            [&mut self.certificate, &mut self.key, &mut self.authority, &mut self.revocation_list]
-        {
-            *path = path.as_deref().map(SettingsFile::full_path).transpose()?;
-        }
-        Ok(self)
+    /// Whether the node encrypts where its peers can.
+    pub(crate) fn encrypts(&self, has_secret: bool) -> bool {
+        (has_secret || self.authority.is_some()) && self.encryption != EncryptionMode::Off
     }
 
     /// Checks that the settings fit together.

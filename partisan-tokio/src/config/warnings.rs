@@ -4,14 +4,14 @@ use std::path::Path;
 
 use crate::config::file::SettingsFile;
 use crate::config::settings::Settings;
-use crate::config::tls::EncryptionMode;
+use crate::io::tls::EncryptionMode;
 
 impl Settings {
     /// What an operator should know about these settings before the node serves others. The node
     /// logs it when it starts.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let is_proven = self.config.secret.is_some() || self.encrypts();
+        let is_proven = self.config.secret.is_some() || self.driver.tls.encrypts(false);
         let reached = self.listen.iter().find(|address| !address.is_loopback());
         let open = reached.filter(|_| !is_proven).map(|address| {
             format!(
@@ -27,13 +27,6 @@ impl Settings {
         open.into_iter()
             .chain(self.tls_warning().into_iter().chain(backlog).map(Into::into))
             .collect()
-    }
-
-    /// Whether the node encrypts where its peers can.
-    pub(super) fn encrypts(&self) -> bool {
-        let tls = &self.driver.tls;
-        let has_proof = self.config.secret.is_some() || tls.authority.is_some();
-        has_proof && tls.encryption != EncryptionMode::Off
     }
 
     fn tls_warning(&self) -> Option<&'static str> {

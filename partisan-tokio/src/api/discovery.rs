@@ -1,0 +1,38 @@
+//! Starting the discovery of other nodes.
+
+use super::Node;
+use crate::config::discovery::DiscoveryConfig;
+use crate::discovery::{Discover, Discovery, Task};
+use crate::types::error::StartError;
+
+impl Node {
+    /// Finds other nodes through a provider and joins them, for as long as the returned guard
+    /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time. Must
+    /// be called within a tokio runtime.
+    ///
+    /// A failure of the provider is reported as [`NodeEvent::DiscoveryFailed`](crate::NodeEvent).
+    ///
+    /// ```
+    /// # fn doc(node: &partisan_tokio::Node) -> Result<(), Box<dyn std::error::Error>> {
+    /// use partisan_tokio::discovery::Dns;
+    ///
+    /// node.discover(Dns::host(&"store.example:9000".parse()?)?).detach();
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
+        Task::new(&self.shared, &self.requests, Box::new(provider)).spawn()
+    }
+
+    /// As [`Node::discover`], for all providers that the settings name.
+    ///
+    /// # Errors
+    /// [`StartError::Discovery`] for a wrong name.
+    pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
+        // Readiness must know all discoveries before the first one answers.
+        let providers = config.providers()?.into_iter();
+        let tasks: Vec<_> =
+            providers.map(|provider| Task::new(&self.shared, &self.requests, provider)).collect();
+        Ok(tasks.into_iter().map(Task::spawn).collect())
+    }
+}

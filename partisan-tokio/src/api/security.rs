@@ -1,0 +1,51 @@
+//! The secret, the certificate and the encryption of a running node.
+
+use partisan_proto::NodeId;
+use partisan_proto::config::Secret;
+use tokio::sync::oneshot;
+
+use super::Node;
+use crate::driver::event_loop::Request;
+use crate::io::tls::CertificateStatus;
+use crate::io::tls::secret::NewSecrets;
+use crate::types::error::NodeError;
+
+impl Node {
+    /// Replaces the shared secret while the node runs. New connections use the new one; open
+    /// connections stay. The `previous` secret is accepted, too.
+    ///
+    /// To change the secret of a cluster, first give each node the new secret with the old one as
+    /// `previous`. Then call this again on each node without `previous`.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] for a secret that is too short; [`NodeError::NoSecret`];
+    /// [`NodeError::Stopped`].
+    pub async fn change_secret(
+        &self,
+        secret: Secret,
+        previous: Option<Secret>,
+    ) -> Result<(), NodeError> {
+        if self.config().secret.is_none() {
+            return Err(NodeError::NoSecret);
+        }
+        let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
+        let secrets = secrets.ok_or(NodeError::Stopped)?;
+        let (reply, answer) = oneshot::channel();
+        self.ask(Request::Secrets(secrets, reply)).await?;
+        Ok(answer.await.map_err(|_| NodeError::Stopped)??)
+    }
+
+    /// Whether this node is connected to the peer, and all connections to it are encrypted.
+    #[must_use]
+    pub fn is_encrypted(&self, peer: NodeId) -> bool {
+        let published = self.shared.published.load();
+        let is_encrypted = |id| published.connections.get(&id).is_none_or(|it| it.is_encrypted());
+        published.view.routes().peer(peer).is_some_and(|peer| peer.connections().all(is_encrypted))
+    }
+
+    /// The state of this node's certificate. `None` if it uses none.
+    #[must_use]
+    pub fn certificate(&self) -> Option<CertificateStatus> {
+        self.driver.tls.as_ref()?.status()
+    }
+}

@@ -1,0 +1,40 @@
+//! The names in the domain name system under which nodes can be found.
+
+use hickory_resolver::proto::rr::Name;
+use partisan_proto::{Address, Host};
+
+use crate::types::discovery_error::DiscoveryError;
+
+/// The records to look up.
+#[derive(Clone, Debug)]
+pub(crate) enum Records {
+    /// The addresses (A and AAAA) of a host whose nodes all use one port.
+    Host(String, u16),
+    /// The hosts and ports (SRV) of a service.
+    Service(String),
+}
+
+impl Records {
+    pub(crate) fn host(address: &Address) -> Result<Self, DiscoveryError> {
+        match &address.host {
+            Host::Name(name) if address.is_dialable() && is_name(name) => {
+                Ok(Self::Host(name.to_string(), address.port))
+            }
+            _ => Err(DiscoveryError::BadName(address.to_string())),
+        }
+    }
+
+    pub(crate) fn service(name: &str) -> Result<Self, DiscoveryError> {
+        let mut labels = name.split('.');
+        let marked = labels.by_ref().take(2).filter(|label| label.len() > 1);
+        let is_service = marked.filter(|label| label.starts_with('_')).count() == 2;
+        if !is_service || labels.next().is_none() || !is_name(name) {
+            return Err(DiscoveryError::BadService(name.to_owned()));
+        }
+        Ok(Self::Service(name.to_owned()))
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    Name::from_str_relaxed(name).is_ok()
+}
