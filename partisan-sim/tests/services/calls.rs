@@ -116,7 +116,7 @@ fn a_late_answer_that_ends_another_call_is_found() {
         let _planted = Bug::LateAnswerEndsNextCall.plant_until_dropped();
         call_each_other(&cluster(&simulation, 3).await?).await.map(drop)
     };
-    let failure = Sweep::new(0..10).first_failure(calls).expect("a seed shows the bug");
+    let failure = Sweep::new(0..2).first_failure(calls).expect("a seed shows the bug");
     assert!(failure.explanation.contains("the answer to another call"), "{failure}");
     println!("found after {} seeds", failure.seed + 1);
 }

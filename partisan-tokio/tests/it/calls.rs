@@ -474,6 +474,51 @@ async fn calls_between_nodes_are_limited() {
     assert_eq!(a.counters().protocol.calls.overloaded, 1);
 }
 
+#[tokio::test]
+async fn calls_that_pass_the_event_loop_share_the_limits_of_the_others() {
+    let mut config = crate::support::config();
+    (config.calls.max_asked, config.calls.max_served) = (2, 1);
+    let settings = |name| settings(name).config(config.clone());
+    let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await;
+    let (server, _requests) = collecting(&a).await;
+    let _first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
+    assert_eq!(b.is_alive(server).await, Err(failed(Failure::Overloaded)));
+    b.register_function("never", |(): ()| std::future::pending::<Result<(), ()>>()).unwrap();
+    let _second = b.rpc_async::<_, ()>(b.id(), "never", &(), DEADLINE).await.unwrap();
+    assert_eq!(b.is_alive(server).await, Err(CallError::TooManyCalls { limit: 2 }.into()));
+    let local = b.spawn(echo).await.unwrap();
+    assert_eq!(b.call(local, &7_u64, DEADLINE).await, Ok(7_u64));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_call_ends_by_its_timeout_and_never_before() {
+    let node = start("a@127.0.0.1").await;
+    let (silent, _requests) = collecting(&node).await;
+    for (millis, slack) in [(0, 0), (999, 1), (5_000, 102), (20, 1), (1_000, 102)] {
+        let began = tokio::time::Instant::now();
+        let outcome = node.call::<_, u64>(silent, "", Duration::from_millis(millis)).await;
+        assert_eq!(outcome, Err(CallError::Timeout.into()));
+        let waited = began.elapsed().as_millis() as u64;
+        assert!((millis..=millis + slack).contains(&waited), "{waited} ms for {millis}");
+    }
+    assert_eq!(node.calls_under_way().await, Ok((0, 0)));
+    assert_eq!(node.counters().protocol.calls.timeouts, 5);
+}
+
+#[tokio::test]
+async fn calls_that_fail_at_once_let_other_tasks_run() {
+    let node = start("a@127.0.0.1").await;
+    let other = node.clone();
+    let options = SpawnOptions::default().name(named("late"));
+    tokio::spawn(async move { other.spawn_with(options, echo).await });
+    for _ in 0..10_000 {
+        if node.call::<_, u64>((node.id(), named("late")), &1_u64, DEADLINE).await.is_ok() {
+            return;
+        }
+    }
+    panic!("the server never started");
+}
+
 /// Two nodes that are connected through a proxy and soon notice when it forwards nothing.
 async fn pair_by_proxy() -> (Node, Node, Proxy) {
     let mut config = crate::support::config();

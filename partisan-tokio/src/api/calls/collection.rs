@@ -26,12 +26,12 @@ use crate::types::sync::Mutex;
 /// use partisan_tokio::{CallOptions, ProcessName, RequestCollection};
 ///
 /// let name = ProcessName::new("stock")?;
-/// let mut asked = RequestCollection::new();
+/// let mut pending = RequestCollection::new();
 /// for shop in shops {
 ///     let stock = node.send_request((shop, name.clone()), "apples?", CallOptions::default());
-///     asked.add(shop, stock.await?);
+///     pending.add(shop, stock.await?);
 /// }
-/// while let Some((shop, stock)) = asked.next().await {
+/// while let Some((shop, stock)) = pending.next().await {
 ///     let stock: u64 = stock?;
 ///     println!("{shop} has {stock}");
 /// }

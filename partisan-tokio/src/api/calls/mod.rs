@@ -174,7 +174,7 @@ impl Node {
         options: CallOptions,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
         let payload = write_whole(request);
-        let mut asked = Vec::with_capacity(servers.len());
+        let mut pending = Vec::with_capacity(servers.len());
         for server in servers {
             let (node, from) = (server.node(), (self, &self.shared.own));
             let handle = match &payload {
@@ -183,10 +183,10 @@ impl Node {
                 }
                 Err(error) => Err(RequestError::Encode(error.clone())),
             };
-            asked.push((node, handle));
+            pending.push((node, handle));
         }
-        let mut outcomes = Vec::with_capacity(asked.len());
-        for (node, handle) in asked {
+        let mut outcomes = Vec::with_capacity(pending.len());
+        for (node, handle) in pending {
             let outcome = match handle {
                 Ok(handle) => handle.answer().await,
                 Err(error) => Err(error),

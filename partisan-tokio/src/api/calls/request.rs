@@ -44,7 +44,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
 impl<R> RequestHandle<R> {
     /// Sends a request on behalf of a process.
     pub(crate) async fn ask(
-        (node, asker): (&Node, &Arc<ProcessState>),
+        (node, caller): (&Node, &Arc<ProcessState>),
         server: Server,
         payload: Bytes,
         CallOptions { timeout, lane }: CallOptions,
@@ -57,12 +57,12 @@ impl<R> RequestHandle<R> {
             _ => None,
         };
         let to = (|| server, mailbox.as_ref());
-        Self::ask_known((node, asker), to, payload, CallOptions { timeout, lane }, read).await
+        Self::ask_known((node, caller), to, payload, CallOptions { timeout, lane }, read).await
     }
 
     /// As [`RequestHandle::ask`]. The mailbox is that of the server, if it runs on this node.
     pub(crate) async fn ask_known(
-        (node, asker): (&Node, &Arc<ProcessState>),
+        (node, caller): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
         payload: Bytes,
         CallOptions { timeout, lane }: CallOptions,
@@ -71,14 +71,14 @@ impl<R> RequestHandle<R> {
         if node.is_behind() {
             Box::pin(node.in_order()).await;
         }
-        if asker.is_gone() {
-            return Err(asker.gone().map_or(RequestError::Ended, RequestError::from));
+        if caller.is_gone() {
+            return Err(caller.gone().map_or(RequestError::Ended, RequestError::from));
         }
-        let (driver, owner) = (Arc::clone(&node.driver), asker.id.serial);
+        let (driver, owner) = (Arc::clone(&node.driver), caller.id.serial);
         let call = match mailbox.and_then(|mailbox| Some((mailbox.owner?, mailbox))) {
             Some(server) => PendingCall::local(Cow::Owned(driver), owner, server, payload, timeout),
             None => {
-                let request = RequestId { owner, number: asker.number() };
+                let request = RequestId { owner, number: caller.number() };
                 let call = Call { request, server: server(), payload, timeout, lane };
                 PendingCall::any(driver, &node.order, call).await
             }
