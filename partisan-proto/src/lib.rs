@@ -1,9 +1,11 @@
 //! The Partisan protocol as one pure state machine: membership, connections and channels, with no
 //! I/O, clock, threads or randomness of its own.
 //!
-//! A [`Node`] consumes [`Event`]s and returns [`Action`]s. Its driver owns the sockets and the
-//! clock. `partisan-tokio` drives nodes over TCP, `partisan-sim` in a simulation of thousands of
-//! nodes, and your own event loop can do it, too. The driver has three duties:
+//! For an event loop of your own, use an [`Endpoint`]: a whole node that takes bytes and time, and
+//! gives bytes, messages and events.
+//!
+//! Inside it, a [`Node`] consumes [`Event`]s and returns [`Action`]s. `partisan-tokio` drives nodes
+//! over TCP, and `partisan-sim` in a simulation of thousands of them. Every driver does this:
 //!
 //! 1. Call [`Node::start`], and then [`Node::handle`] for each event, with the current time of a
 //!    clock that never goes back.
@@ -68,12 +70,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `examples/std_net.rs` does the same with real sockets in a hundred lines more.
+//! A driver on real sockets has many more duties. `docs/embedding.md` lists them.
 //!
 //! # What is where
 //!
 //! | to | use |
 //! |---|---|
+//! | run a node in your own event loop | [`endpoint`] |
 //! | drive a node | [`Node`], [`NodeOptions`], [`Event`], [`Outbox`], [`Action`] |
 //! | ask something of it, and learn what happens | [`Command`], [`Answer`], [`Notification`] |
 //! | configure it | [`Config`], [`Channels`], [`config`] |
@@ -84,7 +87,7 @@
 //! | run them, and answer the [`built_in`] functions | [`process_host`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //!
-//! The modules are nine wings, each of which uses only those below it: the node itself,
+//! The modules are ten wings, each of which uses only those below it: [`endpoint`], the node itself,
 //! [`connections`], [`messaging`], [`processes`], [`membership`], [`interface`], [`config`], [`wire`]
 //! and [`types`]. Beside the node stands [`erlang`], a second state machine with a protocol of its
 //! own. `ARCHITECTURE.md` has the map and the invariants.
@@ -92,12 +95,13 @@
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-// Only what fuzzers use, and servers that wait, need more than `alloc`.
+// Only fuzzers, servers that wait, the catching of panics and TLS need more than `alloc`.
 #[cfg(any(test, feature = "arbitrary", feature = "std"))]
 extern crate std;
 
 pub mod config;
 pub mod connections;
+pub mod endpoint;
 pub mod erlang;
 pub mod interface;
 pub mod membership;
@@ -116,6 +120,8 @@ pub use old_paths::*;
 pub use config::{ChannelOptions, Channels, Config};
 #[doc(inline)]
 pub use connections::{ConnectionInfo, Counters, PeerInfo, RoundTrips};
+#[doc(no_inline)]
+pub use endpoint::Endpoint;
 #[doc(inline)]
 pub use interface::{
     Action, Answer, Broadcast, BroadcastTimer, Change, Command, Contact, ContactId, Context,

@@ -429,7 +429,6 @@ impl Connections {
     }
 
     /// The peer and the channel of an open connection.
-    #[expect(dead_code)]
     pub(crate) fn lane_of(&self, id: ConnectionId) -> Option<(NodeId, ChannelId)> {
         self.open(id).map(|open| (open.slot.node, open.slot.channel))
     }

@@ -373,7 +373,7 @@ impl Parts<'_> {
                     self.calls(cx, |calls| calls.call(call, ()));
                 }
             }
-            ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx, handler) => {
+            ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx.config, handler) => {
                 let text = format!("this node delivers no broadcasts of handler {handler}");
                 let reason = ExitReason::other(text.as_bytes()).unwrap_or(ExitReason::NoProcess);
                 let processes = self.services.processes(cx);

@@ -7,18 +7,16 @@
 
 extern crate alloc;
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::UnsafeCell;
 use core::panic::PanicInfo;
 use core::sync::atomic::{AtomicUsize, Ordering};
 
-use partisan_proto::{
-    Config, Event, Incarnation, Instant, Node, NodeName, NodeOptions, NodeSpec, Outbox, wire,
-};
+use partisan_proto::endpoint::{Endpoint, EndpointOptions};
+use partisan_proto::{Duration, Instant, NodeName};
 
-/// Runs a node for a moment, so that the linker has to keep all of it: the number of its actions,
+/// Runs an endpoint for a moment, so that the linker has to keep all of it: the number of its tasks,
 /// or -1 when it does not start.
 #[unsafe(no_mangle)]
 pub extern "C" fn partisan_no_std() -> isize {
@@ -26,21 +24,12 @@ pub extern "C" fn partisan_no_std() -> isize {
 }
 
 fn run() -> Option<isize> {
-    let config = Arc::new(Config::default());
-    let name = NodeName::new("a@h").ok()?;
-    let birth = NodeOptions {
-        spec: NodeSpec::new(name, Vec::new(), &config.channels, Vec::new()).ok()?,
-        incarnation: Incarnation(1),
-        seed: [0; 32],
-        snapshot: None,
-        manager: None,
-    };
-    let mut outbox = Outbox::default();
-    let mut node = Node::start(Instant::ZERO, birth, config, &mut outbox).ok()?;
-    node.handle(Instant::from_secs(1), Event::Wake, &mut outbox);
-    let mut buffer = bytes::BytesMut::new();
-    wire::decode(&mut buffer, wire::MIN_FRAME_LIMIT).ok()?;
-    isize::try_from(outbox.actions.len()).ok()
+    let (name, now) = (NodeName::new("a@h").ok()?, Instant::ZERO);
+    let options = EndpointOptions::new(name, Vec::new(), Duration::ZERO, || [0; 32]);
+    let mut endpoint = Endpoint::start(now, options).ok()?;
+    let stranger = endpoint.accept(now, None);
+    endpoint.on_read(now, stranger, 5);
+    isize::try_from(core::iter::from_fn(|| endpoint.poll_io(now)).count()).ok()
 }
 
 /// Hands out a fixed piece of memory and takes nothing back.

@@ -2,6 +2,7 @@
 
 mod corpora;
 mod demers;
+mod endpoint;
 mod examples;
 mod golden;
 mod house_rules;

@@ -28,7 +28,7 @@ use core::hash::{Hash, Hasher};
 
 use self::engine::{Engine, forget_closed};
 use self::handlers::Handlers;
-use crate::config::StoreConfig;
+use crate::config::{Config, StoreConfig};
 use crate::interface::{
     Broadcast, BroadcastTimer, Change, Context, ExchangeInfo, ExchangeSelector, QuestionId,
     Response,
@@ -210,8 +210,8 @@ impl Broadcasts {
 
     /// Whether this node delivers the messages of a handler. It does not if the application stores
     /// them.
-    pub(crate) fn delivers(cx: &Context<'_>, handler: HandlerId) -> bool {
-        Handlers::new(cx.config).get(handler).is_some_and(|handler| !handler.keeps())
+    pub(crate) fn delivers(config: &Config, handler: HandlerId) -> bool {
+        Handlers::new(config).get(handler).is_some_and(|handler| !handler.keeps())
     }
 
     /// The channel for the messages of a handler.

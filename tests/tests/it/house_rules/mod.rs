@@ -15,7 +15,8 @@ const LONGEST_FUNCTION: usize = 70;
 const TOP_LEVEL: [&str; 7] =
     ["docs", "fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "target", "tests"];
 /// The wings of the core, from the top.
-const WINGS: [&str; 9] = [
+const WINGS: [&str; 10] = [
+    "endpoint",
     "node",
     "connections",
     "messaging",
@@ -151,6 +152,8 @@ const HANDLERS_THAT_WAIT: &str = "partisan-proto/src/processes/behaviour/async_s
 const PLANTED_BUGS: &str = "partisan-proto/src/types/planted.rs";
 /// Only the standard library catches panics. Without its feature, this file catches none.
 const PANICS: &str = "partisan-proto/src/processes/host/panics.rs";
+/// The interface of rustls is that of `std::io`. This file belongs to the feature `tls`.
+const TLS: &str = "partisan-proto/src/endpoint/tls.rs";
 
 /// The rules for the code of the core outside tests.
 fn purity(source: &Source) -> Complaints {
@@ -169,7 +172,7 @@ fn purity(source: &Source) -> Complaints {
         (&["async fn", "async move", ".await"], "the core is a state machine: take an event"),
     ];
     let has_std = source.path.starts_with(HANDLERS_THAT_WAIT)
-        || [PLANTED_BUGS, PANICS].contains(&&*source.path);
+        || [PLANTED_BUGS, PANICS, TLS].contains(&&*source.path);
     let rules = &rules[..if has_std { 4 } else { rules.len() }];
     let code = 0..source.tests_at;
     let ban = |(words, advice): &(&[&str], &str)| ban(source, code.clone(), words, advice);

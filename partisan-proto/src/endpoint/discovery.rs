@@ -1,0 +1,114 @@
+//! Runs the [`Discovery`] of each provider: its joins go to the node, its lookups to the application.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Endpoint, EndpointEvent};
+use crate::interface::{Answer, Contact, Event, Notification};
+use crate::membership::discovery::{Discovery, JoinId, NodeState, Step};
+use crate::node::Node;
+use crate::node::readiness::DiscoveryId;
+use crate::types::{CommandError, Duration, Instant, Ticket};
+
+/// The discoveries of an endpoint.
+#[derive(Debug, Default)]
+pub(super) struct Discoveries {
+    running: BTreeMap<DiscoveryId, Discovery>,
+    /// The joins that the node has not answered.
+    joins: BTreeMap<Ticket, (DiscoveryId, JoinId)>,
+}
+
+impl Discoveries {
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.running.values().filter_map(Discovery::wake_at).min()
+    }
+
+    /// Returns whether this is the reply to a join of a discovery.
+    pub(super) fn on_reply(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        reply: &Result<Answer, CommandError>,
+    ) -> bool {
+        let Some((discovery, join)) = self.joins.remove(&ticket) else { return false };
+        if let Some(discovery) = self.running.get_mut(&discovery) {
+            discovery.on_reply(now, join, reply);
+        }
+        true
+    }
+
+    pub(super) fn on_notification(&mut self, notification: &Notification) {
+        self.running.values_mut().for_each(|discovery| discovery.on_notification(notification));
+    }
+}
+
+/// Discovery.
+impl Endpoint {
+    /// Begins to join the nodes that a provider names, such as DNS or a file: see
+    /// [`discovery`](crate::membership::discovery). [`EndpointEvent::LookUp`] says when to ask the
+    /// provider. The discovery ends when the node leaves its cluster.
+    pub fn discover(&mut self) -> DiscoveryId {
+        let id = self.readiness.begin_discovery();
+        let manager = &self.node.config().manager;
+        let discovery = with_state(&self.node, |state| Discovery::new(manager, state));
+        self.discoveries.running.insert(id, discovery);
+        id
+    }
+
+    /// Ends the lookup of an [`EndpointEvent::LookUp`]. `found` has all contacts that the provider
+    /// knows and the time until it should be asked again, or the reason for its failure.
+    pub fn on_lookup(
+        &mut self,
+        now: Instant,
+        discovery: DiscoveryId,
+        found: Result<(Vec<Contact>, Duration), String>,
+    ) {
+        self.set_time(now);
+        let Some(discovery) = self.discoveries.running.get_mut(&discovery) else { return };
+        match found {
+            Ok((contacts, again)) => discovery.on_found(self.now, contacts, again),
+            Err(reason) => discovery.on_failure(self.now, reason),
+        }
+    }
+
+    /// Ends a discovery. The nodes that it has joined stay members.
+    pub fn end_discovery(&mut self, discovery: DiscoveryId) {
+        self.discoveries.running.remove(&discovery);
+        self.readiness.end_discovery(discovery);
+    }
+
+    /// Performs the steps that are due.
+    pub(super) fn poll_discoveries(&mut self) {
+        let mut steps = Vec::new();
+        for (id, discovery) in &mut self.discoveries.running {
+            if discovery.wake_at().is_some_and(|at| at <= self.now) {
+                let due = with_state(&self.node, |state| discovery.poll(self.now, state));
+                steps.extend(due.into_iter().map(|step| (*id, step)));
+            }
+        }
+        for (discovery, step) in steps {
+            match step {
+                Step::LookUp { timeout } => {
+                    self.events.push(EndpointEvent::LookUp { discovery, timeout });
+                }
+                Step::Join { id, command } => {
+                    let ticket = self.ticket();
+                    self.discoveries.joins.insert(ticket, (discovery, id));
+                    self.handle(Event::Command { ticket, command });
+                }
+                Step::Report(finding) => self.readiness.on_finding(discovery, finding),
+                Step::End => self.end_discovery(discovery),
+            }
+        }
+    }
+}
+
+fn with_state<R>(node: &Node, read: impl FnOnce(&NodeState<'_>) -> R) -> R {
+    read(&NodeState {
+        spec: node.spec(),
+        incarnation: node.instance().incarnation,
+        members: &node.members(),
+        is_connected: node.routes().peers().next().is_some(),
+    })
+}

@@ -1,0 +1,238 @@
+//! Endpoints that are connected in memory and run in virtual time.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::net::{Ipv4Addr, SocketAddr};
+use core::ops::{Index, IndexMut};
+
+use bytes::Bytes;
+
+use super::{Endpoint, EndpointEvent, EndpointOptions, Io, StartError};
+use crate::interface::Snapshot;
+use crate::types::{Address, ConnectionId, Duration, Instant, NodeName, OpenError, Seed};
+
+/// How many unread bytes a socket holds before its writer would block.
+const SOCKET_BYTES: usize = 64 << 10;
+
+/// Endpoints, numbered from 0, and the sockets between them. Bytes take no time to arrive.
+#[derive(Debug, Default)]
+pub(crate) struct Network {
+    now: Instant,
+    machines: Vec<Machine>,
+    sockets: BTreeMap<SocketId, Socket>,
+    /// How many bytes all endpoints have written.
+    pub(crate) written: u64,
+}
+
+#[derive(Debug)]
+struct Machine {
+    endpoint: Endpoint,
+    events: Vec<EndpointEvent>,
+    stored: Option<Bytes>,
+}
+
+/// An endpoint, and one of its connections.
+type SocketId = (usize, ConnectionId);
+
+#[derive(Debug)]
+struct Socket {
+    /// `None` once the other end is dropped.
+    peer: Option<SocketId>,
+    unread: VecDeque<u8>,
+    /// The peer writes no more.
+    has_ended: bool,
+    /// The endpoint has asked for reads, and for writes. As with edge-triggered polling, the network
+    /// does neither on its own.
+    wants_read: bool,
+    wants_write: bool,
+}
+
+impl Network {
+    /// The present time.
+    pub(crate) const fn now(&self) -> Instant {
+        self.now
+    }
+
+    /// The address of the endpoint with this number.
+    pub(crate) fn address(index: usize) -> Address {
+        SocketAddr::from((Ipv4Addr::from_bits(0x0A00_0001 + index as u32), 9000)).into()
+    }
+
+    /// Starts one more endpoint, with the options that `change` leaves. Returns its number.
+    pub(crate) fn start(
+        &mut self,
+        change: impl FnOnce(&mut EndpointOptions),
+    ) -> Result<usize, StartError> {
+        let mut options = self.options(self.machines.len());
+        change(&mut options);
+        let endpoint = Endpoint::start(self.now, options)?;
+        self.machines.push(Machine { endpoint, events: Vec::new(), stored: None });
+        Ok(self.machines.len() - 1)
+    }
+
+    /// Crashes an endpoint, and starts it again with its stored state.
+    pub(crate) fn restart(
+        &mut self,
+        index: usize,
+        change: impl FnOnce(&mut EndpointOptions),
+    ) -> Result<(), StartError> {
+        self.sockets_of(index).into_iter().for_each(|socket| self.close(socket));
+        let mut options = self.options(index);
+        let stored = self.machines[index].stored.as_ref();
+        options.stored = stored.and_then(|bytes| Snapshot::decode(bytes).ok());
+        change(&mut options);
+        self[index] = Endpoint::start(self.now, options)?;
+        Ok(())
+    }
+
+    /// Takes the events of an endpoint since the last call.
+    pub(crate) fn events(&mut self, index: usize) -> Vec<EndpointEvent> {
+        let Machine { endpoint, events, .. } = &mut self.machines[index];
+        events.drain(..).chain(core::iter::from_fn(|| endpoint.poll_event())).collect()
+    }
+
+    /// Runs all endpoints until nothing is left to do within `span`, and moves the clock by it.
+    pub(crate) fn run_for(&mut self, span: Duration) {
+        let until = self.now + span;
+        loop {
+            while self.step() {}
+            match self.machines.iter().filter_map(|machine| machine.endpoint.wake_at()).min() {
+                Some(at) if at <= until => self.now = self.now.max(at),
+                _ => return self.now = until,
+            }
+        }
+    }
+
+    /// Gives each endpoint one turn of its loop, if it has something to do. Returns whether one had.
+    pub(crate) fn step(&mut self) -> bool {
+        let mut has_worked = false;
+        for index in 0..self.machines.len() {
+            let mut is_due = self[index].wake_at().is_some_and(|at| at <= self.now);
+            for socket in self.sockets_of(index) {
+                is_due |= self.read(socket) | self.write(socket);
+            }
+            while is_due && let Some(io) = self.machines[index].endpoint.poll_io(self.now) {
+                self.perform(index, io);
+            }
+            let Machine { endpoint, events, .. } = &mut self.machines[index];
+            events.extend(core::iter::from_fn(|| endpoint.poll_event()));
+            has_worked |= is_due;
+        }
+        has_worked
+    }
+
+    fn options(&self, index: usize) -> EndpointOptions {
+        let name = NodeName::new(&format!("node{index}@memory")).expect("the name is valid");
+        let (started, mut draws) = (self.now.as_nanos(), 0);
+        let entropy = move || {
+            draws += 1;
+            let mut seed = Seed::default();
+            seed[..24].copy_from_slice(
+                [index as u64, started, draws].map(u64::to_le_bytes).as_flattened(),
+            );
+            seed
+        };
+        let since_1970 = self.now.since(Instant::ZERO);
+        EndpointOptions::new(name, vec![Self::address(index)], since_1970, entropy)
+    }
+
+    fn sockets_of(&self, index: usize) -> Vec<SocketId> {
+        self.sockets.keys().copied().filter(|(owner, _)| *owner == index).collect()
+    }
+
+    fn perform(&mut self, index: usize, io: Io) {
+        match io {
+            Io::Connect(id, address) => self.connect((index, id), &address),
+            Io::Read(id) => {
+                _ = self.sockets.entry((index, id)).and_modify(|at| at.wants_read = true)
+            }
+            Io::Write(id) => {
+                self.sockets.entry((index, id)).and_modify(|socket| socket.wants_write = true);
+                self.write((index, id));
+            }
+            Io::Shutdown(id) => {
+                let peer = self.sockets.get(&(index, id)).and_then(|socket| socket.peer);
+                if let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) {
+                    peer.has_ended = true;
+                }
+            }
+            Io::Close(id) => self.close((index, id)),
+            Io::Store(bytes) => self.machines[index].stored = Some(bytes),
+        }
+    }
+
+    fn connect(&mut self, dialer: SocketId, address: &Address) {
+        let now = self.now;
+        let listens =
+            |index: &usize| Self::address(*index) == *address && !self[*index].is_stopped();
+        let Some(listener) = (0..self.machines.len()).find(listens) else {
+            return self[dialer.0].on_connect_failed(now, dialer.1, OpenError::Refused);
+        };
+        let acceptor = (listener, self[listener].accept(now, None));
+        for (own, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
+            let (has_ended, wants_read, wants_write) = Default::default();
+            let socket =
+                Socket { peer, unread: VecDeque::new(), has_ended, wants_read, wants_write };
+            self.sockets.insert(own, socket);
+        }
+        self[dialer.0].on_connected(now, dialer.1);
+    }
+
+    fn close(&mut self, id: SocketId) {
+        let peer = self.sockets.remove(&id).and_then(|socket| socket.peer);
+        if let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) {
+            (peer.peer, peer.has_ended) = (None, true);
+        }
+    }
+
+    /// Reads a socket once, if it is readable. Returns whether it did.
+    fn read(&mut self, (index, id): SocketId) -> bool {
+        let Some(socket) = self.sockets.get_mut(&(index, id)) else { return false };
+        let is_readable = socket.has_ended || !socket.unread.is_empty();
+        if !is_readable || !core::mem::take(&mut socket.wants_read) {
+            return false;
+        }
+        let endpoint = &mut self.machines[index].endpoint;
+        let Some(buffer) = endpoint.read_buffer(id) else { return false };
+        let count = buffer.len().min(socket.unread.len());
+        buffer[..count].copy_from_slice(&socket.unread.make_contiguous()[..count]);
+        socket.unread.drain(..count);
+        endpoint.on_read(self.now, id, count);
+        true
+    }
+
+    /// Writes until the socket would block. Returns whether it took any bytes.
+    fn write(&mut self, (index, id): SocketId) -> bool {
+        let socket = self.sockets.get(&(index, id)).filter(|socket| socket.wants_write);
+        let peer = socket.and_then(|socket| socket.peer);
+        let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) else { return false };
+        let (endpoint, before) = (&mut self.machines[index].endpoint, self.written);
+        while let Some(bytes) = endpoint.write_buffer(id) {
+            let count = bytes.len().min(SOCKET_BYTES - peer.unread.len());
+            if count == 0 {
+                return self.written > before;
+            }
+            peer.unread.extend(&bytes[..count]);
+            self.written += count as u64;
+            endpoint.on_written(self.now, id, count);
+        }
+        self.sockets.entry((index, id)).and_modify(|socket| socket.wants_write = false);
+        self.written > before
+    }
+}
+
+impl Index<usize> for Network {
+    type Output = Endpoint;
+
+    fn index(&self, index: usize) -> &Endpoint {
+        &self.machines[index].endpoint
+    }
+}
+
+impl IndexMut<usize> for Network {
+    fn index_mut(&mut self, index: usize) -> &mut Endpoint {
+        &mut self.machines[index].endpoint
+    }
+}

@@ -1,0 +1,151 @@
+//! What an endpoint starts with.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use crate::config::Config;
+use crate::connections::{FLUSH_DEADLINE, QueueLimits};
+use crate::interface::Snapshot;
+use crate::messaging::interposition::DELAYED_MESSAGES;
+use crate::node::process_host::HostOptions;
+use crate::types::{Address, ConfigError, Duration, NodeName, Seed, SpecError, Tag};
+
+/// What an [`Endpoint`](super::Endpoint) starts with.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct EndpointOptions {
+    /// The name of the node.
+    pub name: NodeName,
+    /// The addresses at which other nodes reach the listener.
+    pub addresses: Vec<Address>,
+    /// The tags of the node.
+    pub tags: Vec<Tag>,
+    /// The settings of the protocol, with the shared secret.
+    pub config: Config,
+    /// Whether a node with a secret encrypts.
+    pub encryption: EncryptionMode,
+    /// The bytes of the last [`Io::Store`](super::Io::Store), after [`Snapshot::decode`].
+    pub stored: Option<Snapshot>,
+    /// The limits of mailboxes and functions.
+    pub host: HostOptions,
+    /// The other limits.
+    pub limits: Limits,
+    pub(super) since_1970: Duration,
+    pub(super) entropy: Entropy,
+}
+
+impl EndpointOptions {
+    /// The default options for a node with this name and these addresses.
+    ///
+    /// `since_1970` is the time of day. It makes the incarnation greater than all earlier ones; with
+    /// stored state it may be zero. `entropy` returns random bytes of the operating system. The
+    /// endpoint calls it at its start and for each new connection.
+    pub fn new(
+        name: NodeName,
+        addresses: Vec<Address>,
+        since_1970: Duration,
+        entropy: impl FnMut() -> Seed + Send + 'static,
+    ) -> Self {
+        Self {
+            name,
+            addresses,
+            tags: Vec::new(),
+            config: Config::default(),
+            encryption: EncryptionMode::default(),
+            stored: None,
+            host: HostOptions::default(),
+            limits: Limits::default(),
+            since_1970,
+            entropy: Entropy(Box::new(entropy)),
+        }
+    }
+}
+
+/// Whether an endpoint encrypts. It needs a shared secret and the feature `tls` for that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EncryptionMode {
+    /// The endpoint refuses peers that do not encrypt. It does not start if it cannot encrypt.
+    Required,
+    /// The endpoint encrypts if it can, with each peer that can.
+    #[default]
+    Preferred,
+    /// The endpoint does not encrypt.
+    Off,
+}
+
+/// The limits of the queues and deadlines of an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// What may wait to be written on each connection.
+    pub queue: QueueLimits,
+    /// The bytes of one read from a socket. Default 64 KiB.
+    pub read_chunk: usize,
+    /// How many events may wait before the endpoint drops those that only inform:
+    /// see [`EndpointEvent::Missed`](super::EndpointEvent::Missed). Default 65,536.
+    pub events: usize,
+    /// How many messages interposers may delay at a time. Further ones pass at once. Default 65,536.
+    pub delayed_messages: usize,
+    /// How long a connection that is closed on purpose may take to write its queue and to see the
+    /// peer close its side. Default 5 s.
+    pub flush_deadline: Duration,
+    /// How long processes may take to end when the node stops. Then they are killed. Default 5 s.
+    pub process_grace: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            queue: QueueLimits::default(),
+            read_chunk: 64 << 10,
+            events: 1 << 16,
+            delayed_messages: DELAYED_MESSAGES,
+            flush_deadline: FLUSH_DEADLINE,
+            process_grace: Duration::from_secs(5),
+        }
+    }
+}
+
+impl Limits {
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        let counts = [
+            ("limits.queue.payload_bytes", self.queue.payload_bytes),
+            ("limits.queue.control_frames", self.queue.control_frames),
+            ("limits.queue.signal_bytes", self.queue.signal_bytes / 2),
+            ("limits.read_chunk", self.read_chunk),
+        ];
+        let zero = counts.into_iter().find(|(_, count)| *count == 0);
+        zero.map_or(Ok(()), |(key, _)| Err(ConfigError::Zero { key }))
+    }
+}
+
+/// Why an endpoint did not start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting is not valid, or the stored state is that of another node.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The addresses or the tags are not valid.
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    /// [`EncryptionMode::Required`] cannot be kept.
+    #[error(
+        "encryption is required; set a secret, and build partisan-proto with the feature `tls`"
+    )]
+    CannotEncrypt,
+    /// The key for TLS could not be made, for this reason.
+    #[error("no key for TLS could be made: {0}")]
+    NoTlsKey(String),
+}
+
+/// The driver's source of random bytes.
+pub(super) struct Entropy(pub(super) Box<dyn FnMut() -> Seed + Send>);
+
+impl fmt::Debug for Entropy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Entropy")
+    }
+}

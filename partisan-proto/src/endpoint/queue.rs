@@ -1,0 +1,119 @@
+//! The encoded frames that wait to be written on one connection.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::connections::{QueueGauge, QueueLimits};
+use crate::wire::{self, Frame};
+
+/// The capacity, in bytes, that a buffer of an empty queue keeps.
+const KEEP: usize = 16 << 10;
+
+/// The frames that wait to be written. Control frames pass the others, unless writing has begun.
+#[derive(Debug)]
+pub(super) struct SendQueue {
+    pub(super) gauge: QueueGauge,
+    control: Vec<u8>,
+    payloads: Vec<u8>,
+    /// The frames that are being written: all that were in one of the two buffers above.
+    batch: Vec<u8>,
+    batch_has_payloads: bool,
+    /// How many bytes of `batch` are written.
+    written: usize,
+}
+
+impl SendQueue {
+    pub(super) const fn new(limits: QueueLimits) -> Self {
+        Self {
+            gauge: QueueGauge::new(limits),
+            control: Vec::new(),
+            payloads: Vec::new(),
+            batch: Vec::new(),
+            batch_has_payloads: false,
+            written: 0,
+        }
+    }
+
+    /// The bytes of frames with payloads that are not written yet.
+    pub(super) const fn load(&self) -> usize {
+        let begun = if self.batch_has_payloads { self.batch.len() - self.written } else { 0 };
+        begun + self.payloads.len()
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.control.is_empty() && self.payloads.is_empty() && self.written == self.batch.len()
+    }
+
+    /// Adds a frame. Returns `false` if the connection is stalled.
+    pub(super) fn enqueue(&mut self, frame: &Frame, may_compress: bool) -> bool {
+        if !frame.has_payload() {
+            return self.gauge.admit_control(frame, || {
+                let before = self.control.len();
+                wire::encode(frame, &mut self.control);
+                self.control.len() - before
+            });
+        }
+        let start = self.payloads.len();
+        wire::encode(frame, &mut self.payloads);
+        let mut compressed = Vec::new();
+        if may_compress && wire::compress_frame(&self.payloads[start..], &mut compressed) {
+            self.payloads.truncate(start);
+            self.payloads.extend_from_slice(&compressed);
+        }
+        true
+    }
+
+    /// The bytes to write next. Empty if nothing waits.
+    pub(super) fn front(&mut self) -> &[u8] {
+        if self.written == self.batch.len() {
+            self.batch.clear();
+            self.written = 0;
+            self.batch_has_payloads = self.control.is_empty();
+            let next = if self.batch_has_payloads { &mut self.payloads } else { &mut self.control };
+            mem::swap(&mut self.batch, next);
+            self.gauge.on_control_taken();
+            if self.batch.is_empty() {
+                for buffer in [&mut self.batch, &mut self.control, &mut self.payloads] {
+                    buffer.shrink_to(KEEP);
+                }
+            }
+        }
+        &self.batch[self.written..]
+    }
+
+    /// The first `count` bytes of [`SendQueue::front`] are written.
+    pub(super) fn consume(&mut self, count: usize) {
+        self.written += count.min(self.batch.len() - self.written);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{ControlMessage, Decoded, Destination};
+    use bytes::BytesMut;
+
+    #[test]
+    fn control_frames_pass_the_messages_whose_writing_has_not_begun() {
+        let message = |text: &'static str| Frame::App {
+            destination: Destination::Inbox,
+            payload: text.into(),
+        };
+        let ping = Frame::Control(ControlMessage::Ping { id: 1 });
+        let mut queue = SendQueue::new(QueueLimits::default());
+        queue.enqueue(&message("begun"), false);
+        let mut wire = BytesMut::from(&queue.front()[..3]);
+        queue.consume(3);
+        queue.enqueue(&message("waits"), false);
+        queue.enqueue(&ping, false);
+        assert_eq!(queue.load(), 2 * 11 - 3);
+        while let Some(&byte) = queue.front().first() {
+            wire.extend_from_slice(&[byte]);
+            queue.consume(1);
+        }
+        for frame in [message("begun"), ping, message("waits")] {
+            assert_eq!(wire::decode(&mut wire, 1 << 10), Ok(Decoded::Frame(frame)));
+        }
+        assert_eq!((queue.load(), wire.len()), (0, 0));
+    }
+}

@@ -1,0 +1,499 @@
+//! Endpoints that are wired in memory.
+
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::iter::from_fn;
+
+use bytes::Bytes;
+
+use super::network::Network;
+use super::*;
+use crate::config::Config;
+use crate::interface::{
+    Broadcast, Lane, Notification, Send, SendReliable, Server, Signal, SpawnOptions,
+};
+use crate::messaging::interposition::{Passing, Verdict};
+use crate::node::built_in;
+use crate::processes::behaviour::{Protocol, ServerRef};
+use crate::processes::groups::{GroupCall, GroupReply, GroupServer};
+use crate::processes::host::Service;
+use crate::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
+use crate::processes::mailbox::{Load, Next, Subscription};
+use crate::processes::streams::{
+    Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress,
+};
+use crate::processes::{Actor, ActorContext, Input};
+use crate::types::{
+    ChannelId, ChannelOptions, Channels, CloseReason, Compression, Duration, ExitReason, OpenError,
+    ProcessId, ProcessName, Target,
+};
+use crate::wire::Destination;
+
+const SECOND: Duration = Duration::from_secs(1);
+const INBOX: &Destination = &Destination::Inbox;
+
+/// Starts endpoints, and joins each to the first.
+fn cluster(count: usize, change: impl Fn(usize, &mut EndpointOptions)) -> Network {
+    let mut net = Network::default();
+    for index in 0..count {
+        net.start(|options| change(index, options)).unwrap();
+    }
+    for index in 1..count {
+        net[index].join(Instant::ZERO, Contact::at(Network::address(0))).unwrap();
+    }
+    net.run_for(SECOND);
+    net
+}
+
+/// Two endpoints with small queues and mailboxes.
+fn small_pair() -> Network {
+    cluster(2, |_, options| {
+        options.host.mailbox = Load { messages: 100, bytes: 1 << 20 };
+        options.limits.queue.payload_bytes = 16 << 10;
+    })
+}
+
+fn message(to: NodeId, payload: impl Into<Bytes>) -> Send {
+    let (channel, destination, payload) = (ChannelId::DEFAULT, Destination::Inbox, payload.into());
+    Send { to, channel, key: None, destination, relay: false, payload }
+}
+
+/// Sends from endpoint 0 to the inbox of endpoint 1.
+fn send(net: &mut Network, payload: impl Into<Bytes>) -> Result<Answer, CommandError> {
+    let (now, to) = (net.now(), net[1].id());
+    net[0].send(now, message(to, payload))
+}
+
+fn inbox(net: &mut Network, index: usize) -> Vec<Bytes> {
+    from_fn(|| net[index].recv(INBOX)).map(|message| message.payload).collect()
+}
+
+fn name(text: &str) -> ProcessName {
+    text.parse().unwrap()
+}
+
+fn attach(net: &mut Network, index: usize) -> ProcessId {
+    let now = net.now();
+    net[index].attach(now, SpawnOptions::default()).unwrap()
+}
+
+/// Calls a server of the library on the node of an attached process, and waits for the answer.
+fn call<P: Protocol>(
+    net: &mut Network,
+    (index, me): (usize, ProcessId),
+    service: &Service,
+    call: &P::Call,
+) -> P::Reply {
+    let (now, server) = (net.now(), ServerRef::<P>::named(me.node, service.name()));
+    let pending = net[index].act(now, me, |cx| server.call(cx, call, None).unwrap()).unwrap();
+    net.run_for(SECOND);
+    let Some(Input::Signal(signal)) = net[index].receive(me) else { panic!("no answer") };
+    pending.answer(&signal).unwrap().unwrap()
+}
+
+/// Sends the numbers below `end`, one for each message that it sends itself.
+#[derive(Debug)]
+struct Counting {
+    to: NodeId,
+    next: u32,
+    end: u32,
+}
+
+impl Actor for Counting {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        cx.send(&cx.me().into(), Bytes::new());
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+        for number in self.next..self.next + 100 {
+            cx.send_with(message(self.to, number.to_le_bytes().repeat(25)));
+        }
+        self.next += 100;
+        match self.next < self.end {
+            true => self.start(cx),
+            false => cx.end(ExitReason::Normal),
+        }
+    }
+}
+
+#[test]
+fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
+    let mut net = small_pair();
+    let (now, to) = (net.now(), net[1].id());
+    net[0].spawn(now, Counting { to, next: 0, end: 60_000 }, SpawnOptions::default()).unwrap();
+    let mut next = 0_u32;
+    while next < 60_000 {
+        let before = next;
+        net.run_for(SECOND);
+        // The mailbox, the sender's queue, the socket and one read: each message has 106 bytes.
+        let waiting = net[1].host().waiting(INBOX).unwrap().messages;
+        assert!(waiting <= 100 + (16 + 64 + 64) * 1024 / 106, "{waiting}");
+        for payload in inbox(&mut net, 1) {
+            assert_eq!(payload[..4], next.to_le_bytes());
+            next += 1;
+        }
+        assert!(next > before, "stuck at {next}");
+        assert!(next > 50_000 || net[0].node().processes().count() == 1, "the actor must wait");
+    }
+}
+
+#[test]
+fn a_refused_sender_is_told_as_soon_as_the_queue_has_drained() {
+    let mut net = small_pair();
+    let sent = (0..).take_while(|_| send(&mut net, vec![0; 1018]).is_ok()).count();
+    assert_eq!((sent, send(&mut net, "")), (14, Err(CommandError::QueueFull(net[1].id()))));
+    assert!(!net.events(0).contains(&EndpointEvent::Writable));
+    net.run_for(Duration::ZERO);
+    assert_eq!(net.events(0), [EndpointEvent::Writable]);
+    assert_eq!(inbox(&mut net, 1).len(), sent);
+}
+
+#[test]
+fn a_paused_receiver_holds_its_senders_and_no_other_mailbox() {
+    let mut net = small_pair();
+    let other = Destination::name("other").unwrap();
+    net[1].open_mailbox(&other, Load::MAILBOX).unwrap();
+    (0..150).for_each(|_| _ = send(&mut net, "x").unwrap());
+    net.run_for(Duration::ZERO);
+    assert_eq!(net[1].blocked.len(), 1, "the socket is not read at first");
+    net.run_for(SECOND);
+    let (now, to) = (net.now(), net[1].id());
+    assert_eq!(send(&mut net, "held"), Err(CommandError::QueueFull(to)));
+    net[0].send(now, Send { destination: other.clone(), ..message(to, "passes") }).unwrap();
+    net.run_for(Duration::ZERO);
+    assert_eq!(net[1].recv(&other).unwrap().payload, "passes");
+    assert!(!net.events(0).contains(&EndpointEvent::Writable));
+    assert_eq!(inbox(&mut net, 1).len(), 150);
+    net.run_for(Duration::ZERO);
+    assert_eq!(net.events(0), [EndpointEvent::Writable]);
+    send(&mut net, "resumed").unwrap();
+}
+
+#[test]
+fn beyond_the_overflow_a_socket_is_not_read_until_there_is_room() {
+    let mut net = cluster(2, |_, options| {
+        (options.host.mailbox.messages, options.host.overflow_bytes) = (10, 0);
+    });
+    (0..100).for_each(|_| _ = send(&mut net, "x").unwrap());
+    net.run_for(SECOND);
+    let lane = *net[1].blocked.first().unwrap();
+    assert!(net[1].read_buffer(lane).is_none());
+    for _ in 0..10 {
+        assert_eq!(inbox(&mut net, 1).len(), 10);
+        net.run_for(Duration::ZERO);
+    }
+    assert!(net[1].read_buffer(lane).is_some());
+}
+
+#[test]
+fn a_sender_waits_for_a_full_mailbox_of_its_own_node() {
+    let mut net = small_pair();
+    let (now, me) = (net.now(), net[0].id());
+    let sent = (0..).take_while(|_| net[0].send(now, message(me, "x")).is_ok()).count();
+    let reliable = net[0].send_reliable(now, SendReliable::new(me, "x"));
+    assert_eq!((sent, reliable), (100, Err(CommandError::QueueFull(me))));
+    net[0].recv(INBOX).unwrap();
+    net.run_for(Duration::ZERO);
+    assert!(net.events(0).contains(&EndpointEvent::Writable));
+}
+
+#[test]
+fn a_message_for_a_process_of_an_earlier_incarnation_does_not_reach_the_new_one() {
+    let mut net = small_pair();
+    let old = attach(&mut net, 1);
+    net.restart(1, |_| {}).unwrap();
+    let new = attach(&mut net, 1);
+    assert!(old.serial == new.serial && old != new);
+    net.run_for(10 * SECOND);
+    net.events(0);
+    let (now, destination) = (net.now(), Destination::of(&old.into()));
+    let plain = Send { destination: destination.clone(), ..message(old.node, "old") };
+    net[0].send(now, plain).unwrap();
+    let reliable = SendReliable { destination, ..SendReliable::new(old.node, "old") };
+    let ticket = net[0].send_reliable(now, reliable).unwrap();
+    net.run_for(SECOND);
+    assert_eq!((net[1].receive(new), net[1].host().counters().undeliverable), (None, 1));
+    let result = Err(CommandError::NoReceiver(old.node));
+    assert_eq!(net.events(0), [EndpointEvent::Reply { ticket, result }]);
+    assert_eq!(net[1].act(now, old, |_| ()), Err(CommandError::NoSuchProcess(old.serial)));
+}
+
+#[test]
+fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
+    let mut net = cluster(3, |_, _| {});
+    let (now, to, handler) = (net.now(), net[2].id(), HandlerId::of(&"default".parse().unwrap()));
+    let unknown = HandlerId::of(&"unknown".parse().unwrap());
+    let queue = || Subscription::lossless(Load::MAILBOX);
+    assert_eq!(net[2].subscribe(unknown, queue()), Err(CommandError::UnknownHandler(unknown)));
+    net[2].subscribe(handler, queue()).unwrap();
+    (0..3).for_each(|index| _ = net.events(index));
+    let ticket = net[1].send_reliable(now, SendReliable::new(to, "one")).unwrap();
+    let broadcast = Broadcast { handler, key: Bytes::new(), payload: "all".into() };
+    let id = net[1].broadcast(now, broadcast).unwrap();
+    net.run_for(SECOND);
+    let acknowledged = EndpointEvent::Reply { ticket, result: Ok(Answer::Acknowledged) };
+    assert!(net.events(1).contains(&acknowledged));
+    let events = net.events(2);
+    assert!(events.contains(&EndpointEvent::Messages(Destination::Inbox)));
+    assert!(events.contains(&EndpointEvent::Broadcasts(handler)));
+    assert_eq!(inbox(&mut net, 2), ["one"]);
+    assert!(matches!(net[2].recv_broadcast(handler), Some(Next::Message(one)) if one.id == id));
+}
+
+#[test]
+fn functions_of_the_application_and_built_in_ones_answer() {
+    let mut net = small_pair();
+    let (now, there, me) = (net.now(), net[1].id(), attach(&mut net, 0));
+    net[1].register_function(name("twice"), |text| Ok(text.repeat(2).into())).unwrap();
+    for (function, argument, answer) in [("twice", "ab", "abab"), (built_in::TAGS, "", "\0")] {
+        let server = Server::Function(there, name(function));
+        let number = net[0].act(now, me, |cx| cx.call(server, argument.into(), None)).unwrap();
+        net.run_for(Duration::ZERO);
+        assert!(net.events(0).contains(&EndpointEvent::Inputs(me)));
+        let answer = Signal::Answer { number, result: Ok(answer.into()) };
+        assert_eq!(net[0].receive(me), Some(Input::Signal(answer)));
+    }
+}
+
+#[test]
+fn groups_and_leases_work_between_endpoints() {
+    let mut net = cluster(3, |_, _| {});
+    let voters: Vec<_> = (0..3).map(|index| net[index].node().spec().name().clone()).collect();
+    let (now, leases) = (net.now(), Service::Leases(LeaseOptions::new(&voters).length(2 * SECOND)));
+    for index in 0..3 {
+        net[index].start_service(now, Service::Groups).unwrap();
+        net[index].start_service(now, leases.clone()).unwrap();
+    }
+    let again = net[0].start_service(now, Service::Groups);
+    assert!(matches!(again, Err(CommandError::NameTaken { .. })), "{again:?}");
+    net.run_for(3 * SECOND);
+    let (first, second) = ((1, attach(&mut net, 1)), (2, attach(&mut net, 2)));
+    call::<GroupServer>(&mut net, first, &Service::Groups, &GroupCall::Join(name("g"), first.1));
+    let members = GroupCall::Processes(name("g"));
+    let members = call::<GroupServer>(&mut net, second, &Service::Groups, &members);
+    assert_eq!(members, GroupReply::Processes(vec![first.1]));
+    let mut acquire = |by: (usize, ProcessId)| {
+        call::<LeaseServer>(&mut net, by, &leases, &LeaseCall::Acquire(name("l"), by.1))
+    };
+    assert!(matches!(acquire(first), LeaseReply::Held(_)));
+    assert_eq!(acquire(second), LeaseReply::Taken(first.1));
+}
+
+#[test]
+fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
+    let mut net = small_pair();
+    let (now, writer, reader) = (net.now(), attach(&mut net, 0), attach(&mut net, 1));
+    let open =
+        |cx: &mut ActorContext<'_>| OutgoingStream::open(cx, reader, b"", Lane::default(), None);
+    let mut outgoing = net[0].act(now, writer, open).unwrap();
+    net.run_for(Duration::ZERO);
+    let Some(Input::Request { reply_to, .. }) = net[1].receive(reader) else {
+        panic!("no opening")
+    };
+    let mut incoming = net[1].act(now, reader, |cx| IncomingStream::accept(cx, reply_to)).unwrap();
+    let (mut pieces, mut received, mut progress) = (0, 0, None);
+    for _ in 0..100 {
+        net.run_for(SECOND / 10);
+        let now = net.now();
+        while let Some(Input::Signal(signal)) = net[0].receive(writer) {
+            progress = net[0].act(now, writer, |cx| outgoing.handle(cx, &signal)).unwrap();
+        }
+        while outgoing.room() > 0 {
+            let mut piece = Piece::default();
+            pieces += usize::from(pieces < 40 && piece.add(&[7; MAX_PIECE]) > 0);
+            net[0].act(now, writer, |cx| outgoing.send(cx, piece)).unwrap().unwrap();
+        }
+        while let Some(input) = net[1].receive(reader) {
+            let take = |cx: &mut ActorContext<'_>| match incoming.handle(cx, &input) {
+                Some(Arrival::Piece(bytes, receipt)) => {
+                    received += bytes.len();
+                    receipt.give(cx);
+                }
+                Some(Arrival::End(receipt)) => receipt.give(cx),
+                other => panic!("{other:?}"),
+            };
+            net[1].act(now, reader, take).unwrap();
+        }
+    }
+    assert_eq!((received, progress), (40 * MAX_PIECE, Some(Progress::Confirmed)));
+}
+
+#[test]
+fn a_channel_with_compression_writes_less() {
+    let mut net = cluster(2, |_, options| {
+        let lz4 = ChannelOptions { compression: Compression::Lz4, ..ChannelOptions::default() };
+        let channels = Channels::new([("default".parse().unwrap(), lz4)]).unwrap();
+        options.config = Config { channels, ..Config::default() };
+    });
+    let before = net.written;
+    send(&mut net, vec![7; 100_000]).unwrap();
+    net.run_for(Duration::ZERO);
+    assert!(net.written - before < 1000 && inbox(&mut net, 1) == [vec![7; 100_000]]);
+}
+
+#[test]
+fn interposers_drop_delay_repeat_and_rewrite_on_both_sides() {
+    for side in 0..2 {
+        let mut net = cluster(2, |_, options| options.limits.delayed_messages = 1);
+        net[side].interposers().add("all", |passing: &Passing<'_>| match passing.payload {
+            b"drop" => Verdict::Drop,
+            b"late" | b"too many" => Verdict::Delay(SECOND),
+            b"twice" => Verdict::Duplicate,
+            b"old" => Verdict::Rewrite("new".into()),
+            _ => std::panic::resume_unwind(Box::new("a bug")),
+        });
+        for text in ["drop", "late", "too many", "twice", "old", "panics"] {
+            send(&mut net, text).unwrap();
+        }
+        net.run_for(SECOND / 2);
+        assert_eq!(inbox(&mut net, 1), ["too many", "twice", "twice", "new", "panics"]);
+        net.run_for(SECOND / 2);
+        assert_eq!((inbox(&mut net, 1), net[side].refused_verdicts()), (vec!["late".into()], 2));
+    }
+}
+
+/// Says goodbye to a process when it is asked to end.
+#[derive(Debug)]
+struct Polite(Target);
+
+impl Actor for Polite {
+    fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+        cx.send(&self.0, "goodbye".into());
+        cx.end(ExitReason::Shutdown);
+    }
+}
+
+#[test]
+fn a_stop_ends_the_processes_and_writes_the_queues_before_the_sockets_close() {
+    let mut net = cluster(2, |_, _| {});
+    let (now, listener) = (net.now(), attach(&mut net, 1));
+    let traps = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
+    net[0].spawn(now, Polite(listener.into()), traps).unwrap();
+    send(&mut net, vec![0; 500_000]).unwrap();
+    net[0].stop(now);
+    assert!(!net[0].is_stopped());
+    net.run_for(Duration::ZERO);
+    assert!(net[0].is_stopped());
+    assert_eq!(inbox(&mut net, 1).len(), 1);
+    assert!(matches!(net[1].receive(listener), Some(Input::Message { .. })));
+    assert!(net.events(1).iter().any(|event| matches!(
+        event,
+        EndpointEvent::Notification(Notification::NodeDown { reason: CloseReason::Stopped, .. })
+    )));
+    assert_eq!(send(&mut net, "late"), Err(CommandError::Stopping));
+}
+
+#[test]
+fn a_stop_ends_at_the_flush_deadline_if_the_peer_does_not_read() {
+    let mut net = small_pair();
+    let now = net.now();
+    net[0].stop(now);
+    while net[0].poll_io(now).is_some() {}
+    assert!(!net[0].is_stopped());
+    while net[0].poll_io(now + 5 * SECOND).is_some() {}
+    assert!(net[0].is_stopped());
+}
+
+#[test]
+fn each_address_of_a_contact_is_dialed_for_a_limited_time() {
+    let mut net = cluster(1, |_, _| {});
+    let (now, addresses) = (net.now(), vec![Network::address(7), Network::address(8)]);
+    net[0].join(now, Contact { name: None, addresses: addresses.clone() }).unwrap();
+    let mut tasks = |now| -> Vec<Io> {
+        from_fn(|| net[0].poll_io(now)).filter(|io| !matches!(io, Io::Store(_))).collect()
+    };
+    let [Io::Connect(id, ref first)] = tasks(now)[..] else { panic!("no dial") };
+    assert_eq!(*first, addresses[0]);
+    let late = now + Config::default().connections.dial_timeout;
+    assert_eq!(tasks(late), [Io::Close(id), Io::Connect(id, addresses[1].clone())]);
+    net[0].on_connect_failed(late, id, OpenError::Unreachable);
+    assert!(net[0].connections.is_empty() && net[0].deadlines.is_empty());
+    assert!(net.events(0).iter().any(|event| matches!(
+        event,
+        EndpointEvent::Notification(Notification::ContactDialFailed { .. })
+    )));
+}
+
+#[test]
+fn a_stranger_that_announces_a_long_frame_is_dropped_at_once() {
+    let mut net = cluster(1, |_, _| {});
+    let (now, endpoint) = (net.now(), &mut net[0]);
+    let id = endpoint.accept(now, None);
+    assert!(from_fn(|| endpoint.poll_io(now)).eq([Io::Read(id)]));
+    endpoint.read_buffer(id).unwrap()[..5].copy_from_slice(&[0, 0, 8, 0, 1]);
+    endpoint.on_read(now, id, 5);
+    assert_eq!(
+        (endpoint.poll_io(now), endpoint.node().counters().malformed),
+        (Some(Io::Close(id)), 1)
+    );
+}
+
+#[test]
+fn a_busy_actor_leaves_time_for_the_sockets() {
+    let mut net = small_pair();
+    let (now, me) = (net.now(), net[0].id());
+    #[derive(Debug)]
+    struct Busy;
+    impl Actor for Busy {
+        fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+            cx.send(&cx.me().into(), Bytes::new());
+        }
+    }
+    let busy = net[0].spawn(now, Busy, SpawnOptions::default()).unwrap();
+    net[0]
+        .send(now, Send { destination: Destination::of(&busy.into()), ..message(me, "") })
+        .unwrap();
+    send(&mut net, "passes").unwrap();
+    assert!(net.step() && net.step());
+    assert_eq!((inbox(&mut net, 1), net[0].wake_at()), (vec!["passes".into()], Some(now)));
+}
+
+#[test]
+fn discovery_joins_what_a_lookup_finds_and_makes_the_node_ready() {
+    let mut net = Network::default();
+    (0..2).for_each(|_| _ = net.start(|_| {}).unwrap());
+    let discovery = net[0].discover();
+    net.run_for(SECOND);
+    assert!(matches!(net.events(0)[..], [EndpointEvent::LookUp { .. }]));
+    let (now, found) = (net.now(), [0, 1].map(|index| Contact::at(Network::address(index))));
+    assert_eq!(net[0].check_ready(now), Err(NotReady::Alone));
+    net[0].on_lookup(now, discovery, Ok((found.into(), 60 * SECOND)));
+    net.run_for(SECOND);
+    assert_eq!((net[0].check_ready(now), net[0].node().members().len()), (Ok(()), 2));
+    assert!(!net.events(0).iter().any(|event| matches!(event, EndpointEvent::Reply { .. })));
+}
+
+fn with_secret(options: &mut EndpointOptions, encryption: EncryptionMode) {
+    options.config.secret = Some(Secret("a secret of the cluster".into()));
+    options.encryption = encryption;
+}
+
+#[test]
+fn a_node_with_a_secret_says_that_it_does_not_encrypt() {
+    let mut net = cluster(2, |_, options| with_secret(options, EncryptionMode::Off));
+    assert_eq!(net.events(0)[0], EndpointEvent::NotEncrypting);
+    assert_eq!(net[0].node().members().len(), 2);
+    let without_secret = net.start(|options| options.encryption = EncryptionMode::Required);
+    assert_eq!(without_secret, Err(StartError::CannotEncrypt));
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn endpoints_encrypt_with_those_that_can_and_a_requirement_refuses_the_others() {
+    let modes = [EncryptionMode::Preferred, EncryptionMode::Required, EncryptionMode::Off];
+    let mut net = cluster(3, |index, options| with_secret(options, modes[index]));
+    let encrypted = |endpoint: &Endpoint, peer: NodeId| -> Vec<bool> {
+        let to_peer = endpoint.node().connections().into_iter().filter(|one| one.peer == peer);
+        to_peer.map(|one| endpoint.is_encrypted(one.connection)).collect()
+    };
+    assert_eq!(encrypted(&net[0], net[1].id()), [true, true]);
+    assert_eq!(encrypted(&net[0], net[2].id()), [false, false]);
+    assert!(encrypted(&net[1], net[2].id()).is_empty());
+    assert!(!net.events(0).contains(&EndpointEvent::NotEncrypting));
+    send(&mut net, vec![7; 300_000]).unwrap();
+    let now = net.now();
+    net[0].stop(now);
+    net.run_for(Duration::ZERO);
+    assert!(net[0].is_stopped() && inbox(&mut net, 1) == [vec![7; 300_000]]);
+}
