@@ -1,12 +1,8 @@
-//! Flow control: full receivers ask their senders to wait.
+//! The messages of flow control between two nodes.
 //!
-//! When a mailbox fills up, the node asks the peers that send to it to wait. It does so by a
-//! control message on the membership connection, which never waits behind application messages. The
-//! mailbox still accepts messages that are already on their way. Other traffic on the same lanes
-//! goes on: other mailboxes, calls, broadcasts. A peer without [`FEATURE_FLOW`] does not understand
-//! the request, so the node stops reading its lanes instead.
-//!
-//! [`FEATURE_FLOW`]: crate::wire::FEATURE_FLOW
+//! [`mailbox`](crate::processes::mailbox) decides when a receiver asks a peer to wait. The request
+//! travels on the membership connection, where it never waits behind messages of applications. The
+//! peer notes it in its routes.
 
 use super::Connections;
 use crate::interface::Context;

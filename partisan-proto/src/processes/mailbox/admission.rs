@@ -2,7 +2,6 @@
 
 use super::flow::Backpressure;
 use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
-use crate::types::planted::Bug;
 use crate::types::{Duration, Instant};
 
 /// How long a full mailbox holds up a connection before its receiver counts as paused.
@@ -164,9 +163,7 @@ impl Admission {
         self.backpressure.set_overflow(self.overflow(), flow);
         if self.has_room() {
             self.is_paused = false;
-            if !Bug::NeverResumes.is_planted() {
-                self.backpressure.resume(flow);
-            }
+            self.backpressure.resume(flow);
         }
     }
 

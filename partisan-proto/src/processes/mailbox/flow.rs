@@ -1,12 +1,13 @@
 //! What the mailboxes of a node share: the budget for overflow, and the way to the node.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
 use super::Sender;
 use crate::interface::Event;
 use crate::types::NodeId;
+use crate::types::planted::Bug;
 use crate::wire::ReceiverId;
 
 /// The default budget of [`FlowControl`], in bytes.
@@ -22,6 +23,9 @@ pub const ENTRY_BYTES: usize = 64;
 pub struct FlowControl {
     overflow_max: usize,
     overflow: usize,
+    /// How many mailboxes hold each peer. The subscriptions to one handler are one receiver for the
+    /// peer, so it goes on only when all of them have room.
+    holders: BTreeMap<(NodeId, ReceiverId), usize>,
     requests: VecDeque<FlowRequest>,
 }
 
@@ -37,7 +41,12 @@ impl FlowControl {
     /// Mailboxes accept messages beyond their limits until these have `overflow_bytes` together.
     #[must_use]
     pub const fn new(overflow_bytes: usize) -> Self {
-        Self { overflow_max: overflow_bytes, overflow: 0, requests: VecDeque::new() }
+        Self {
+            overflow_max: overflow_bytes,
+            overflow: 0,
+            holders: BTreeMap::new(),
+            requests: VecDeque::new(),
+        }
     }
 
     /// How many bytes all mailboxes hold beyond their limits.
@@ -54,6 +63,15 @@ impl FlowControl {
             true => Event::ReceiverFull { node, receiver },
             false => Event::ReceiverReady { node, receiver },
         })
+    }
+
+    /// One mailbox no longer holds this peer.
+    fn release(&mut self, node: NodeId, receiver: ReceiverId) {
+        match self.holders.remove(&(node, receiver)) {
+            Some(holders @ 2..) => _ = self.holders.insert((node, receiver), holders - 1),
+            _ if Bug::NeverResumes.is_planted() => {}
+            _ => self.requests.push_back(FlowRequest { node, receiver, holds: false }),
+        }
     }
 }
 
@@ -103,14 +121,17 @@ impl Backpressure {
         receiver: ReceiverId,
         flow: &mut impl SharedFlow,
     ) -> bool {
-        let is_new = !self.held.contains(&(sender, receiver));
-        if is_new {
-            self.held.retain(|(other, _)| other.node != sender.node || *other == sender);
-            self.held.push((sender, receiver));
-        }
+        let node = sender.node;
+        let known = self.held.iter_mut().find(|held| (held.0.node, held.1) == (node, receiver));
+        let before = known.map(|(known, _)| mem::replace(known, sender));
         flow.with(|flow| {
-            let request = FlowRequest { node: sender.node, receiver, holds: true };
-            flow.requests.extend(is_new.then_some(request));
+            if before.is_none() {
+                self.held.push((sender, receiver));
+                *flow.holders.entry((node, receiver)).or_default() += 1;
+            }
+            if before != Some(sender) {
+                flow.requests.push_back(FlowRequest { node, receiver, holds: true });
+            }
             flow.overflow < flow.overflow_max
         })
     }
@@ -120,12 +141,7 @@ impl Backpressure {
     pub(super) fn resume(&mut self, flow: &mut impl SharedFlow) {
         if !self.held.is_empty() {
             let held = mem::take(&mut self.held).into_iter();
-            let requests = held.map(|(Sender { node, .. }, receiver)| FlowRequest {
-                node,
-                receiver,
-                holds: false,
-            });
-            flow.with(|flow| flow.requests.extend(requests));
+            flow.with(|flow| held.for_each(|(sender, to)| flow.release(sender.node, to)));
         }
     }
 }

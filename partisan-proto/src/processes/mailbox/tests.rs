@@ -74,7 +74,7 @@ fn each_peer_is_held_once_in_each_session() {
     }
     assert_eq!(requests(flow), [(1, HOLD), (2, HOLD), (1, HOLD)]);
     mailbox.set_load(Load::default(), flow);
-    assert_eq!(requests(flow), [(2, RESUME), (1, RESUME)]);
+    assert_eq!(requests(flow), [(1, RESUME), (2, RESUME)]);
 }
 
 #[test]
@@ -192,5 +192,18 @@ fn a_full_lossless_subscriber_holds_its_neighbors_at_once() {
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
     assert_eq!(requests(flow), [(1, HOLD)]);
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(2))));
+    assert_eq!(requests(flow), [(1, RESUME)]);
+}
+
+#[test]
+fn a_neighbor_goes_on_when_all_subscribers_of_the_handler_have_room() {
+    let (flow, mut both) = (&mut FlowControl::default(), [TWO; 2].map(Subscription::lossless));
+    for subscriber in &mut both {
+        (1..=2).for_each(|sequence| subscriber.push(broadcast(sequence), flow));
+        assert!(subscriber.admits(HandlerId::from_u64(1), peer(1, 1), flow));
+    }
+    both[0].pop(flow);
+    assert_eq!(requests(flow), [(1, HOLD), (1, HOLD)]);
+    both[1].pop(flow);
     assert_eq!(requests(flow), [(1, RESUME)]);
 }
