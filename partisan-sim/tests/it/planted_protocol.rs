@@ -115,6 +115,12 @@ fn an_acknowledgement_before_the_delivery_is_found() {
 }
 
 #[test]
+fn a_mailbox_that_never_resumes_its_senders_is_found() {
+    let runs = mesh(3, Load::None, &[FaultClass::Receiver]);
+    find(Bug::NeverResumes, &runs, ViolationKind::Undelivered, &[]);
+}
+
+#[test]
 fn a_receiver_that_compares_contents_is_found() {
     let runs = mesh(3, Load::Processes, &[]);
     find(Bug::ComparesContents, &runs, ViolationKind::Acknowledgement, &[]);

@@ -253,6 +253,7 @@ impl Drop for FinishOnDrop {
 mod tests {
     use super::*;
     use crate::driver::connections::{Lane, Outgoing, QueuePermit, Terms};
+    use partisan_proto::messaging::interposition::{Passing, Verdict};
     use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
     use tokio::io::AsyncReadExt;
@@ -262,6 +263,7 @@ mod tests {
         connection: Arc<Connection>,
         peer: TcpStream,
         mailboxes: Arc<Mailboxes>,
+        interception: Arc<Interception>,
         told: mpsc::Receiver<LoopEvent>,
         task: tokio::task::JoinHandle<()>,
     }
@@ -297,8 +299,16 @@ mod tests {
             tls: None,
         });
         let accepted = Stream::Tcp(accepted.unwrap().0);
+        let interception = Arc::clone(&driver.interception);
         let task = serve(Arc::clone(&connection), accepted, driver);
-        Served { connection, peer: peer.unwrap(), mailboxes, told, task: tokio::spawn(task) }
+        Served {
+            connection,
+            peer: peer.unwrap(),
+            mailboxes,
+            interception,
+            told,
+            task: tokio::spawn(task),
+        }
     }
 
     fn lane() -> Lane {
@@ -389,6 +399,26 @@ mod tests {
                 panic!("no frame");
             };
             assert_eq!((room.num_permits(), frame), (sent.payload_frame_len(), sent));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_delayed_frame_that_is_handled_lets_no_message_overtake_another_frame() {
+        let mut all = served().await;
+        shake_hands(&mut all).await;
+        all.interception.add("delay", |passing: &Passing<'_>| match passing.payload {
+            b"late" => Verdict::Delay(std::time::Duration::from_millis(1)),
+            _ => Verdict::Pass,
+        });
+        for (sent, expected) in [(reliable(1), 2), (message("late"), 0), (message("plain"), 3)] {
+            all.peer.write_all(&encoded(std::slice::from_ref(&sent))).await.unwrap();
+            let Some(LoopEvent::Frame { frame, number, .. }) = all.told.recv().await else {
+                panic!("no frame");
+            };
+            assert_eq!((frame, number), (sent, expected));
+            if number == 0 {
+                all.connection.on_handled(number);
+            }
         }
     }
 
