@@ -13,6 +13,7 @@ mod broadcasts;
 mod calls;
 mod deliveries;
 mod discovery;
+mod endpoint;
 mod erlang;
 mod handshake;
 mod host;
@@ -30,6 +31,7 @@ use arbitrary::{Arbitrary, Unstructured};
 pub use admission::admission;
 pub use calls::calls;
 pub use discovery::discovery;
+pub use endpoint::endpoint;
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use host::host;
@@ -42,7 +44,7 @@ pub use wire::{wire_decode, wire_round_trip};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: &[Target] = &[
     ("wire_decode", wire_decode),
     ("wire_round_trip", wire_round_trip),
     ("handshake", handshake),
@@ -59,6 +61,7 @@ pub const TARGETS: [Target; 19] = [
     ("admission", admission),
     ("order", order),
     ("discovery", discovery),
+    ("endpoint", endpoint),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
     ("erlang_machine", erlang_machine),

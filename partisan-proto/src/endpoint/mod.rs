@@ -45,9 +45,10 @@
 mod connection;
 mod discovery;
 mod frames;
+#[cfg(feature = "arbitrary")]
+mod harness;
 mod messages;
-#[cfg(test)]
-pub(crate) mod network;
+mod network;
 mod options;
 mod output;
 mod processes;
@@ -58,6 +59,9 @@ mod tests;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 
+#[cfg(feature = "arbitrary")]
+pub use harness::{Harness, HarnessError};
+pub use network::Network;
 pub use options::{EncryptionMode, EndpointOptions, Limits, StartError};
 pub use output::{EndpointEvent, Io};
 

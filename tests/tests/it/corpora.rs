@@ -6,7 +6,7 @@ use std::path::Path;
 #[test]
 fn every_committed_fuzzer_input_passes() {
     let corpora = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
-    for (name, target) in partisan_fuzz::TARGETS {
+    for &(name, target) in partisan_fuzz::TARGETS {
         let folder = corpora.join(name);
         let mut inputs: Vec<_> = fs::read_dir(&folder)
             .unwrap_or_else(|error| panic!("{}: {error}", folder.display()))

@@ -1,9 +1,15 @@
 //! Endpoints that are connected in memory and run in virtual time.
 
+#[cfg(feature = "arbitrary")]
+mod faults;
+
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
+use alloc::rc::Rc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::fmt;
 use core::net::{Ipv4Addr, SocketAddr};
 use core::ops::{Index, IndexMut};
 
@@ -11,19 +17,39 @@ use bytes::Bytes;
 
 use super::{Endpoint, EndpointEvent, EndpointOptions, Io, StartError};
 use crate::interface::Snapshot;
-use crate::types::{Address, ConnectionId, Duration, Instant, NodeName, OpenError, Seed};
+use crate::membership::Manager;
+use crate::node::NodeOptions;
+use crate::types::{
+    Address, ConfigError, ConnectionId, Duration, Instant, NodeName, OpenError, Seed,
+};
 
 /// How many unread bytes a socket holds before its writer would block.
 const SOCKET_BYTES: usize = 64 << 10;
 
 /// Endpoints, numbered from 0, and the sockets between them. Bytes take no time to arrive.
+///
+/// It serves tests of code that uses an [`Endpoint`]. `network[number]` is an endpoint; a number
+/// without one panics.
 #[derive(Debug, Default)]
-pub(crate) struct Network {
+pub struct Network {
     now: Instant,
     machines: Vec<Machine>,
     sockets: BTreeMap<SocketId, Socket>,
     /// How many bytes all endpoints have written.
     pub(crate) written: u64,
+    pub(super) manager: Option<MakeManager>,
+}
+
+/// Creates the custom manager of each endpoint.
+#[derive(Clone)]
+pub(super) struct MakeManager(pub(super) Rc<CreateManager>);
+
+type CreateManager = dyn Fn(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>;
+
+impl fmt::Debug for MakeManager {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MakeManager")
+    }
 }
 
 #[derive(Debug)]
@@ -36,13 +62,15 @@ struct Machine {
 /// An endpoint, and one of its connections.
 type SocketId = (usize, ConnectionId);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Socket {
     /// `None` once the other end is dropped.
     peer: Option<SocketId>,
     unread: VecDeque<u8>,
     /// The peer writes no more.
     has_ended: bool,
+    /// The unread bytes have not arrived yet.
+    is_clogged: bool,
     /// The endpoint has asked for reads, and for writes. As with edge-triggered polling, the network
     /// does neither on its own.
     wants_read: bool,
@@ -51,29 +79,37 @@ struct Socket {
 
 impl Network {
     /// The present time.
-    pub(crate) const fn now(&self) -> Instant {
+    #[must_use]
+    pub const fn now(&self) -> Instant {
         self.now
     }
 
     /// The address of the endpoint with this number.
-    pub(crate) fn address(index: usize) -> Address {
+    #[must_use]
+    pub fn address(index: usize) -> Address {
         SocketAddr::from((Ipv4Addr::from_bits(0x0A00_0001 + index as u32), 9000)).into()
     }
 
     /// Starts one more endpoint, with the options that `change` leaves. Returns its number.
-    pub(crate) fn start(
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(
         &mut self,
         change: impl FnOnce(&mut EndpointOptions),
     ) -> Result<usize, StartError> {
         let mut options = self.options(self.machines.len());
         change(&mut options);
-        let endpoint = Endpoint::start(self.now, options)?;
+        let endpoint = self.start_endpoint(options)?;
         self.machines.push(Machine { endpoint, events: Vec::new(), stored: None });
         Ok(self.machines.len() - 1)
     }
 
     /// Crashes an endpoint, and starts it again with its stored state.
-    pub(crate) fn restart(
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn restart(
         &mut self,
         index: usize,
         change: impl FnOnce(&mut EndpointOptions),
@@ -83,30 +119,36 @@ impl Network {
         let stored = self.machines[index].stored.as_ref();
         options.stored = stored.and_then(|bytes| Snapshot::decode(bytes).ok());
         change(&mut options);
-        self[index] = Endpoint::start(self.now, options)?;
+        self[index] = self.start_endpoint(options)?;
         Ok(())
     }
 
     /// Takes the events of an endpoint since the last call.
-    pub(crate) fn events(&mut self, index: usize) -> Vec<EndpointEvent> {
+    pub fn events(&mut self, index: usize) -> Vec<EndpointEvent> {
         let Machine { endpoint, events, .. } = &mut self.machines[index];
         events.drain(..).chain(core::iter::from_fn(|| endpoint.poll_event())).collect()
     }
 
     /// Runs all endpoints until nothing is left to do within `span`, and moves the clock by it.
-    pub(crate) fn run_for(&mut self, span: Duration) {
+    pub fn run_for(&mut self, span: Duration) {
+        self.run_at_most(span, usize::MAX);
+    }
+
+    /// As [`Network::run_for`], but the work beyond so many turns stays undone.
+    pub(super) fn run_at_most(&mut self, span: Duration, turns: usize) {
         let until = self.now + span;
-        loop {
-            while self.step() {}
-            match self.machines.iter().filter_map(|machine| machine.endpoint.wake_at()).min() {
-                Some(at) if at <= until => self.now = self.now.max(at),
-                _ => return self.now = until,
+        for _ in 0..turns {
+            if !self.step() {
+                let wakes = self.machines.iter().filter_map(|machine| machine.endpoint.wake_at());
+                let Some(at) = wakes.min().filter(|at| *at <= until) else { break };
+                self.now = self.now.max(at);
             }
         }
+        self.now = until;
     }
 
     /// Gives each endpoint one turn of its loop, if it has something to do. Returns whether one had.
-    pub(crate) fn step(&mut self) -> bool {
+    pub fn step(&mut self) -> bool {
         let mut has_worked = false;
         for index in 0..self.machines.len() {
             let mut is_due = self[index].wake_at().is_some_and(|at| at <= self.now);
@@ -121,6 +163,13 @@ impl Network {
             has_worked |= is_due;
         }
         has_worked
+    }
+
+    fn start_endpoint(&self, options: EndpointOptions) -> Result<Endpoint, StartError> {
+        match &self.manager {
+            Some(MakeManager(create)) => Endpoint::start_with(self.now, options, &**create),
+            None => Endpoint::start(self.now, options),
+        }
     }
 
     fn options(&self, index: usize) -> EndpointOptions {
@@ -172,10 +221,7 @@ impl Network {
         };
         let acceptor = (listener, self[listener].accept(now, None));
         for (own, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
-            let (has_ended, wants_read, wants_write) = Default::default();
-            let socket =
-                Socket { peer, unread: VecDeque::new(), has_ended, wants_read, wants_write };
-            self.sockets.insert(own, socket);
+            self.sockets.insert(own, Socket { peer, ..Socket::default() });
         }
         self[dialer.0].on_connected(now, dialer.1);
     }
@@ -190,7 +236,7 @@ impl Network {
     /// Reads a socket once, if it is readable. Returns whether it did.
     fn read(&mut self, (index, id): SocketId) -> bool {
         let Some(socket) = self.sockets.get_mut(&(index, id)) else { return false };
-        let is_readable = socket.has_ended || !socket.unread.is_empty();
+        let is_readable = !socket.is_clogged && (socket.has_ended || !socket.unread.is_empty());
         if !is_readable || !core::mem::take(&mut socket.wants_read) {
             return false;
         }
@@ -210,7 +256,7 @@ impl Network {
         let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) else { return false };
         let (endpoint, before) = (&mut self.machines[index].endpoint, self.written);
         while let Some(bytes) = endpoint.write_buffer(id) {
-            let count = bytes.len().min(SOCKET_BYTES - peer.unread.len());
+            let count = bytes.len().min(SOCKET_BYTES.saturating_sub(peer.unread.len()));
             if count == 0 {
                 return self.written > before;
             }
