@@ -2,6 +2,7 @@
 
 mod corpora;
 mod demers;
+mod drivers;
 mod endpoint;
 mod examples;
 mod golden;

@@ -1,0 +1,265 @@
+//! The cases. A client on node 0 logs what it gets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use partisan_proto::built_in::{self, SpawnRequest};
+use partisan_proto::interface::Server;
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::scripted::{Log, Scripted, Steps, describe, name};
+use super::{Case, WAITER};
+
+pub(super) const MAX_SERVED: usize = 4;
+pub(super) const MAX_ASKED: usize = 6;
+
+const MOMENT: Duration = Duration::from_millis(20);
+
+fn at(node: NodeId, text: &str) -> Target {
+    Target::Name(node, name(text))
+}
+
+fn call(cx: &mut ActorContext<'_>, target: Target, text: &'static str) -> u64 {
+    cx.call(Server::Process(target), text.into(), None)
+}
+
+fn call_function(cx: &mut ActorContext<'_>, node: NodeId, function: &str, value: &impl Serialize) {
+    cx.call(Server::Function(node, name(function)), write_whole(value).unwrap(), None);
+}
+
+fn answer<T: DeserializeOwned>(input: Option<Input>) -> T {
+    let Some(Input::Signal(Signal::Answer { result: Ok(payload), .. })) = input else {
+        panic!("{input:?}")
+    };
+    read_whole(&payload).unwrap()
+}
+
+/// Answers a request with its payload, ignores `wait`, and ends at `end`.
+fn echo() -> Scripted {
+    Scripted::on_input(|cx, input| match input {
+        Input::Request { payload, .. } if payload == "wait" => {}
+        Input::Request { payload, .. } if payload == "end" => cx.end(ExitReason::Shutdown),
+        Input::Request { reply_to, payload } => cx.reply(reply_to, Ok(payload)),
+        _ => {}
+    })
+}
+
+/// Each call has exactly one outcome.
+pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
+    let wait = |node| (Server::Process(at(node, "echo")), Bytes::from("wait"));
+    let mut steps = Steps::default();
+    for node in [a, b] {
+        let (server, payload) = wait(node);
+        steps = steps
+            .then(move |cx, _| call(cx, at(node, "echo"), "hello"))
+            .then(move |cx, _| cx.call(server, payload, Some(MOMENT)))
+            .then(move |cx, _| call(cx, at(node, "echo"), "end"))
+            .then(move |cx, _| call(cx, at(node, "nobody"), "hello"))
+            .then(move |cx, _| call_function(cx, node, "nothing", &()));
+    }
+    let client = steps
+        .then(move |cx, _| call(cx, at(c, "echo"), "third"))
+        .then(|cx, _| call(cx, cx.me().into(), "me"));
+    let each = ["answer hello", "Timeout", "exited Shutdown", "NoProcess", "NoFunction"];
+    let mut processes = Vec::from([0, 1, 2].map(|node| (node, "echo", echo())));
+    processes.push((0, "client", client.client(log)));
+    let expected = [&each[..], &each, &["answer third", "CallingItself"]].concat();
+    Case { processes, expected, stops: None }
+}
+
+/// A node serves a limited number of calls for each peer, and makes a limited number.
+pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
+    let client = Steps::default()
+        .then(move |cx, _| (0..=MAX_SERVED).for_each(|_| _ = call(cx, at(b, "echo"), "wait")))
+        .then(move |cx, _| {
+            (MAX_SERVED..=MAX_ASKED).for_each(|_| _ = call(cx, at(c, "echo"), "wait"))
+        })
+        .then(move |cx, _| cx.send(&at(c, "other"), Bytes::new()))
+        .then(move |cx, _| cx.exit(at(c, "echo"), ExitReason::Shutdown))
+        .then(|_, _| ())
+        .then(move |cx, _| call(cx, at(a, "echo"), "room again"));
+    let other = Scripted::on_input(move |cx, input| match input {
+        Input::Message { .. } => _ = call(cx, at(b, "echo"), "served"),
+        answer => cx.send(&at(a, "client"), describe(&answer).into()),
+    });
+    let mut processes = Vec::from([0, 1, 2].map(|node| (node, "echo", echo())));
+    processes.extend([(2, "other", other), (0, "client", client.client(log))]);
+    let expected = vec![
+        "Overloaded",
+        "TooManyCalls { limit: 6 }",
+        "message answer served",
+        "exited Shutdown",
+        "exited Shutdown",
+        "answer room again",
+    ];
+    Case { processes, expected, stops: None }
+}
+
+/// Senders wait for a full mailbox and lose nothing. A call to it is refused.
+pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    /// Each sender sends more than the mailbox holds.
+    const COUNT: u32 = 300;
+    let sender = move || {
+        let mut sent = 0..COUNT;
+        Scripted::new(move |cx, _| {
+            let Some(number) = sent.next() else { return };
+            let mut payload = vec![0; 64 << 10];
+            payload[..4].copy_from_slice(&number.to_le_bytes());
+            cx.send(&at(b, "slow"), payload.into());
+            cx.send(&cx.me().into(), Bytes::new());
+        })
+    };
+    let reads = Arc::new(AtomicBool::new(false));
+    let (may_read, is_reading, result) = (reads.clone(), reads.clone(), log.clone());
+    let mut next = BTreeMap::new();
+    let slow = Scripted::new(move |cx, input| match input {
+        Some(Input::Message { from, payload, .. }) => {
+            let next = next.entry(from).or_insert(0u32);
+            assert_eq!(payload[..4], next.to_le_bytes());
+            *next += 1;
+            if *next == COUNT {
+                result.push("all of one sender, in order");
+            }
+        }
+        Some(Input::Request { .. }) => {}
+        _ if is_reading.load(Ordering::SeqCst) => {}
+        _ => _ = cx.send_after(MOMENT, cx.me(), Bytes::new()),
+    });
+    let refusal = log.clone();
+    let prober = Scripted::new(move |cx, input| match input.as_ref().map(describe).as_deref() {
+        None | Some("Timeout") => {
+            cx.call(Server::Process(at(b, "slow")), Bytes::new(), Some(5 * MOMENT));
+        }
+        Some(outcome) => {
+            refusal.push(outcome);
+            may_read.store(true, Ordering::SeqCst);
+        }
+    });
+    let slow = slow.full_while(move || !reads.load(Ordering::SeqCst));
+    let processes =
+        vec![(1, "slow", slow), (1, "near", sender()), (0, "far", sender()), (2, "prober", prober)];
+    let all = "all of one sender, in order";
+    Case { processes, expected: vec!["Overloaded", all, all], stops: None }
+}
+
+/// A name belongs to one process until that ends, and other nodes can ask for it.
+pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    let rival = || {
+        Scripted::on_input(|cx, input| {
+            let Input::Request { reply_to, .. } = input else { return };
+            cx.register(name("echo"));
+            cx.reply(reply_to, Ok("registered".into()));
+        })
+    };
+    let whereis = move |cx: &mut ActorContext<'_>, _| {
+        call_function(cx, b, built_in::WHEREIS, &name("echo"));
+    };
+    let client = Steps::default()
+        .then(move |cx, _| call(cx, at(b, "first"), "take it"))
+        .then(whereis)
+        .then(move |cx, found| {
+            let echo: ProcessId = answer::<Option<_>>(found).unwrap();
+            call_function(cx, b, built_in::IS_ALIVE, &echo);
+        })
+        .then(move |cx, _| call(cx, at(b, "echo"), "end"))
+        .then(whereis)
+        .then(move |cx, _| call(cx, at(b, "second"), "take it"))
+        .then(move |cx, _| call_function(cx, b, built_in::WHEREIS, &name("first")))
+        .then(whereis);
+    let processes = vec![
+        (1, "echo", echo()),
+        (1, "first", rival()),
+        (1, "second", rival()),
+        (0, "client", client.client(log)),
+    ];
+    let (none, some, yes) = ("answer 0", "answer a value", "answer 1");
+    let expected =
+        vec!["exited Other", some, yes, "exited Shutdown", none, "answer registered", none, some];
+    Case { processes, expected, stops: None }
+}
+
+/// A process spawns others on its own node and on another one.
+pub(super) fn spawn([_, b, c]: [NodeId; 3], log: &Log) -> Case {
+    let ending = || Box::new(Scripted::new(|cx, _| cx.end(ExitReason::Shutdown)));
+    let request = |program| SpawnRequest::new(name(program), Vec::new());
+    let client = Steps::default()
+        .then(move |cx, _| cx.spawn_monitor(ending()))
+        .then(move |cx, _| {
+            cx.trap_exit(true);
+            cx.spawn_link(ending());
+        })
+        .then(move |cx, _| call_function(cx, b, built_in::SPAWN, &request(WAITER)))
+        .then(move |cx, spawned| {
+            let waiter: ProcessId = answer(spawned);
+            assert_eq!(waiter.node, b);
+            cx.monitor(waiter);
+            cx.send(&waiter.into(), Bytes::new());
+        })
+        .then(move |cx, _| call_function(cx, c, built_in::SPAWN, &request("unknown")));
+    let expected =
+        vec!["down Shutdown", "exit Shutdown", "answer a value", "down Normal", "NoFunction"];
+    Case { processes: vec![(0, "client", client.client(log))], expected, stops: None }
+}
+
+/// Messages, a call and the news of the end of one sender arrive in the order of sending.
+pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
+    const COUNT: usize = 500;
+    let sender = Scripted::on_input(move |cx, _| {
+        (0..COUNT).for_each(|number| cx.send(&at(a, "client"), number.to_string().into()));
+        call(cx, at(a, "client"), "behind them");
+        cx.send(&at(a, "client"), "last".into());
+        cx.end(ExitReason::Normal);
+    });
+    let (log, mut next) = (log.clone(), 0);
+    let client = Scripted::new(move |cx, input| match input {
+        None => {
+            cx.monitor(at(b, "sender"));
+            cx.send(&at(b, "sender"), Bytes::new());
+        }
+        Some(Input::Message { payload, .. }) if next < COUNT && payload == next.to_string() => {
+            next += 1;
+        }
+        Some(input) => log.push(format!("{} after {next}", describe(&input))),
+    });
+    let expected =
+        vec!["request behind them after 500", "message last after 500", "down Normal after 500"];
+    Case { processes: vec![(1, "sender", sender), (0, "client", client)], expected, stops: None }
+}
+
+/// A node that stops lets its processes end, and sends their last messages before its goodbye.
+pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
+    let worker = Scripted::new(move |cx, input| match input {
+        None => cx.trap_exit(true),
+        Some(Input::Request { reply_to, payload }) => cx.reply(reply_to, Ok(payload)),
+        Some(signal) => {
+            cx.send(&at(a, "client"), describe(&signal).to_lowercase().into());
+            cx.end(ExitReason::Shutdown);
+        }
+    });
+    let client = Steps::default()
+        .then(move |cx, _| {
+            cx.monitor(at(b, "worker"));
+            cx.monitor_node(b);
+            call(cx, at(b, "worker"), "ready");
+        })
+        .then(|_, _| ())
+        .then(|_, _| ())
+        .then(|_, _| ())
+        .then(move |cx, _| call(cx, at(c, "echo"), "others go on"));
+    let processes =
+        vec![(2, "echo", echo()), (1, "worker", worker), (0, "client", client.client(log))];
+    let expected = vec![
+        "answer ready",
+        "message exit shutdown",
+        "down Shutdown",
+        "node lost",
+        "answer others go on",
+    ];
+    Case { processes, expected, stops: Some(1) }
+}
