@@ -35,10 +35,12 @@ const MAX_JOINS: usize = 8;
 /// A node is forgotten after this many dials in vain. They take about an hour.
 const MAX_DIALS: u32 = 120;
 
+type Table = Bounded<Member, MAX_TABLE>;
+
 #[derive(Debug, Serialize, Deserialize)]
 enum Message {
     /// The table of the sender.
-    Table(Bounded<Member, MAX_TABLE>),
+    Table(Table),
     /// Travels clockwise to the last node before this member.
     Introduce(Member),
 }
@@ -76,8 +78,8 @@ pub(crate) struct Ring {
 #[derive(Debug, Hash)]
 struct Peer {
     member: Member,
-    /// Whether its table has this node. That is assumed until the table arrives.
-    needs_me: bool,
+    /// Its table, once that has arrived.
+    table: Option<Table>,
 }
 
 #[derive(Debug, Hash)]
@@ -122,7 +124,7 @@ impl Ring {
     fn improves_table(&self, member: &Member) -> bool {
         let node = member.spec.id();
         let is_new = node != self.id() && !self.peers.contains_key(&node) && has_address(member);
-        is_new && choose(self.id(), self.on_ring().chain([node])).contains(&node)
+        is_new && choose(self.id(), self.table.iter().copied().chain([node])).contains(&node)
     }
 
     /// Rule 1.
@@ -130,14 +132,10 @@ impl Ring {
         let table = choose(self.id(), self.on_ring());
         if table != self.table {
             self.table = table;
-            self.send_table(cx);
+            let message = self.table_message();
+            // A send fails when the session is ending. The next session begins with a table.
+            self.peers.keys().for_each(|peer| _ = cx.send_custom(*peer, &message));
         }
-    }
-
-    fn send_table(&self, cx: &mut Context<'_>) {
-        let table = self.table_message();
-        // A send fails when the session is ending. The next session begins with a table.
-        self.peers.keys().for_each(|peer| _ = cx.send_custom(*peer, &table));
     }
 
     fn table_message(&self) -> Message {
@@ -145,12 +143,10 @@ impl Ring {
         Message::Table(Bounded::from_first(members))
     }
 
-    fn on_table(&mut self, cx: &mut Context<'_>, from: NodeId, table: Bounded<Member, MAX_TABLE>) {
-        if let Some(peer) = self.peers.get_mut(&from) {
-            peer.needs_me = table.iter().any(|member| member.spec.id() == cx.me.instance.node);
-        }
+    fn on_table(&mut self, cx: &mut Context<'_>, from: NodeId, table: Table) {
+        table.iter().for_each(|member| self.consider(cx, member.clone()));
+        self.peers.entry(from).and_modify(|peer| peer.table = Some(table));
         self.known.entry(from).and_modify(|known| known.dials = 0);
-        table.into_iter().for_each(|member| self.consider(cx, member));
         self.complete_joins(cx, from);
     }
 
@@ -169,9 +165,13 @@ impl Ring {
         }
     }
 
-    fn consider_known(&mut self, cx: &mut Context<'_>) {
-        let known: Vec<Member> = self.known.values().map(|known| known.member.clone()).collect();
-        known.into_iter().for_each(|member| self.consider(cx, member));
+    fn consider_all(&mut self, cx: &mut Context<'_>) {
+        let known = self.known.values().map(|known| &known.member);
+        let named = self.peers.values().filter_map(|peer| peer.table.as_deref()).flatten();
+        // The tables of peers come last, since their news is the latest.
+        let all = known.chain(named).map(|member| (member.spec.id(), member.clone()));
+        let all: BTreeMap<NodeId, Member> = all.collect();
+        all.into_values().for_each(|member| self.consider(cx, member));
     }
 
     fn remember(&mut self, member: Member) {
@@ -204,8 +204,10 @@ impl Ring {
     }
 
     fn on_round(&mut self, cx: &mut Context<'_>) {
-        let is_needless =
-            |(node, peer): &(&NodeId, &Peer)| !peer.needs_me && !self.table.contains(node);
+        let lacks_me = |table: &Table| table.iter().all(|member| member.spec.id() != self.id());
+        let is_needless = |(node, peer): &(&NodeId, &Peer)| {
+            peer.table.as_ref().is_some_and(lacks_me) && !self.table.contains(node)
+        };
         let needless = self.peers.iter().filter(is_needless).map(|(_, peer)| peer.member.clone());
         for member in needless.collect::<Vec<_>>() {
             let node = member.spec.id();
@@ -217,9 +219,8 @@ impl Ring {
         if let Some(peer) = self.peers.keys().nth(self.rounds % self.peers.len().max(1)) {
             _ = cx.send_custom(*peer, &Message::Introduce(self.me.clone()));
         }
-        self.send_table(cx);
         self.known.retain(|_, known| known.dials < MAX_DIALS);
-        self.consider_known(cx);
+        self.consider_all(cx);
         self.store(cx);
         cx.set_timer(ROUND, ROUND_INTERVAL);
     }
@@ -238,7 +239,7 @@ impl Ring {
     fn on_peer_up(&mut self, cx: &mut Context<'_>, instance: Instance, member: Member) {
         let (Instance { node, incarnation }, spec) = (instance, member.spec.clone());
         self.remember(member.clone());
-        self.peers.insert(node, Peer { member, needs_me: true });
+        self.peers.insert(node, Peer { member, table: None });
         cx.notify(Notification::MemberJoined { spec: spec.clone(), incarnation });
         cx.change(Change::MembersChanged);
         // A probe has only the membership connection. This opens the other lanes.
@@ -266,7 +267,7 @@ impl Ring {
         }
         self.joining.lost(cx, node, reason);
         self.update_table(cx);
-        self.consider_known(cx);
+        self.consider_all(cx);
     }
 
     /// The contact is stored first, so that a node that has joined finds its ring after a crash.
@@ -280,6 +281,7 @@ impl Ring {
     fn leave(&mut self, cx: &mut Context<'_>) {
         self.joining.cancel_all(cx, &CommandError::Join(JoinError::Cancelled));
         self.known.clear();
+        self.peers.values_mut().for_each(|peer| peer.table = None);
         self.left = cx.me.instance.incarnation;
         cx.reincarnate(self.left);
         cx.change(Change::Reborn { reason: CloseReason::Left });
@@ -302,7 +304,7 @@ impl Ring {
 impl Manager for Ring {
     fn start(&mut self, cx: &mut Context<'_>) {
         self.on_new_incarnation(cx);
-        self.consider_known(cx);
+        self.consider_all(cx);
         cx.set_timer(ROUND, ROUND_INTERVAL);
     }
 

@@ -1,4 +1,4 @@
-//! The world: nodes, a network, a clock, and the loop that moves them.
+//! The protocol simulator: nodes, a network, a clock, and the loop that moves them.
 
 mod application;
 mod asking;

@@ -1,4 +1,7 @@
 //! A simulated node and its environment: its disk, its wake-up time, what its application observed.
+//!
+//! A simulated node is a whole node, with both ends of its connections, their timers and its views.
+//! The price is memory: under HyParView about 9 KB for each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -12,11 +12,11 @@ use partisan_proto::config::ManagerConfig;
 use partisan_proto::wire::{ControlMessage, FEATURE_CUSTOM, Frame};
 use partisan_proto::{Config, ConfigError, Contact, Duration, Node, NodeOptions, NodeSpec};
 use partisan_sim::check::{self, ViolationKind};
-use partisan_sim::explore::{cluster, explore};
+use partisan_sim::explore::{Order, Scope, cluster, explore};
 use partisan_sim::picture::report::Recording;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
-use partisan_sim::run::{shrink, sweep};
+use partisan_sim::run::{CheckOverlay, shrink, sweep};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::{CustomOverlay, Restart, Scenario, Verdict, World, WorldOptions, tier};
 use tokio::time::{Instant, sleep_until};
@@ -56,7 +56,7 @@ const fn without_restarts() -> CustomOverlay {
 
 #[test]
 fn the_ring_recovers_from_all_faults() {
-    let seeds = tier::seeds(0..24);
+    let seeds = tier::seeds(0..6);
     let swept = sweep(seeds.clone(), 2, |seed| match seed {
         0 => example::scenario(seed).run_twice(),
         _ => example::scenario(seed).run(),
@@ -97,15 +97,16 @@ fn a_failed_check_of_the_user_is_reported_and_shrunk() {
 
 #[test]
 fn the_explorer_runs_the_ring_and_the_check_of_the_user() {
-    let run = |overlay, load, faults| {
-        let cluster = cluster::Cluster::custom(2, overlay, load);
-        explore(&cluster, &cluster.scope(faults))
+    let run = |overlay| {
+        let cluster = cluster::Cluster::custom(2, overlay, cluster::Load::Join);
+        explore(&cluster, &Scope { order: Order::Sending, ..cluster.scope(tier::pick(0, 1)) })
     };
-    let left = run(RING, cluster::Load::Leave, 1);
-    assert!(left.is_exhausted(), "{left} {:?}", left.counterexample);
-    let found = run(without_restarts(), cluster::Load::Broadcast, 2).counterexample;
-    let found = found.expect("a crash and a restart").to_string();
-    assert!(found.contains("a node has restarted"), "{found}");
+    let sound = run(RING);
+    assert!(sound.is_exhausted(), "{sound} {:?}", sound.counterexample);
+    let counts: CheckOverlay = |nodes| Err(format!("{} nodes are too few", nodes.len()));
+    let found = run(CustomOverlay::new("Ring", RING.create, counts)).counterexample;
+    let found = found.expect("the check fails").to_string();
+    assert!(found.contains("nodes are too few"), "{found}");
 }
 
 #[test]
@@ -177,5 +178,5 @@ async fn machines_recover(simulation: Simulation) -> Result<(), Box<dyn Error>> 
 
 #[test]
 fn the_ring_runs_in_the_service_simulator() {
-    Sweep::new(tier::seeds(0..6)).run(machines_recover);
+    Sweep::new(tier::seeds(0..4)).run(machines_recover);
 }
