@@ -9,8 +9,11 @@ use std::sync::Arc;
 
 use example::RING;
 use partisan_proto::config::ManagerConfig;
+use partisan_proto::endpoint::{Endpoint, EndpointOptions, Network};
 use partisan_proto::wire::{ControlMessage, FEATURE_CUSTOM, Frame};
-use partisan_proto::{Config, ConfigError, Contact, Duration, Node, NodeOptions, NodeSpec};
+use partisan_proto::{
+    Config, ConfigError, Contact, Duration, Node, NodeOptions, NodeSpec, Snapshot,
+};
 use partisan_sim::check::{self, ViolationKind};
 use partisan_sim::explore::{Order, Scope, cluster, explore};
 use partisan_sim::picture::report::Recording;
@@ -144,6 +147,38 @@ fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
     let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
     let started = Node::start(now, options, config, &mut Default::default());
     assert_eq!(started.err(), Some(ConfigError::NoManager));
+}
+
+#[test]
+fn the_ring_runs_on_endpoints_and_returns_from_their_stored_state() {
+    let mut network = Network::default();
+    let start = |network: &mut Network, index: usize, stored: Option<Snapshot>| {
+        let (name, addresses) =
+            (network[index].node().spec().name(), vec![Network::address(index)]);
+        let seed = move || [index as u8; 32];
+        let mut options = EndpointOptions::new(name.clone(), addresses, MINUTE, seed);
+        (options.config.manager, options.stored) = (ManagerConfig::Custom, stored);
+        network[index] = Endpoint::start_with(network.now(), options, RING.create).unwrap();
+    };
+    let assert_ring = |network: &mut Network| {
+        network.run_for(MINUTE / 3);
+        assert_eq!((RING.check)(&[0, 1, 2, 3].map(|index| network[index].node())), Ok(()));
+    };
+    for index in 0..4 {
+        network.start(|_| {}).unwrap();
+        start(&mut network, index, None);
+        if index > 0 {
+            let now = network.now();
+            network[index].join(now, Contact::at(Network::address(index - 1))).unwrap();
+        }
+    }
+    assert_ring(&mut network);
+    for index in 0..4 {
+        let mut stored = None;
+        network.restart(index, |options| stored = options.stored.take()).unwrap();
+        start(&mut network, index, stored);
+    }
+    assert_ring(&mut network);
 }
 
 #[tokio::test]
