@@ -7,6 +7,10 @@ use super::Bounded;
 /// The bit of [`Hello::features`](super::Hello::features) of nodes that accept a [`LeaseMessage`].
 pub const FEATURE_LEASES: u64 = 1 << 4;
 
+/// The bit of [`Hello::features`](super::Hello::features) of nodes whose lease servers take questions about
+/// fencing numbers.
+pub const FEATURE_FENCES: u64 = 1 << 7;
+
 /// The longest content of a [`LeaseMessage`], in bytes.
 pub const MAX_LEASE_CONTENT: usize = 32 << 10;
 

@@ -3,19 +3,27 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures_util::TryFutureExt;
+use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::leases::{
-    LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer, MAX_LEASES,
+    FenceRequest, LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer, MAX_LEASES,
 };
 use partisan_proto::types::{CallError, Failure, NameError};
 use partisan_proto::{NodeId, ProcessId, ProcessName};
 use thiserror::Error;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::behaviour::{ServerHandle, ServerStartError, StartOptions};
 use super::calls::RequestError;
 use crate::api::Node;
+use crate::io::files::fence::FenceFile;
 use crate::types::sync::Mutex;
+use crate::{Input, Process, SendOptions};
 
+/// The function with which the lease server of a voter stores its highest fencing number.
+const STORE: &str = "partisan-leases-store";
 /// How long a request may take besides the time for its votes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time of day may move this far against the clock of the node before that counts as a suspend.
@@ -126,7 +134,7 @@ impl Node {
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node uses others already.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
         let name = ProcessName::new(LEASE_SERVER)?;
-        let server = ServerProcess::new(LeaseServer::new(options.clone()));
+        let server = ServerProcess::new(self.lease_server(&options).await?);
         // So that it ends the holders before the node stops.
         let start = StartOptions::default().name(name.clone()).trap_exit();
         match self.start_behaviour(start, server).await {
@@ -140,6 +148,21 @@ impl Node {
             LeaseReply::Done => Ok(leases),
             other => Err(refused(other, None)),
         }
+    }
+
+    /// Creates a lease server. That of a voter uses the state directory, if the node has one.
+    async fn lease_server(&self, options: &LeaseOptions) -> Result<LeaseServer, LeaseError> {
+        let server = LeaseServer::new(options.clone());
+        let is_voter = options.voters().contains(&self.id());
+        let Some(directory) = self.shared.state_dir.as_ref().filter(|_| is_voter) else {
+            return Ok(server);
+        };
+        let file = FenceFile::new(self.shared.machine.disk(), directory, self.id());
+        let stored = file.load().await;
+        let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
+        // This fails if an earlier call has registered the function, or if the node has stopped.
+        _ = self.register_function(STORE, store);
+        Ok(server.with_store(Server::Function(self.id(), ProcessName::new(STORE)?), stored))
     }
 }
 
@@ -193,6 +216,10 @@ impl Leases {
             LeaseReply::Free => Ok(None),
             other => Err(refused(other, None)),
         }
+    }
+
+    pub(super) const fn node(&self) -> &Node {
+        self.server.node()
     }
 
     /// Gets a lease. Returns when the node asked for the votes that it rests on.
@@ -251,6 +278,34 @@ impl Lease {
             self.renewed = self.leases.ask(&self.name, self.holder).await?;
         }
         Ok(())
+    }
+
+    /// Gets a fencing number: one that is greater than those of all earlier holders of this lease, and than
+    /// those that this holder got before. Pass it with each write, and let the database refuse a lower number
+    /// than it has seen. Each call asks the voters twice.
+    ///
+    /// # Errors
+    /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters have their
+    /// highest number; [`LeaseError::Start`] while the node stops.
+    pub async fn fence(&self) -> Result<u64, LeaseError> {
+        let Self { leases, holder, .. } = self;
+        let (name, holder) = (self.name.clone(), *holder);
+        let (server, patience) = (leases.server.reference().target().clone(), leases.working_time);
+        let (tell, told) = oneshot::channel();
+        // The request and its reply are plain messages, so they need a process.
+        let ask = move |mut process: Process| async move {
+            let request = FenceRequest { name, holder, reply_to: process.id() }.write();
+            _ = process.node().send_bytes_to(server, request, &SendOptions::default()).await;
+            if let Ok(Some(Input::Message(reply))) = timeout(patience, process.receive()).await {
+                _ = tell.send(FenceRequest::read_reply(&reply.payload).flatten());
+            }
+        };
+        leases.node().spawn(ask).await.map_err(ServerStartError::from)?;
+        match told.await {
+            Ok(Some(fence)) => Ok(fence),
+            _ if leases.lives(holder) => Err(LeaseError::Unavailable),
+            _ => Err(LeaseError::Ended(holder)),
+        }
     }
 
     /// Whether the holder may take a step now, for code that cannot wait. This value learns of renewals only

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -172,6 +173,7 @@ pub(crate) struct DriverCounters {
 pub(crate) struct Shared {
     pub(crate) config: Arc<Config>,
     pub(crate) machine: Machine,
+    pub(crate) state_dir: Option<PathBuf>,
     pub(crate) published: ArcSwap<Published>,
     /// Incremented with every publication, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,

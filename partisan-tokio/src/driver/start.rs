@@ -138,7 +138,7 @@ fn run(
     // Each line that the node and its processes log names the node: a program may run several.
     let _speaks = tracing::error_span!("partisan", name = %settings.name).entered();
     let machine = settings.machine();
-    let Settings { config, driver: limits, .. } = settings;
+    let Settings { config, driver: limits, state_dir, .. } = settings;
     let config = Arc::new(config);
     let readiness = Readiness::new(&birth);
     let mut out = Outbox::default();
@@ -158,7 +158,15 @@ fn run(
     let store = state.map(|(file, claim)| keep(file, claim, &counters, &told));
     let warning = warn_of_loopback(Arc::clone(core.spec()), told.subscribe());
     let shared = Arc::new(share(
-        config, machine, &limits, &core, recovered, readiness, counters, told, operations,
+        config,
+        (machine, state_dir),
+        &limits,
+        &core,
+        recovered,
+        readiness,
+        counters,
+        told,
+        operations,
     ));
     let driver = Arc::new(Driver {
         shared: Arc::clone(&shared),
@@ -214,7 +222,7 @@ fn keep(
 
 fn share(
     config: Arc<Config>,
-    machine: Machine,
+    (machine, state_dir): (Machine, Option<PathBuf>),
     limits: &DriverConfig,
     core: &partisan_proto::Node,
     recovered: Option<store::Recovered>,
@@ -254,6 +262,7 @@ fn share(
         names: Names::of(&core.members()),
         erlang: Default::default(),
         machine,
+        state_dir,
         events: Mutex::new(Some(told)),
         config,
     }

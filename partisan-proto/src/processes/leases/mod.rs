@@ -33,6 +33,10 @@
 //!    process that more than half of the voters have elected.
 //! 4. Votes travel on the membership connection, so the messages of the application do not delay them.
 //!
+//! 5. A holder can ask for a *fencing number* ([`FenceRequest`]). It is greater than all numbers that
+//!    earlier holders of that lease got, and than those that this holder got before it asked. A database
+//!    that refuses lower numbers than it has seen is thus safe from a holder that goes on too long.
+//!
 //! **Not promised.**
 //! - A process that does not return to its driver, or a machine that stops for a while, can go on
 //!   with what it was doing after its lease has ended. So compare the time with that of
@@ -48,7 +52,25 @@
 //! **How it works.** A server asks all voters about many leases in one message, so the cost of keeping
 //! leases is linear in their number. If candidates split the votes, the one with the smallest identifier
 //! keeps its votes and asks again. The others give back theirs and ask again later.
+//!
+//! The node, and not this server, kills a holder: a holder that must look at a clock forgets to, and a kill
+//! that waits in a queue comes too late. The price is that a node loses its leases when it is cut off from
+//! the voters for some seconds.
+//!
+//! **Fencing numbers and restarts.** Each voter keeps one highest number for all leases. It confirms no
+//! number until it has that one back:
+//! - from its store ([`LeaseServer::with_store`]); or
+//! - from so many other voters that each majority includes one of them: two of three, three of five.
+//!
+//! If more than half of the voters lack their number at one time, as at the first start, they begin anew:
+//! above the numbers of the voters that answer, and above their own incarnations, which are times of day in
+//! milliseconds. Only then does the growth depend on clocks. Voters without
+//! [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) are not asked, and count as unreachable here.
 
+#[cfg(test)]
+mod fence_tests;
+mod fences;
+mod highest;
 mod rounds;
 mod server;
 mod tally;
@@ -56,6 +78,7 @@ mod tally;
 mod tests;
 mod votes;
 
+pub use fences::FenceRequest;
 pub use server::LeaseServer;
 pub use votes::MAX_VOTES;
 
@@ -72,6 +95,9 @@ pub const LEASE_SERVER: &str = "partisan-leases";
 
 /// The greatest number of leases that the processes of one node may hold together.
 pub const MAX_LEASES: usize = 1 << 16;
+
+/// The greatest fencing number of a lease.
+pub const MAX_FENCE: u64 = (1 << 43) - 1;
 
 /// The nodes that vote, and how long a vote counts. All nodes must have the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -263,14 +263,18 @@ impl Rounds {
         subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
     }
 
-    /// Handles mail from the node, and the answers to calls. Ignores other signals.
-    pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        if let Signal::Timer { number, payload } = signal
-            && *number == self.receiving
-        {
+    /// Returns the mail from the node if this signal brings it, and asks for more.
+    pub(super) fn take_mail(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) -> Option<Mail> {
+        let Signal::Timer { number, payload } = signal else { return None };
+        (*number == self.receiving).then(|| {
             self.receive(cx);
-            self.on_mail(cx, read_whole(payload).unwrap_or_default());
-        } else if let Some(((round, voter, place), reply)) = self.calls.take(signal) {
+            read_whole(payload).unwrap_or_default()
+        })
+    }
+
+    /// Handles the answers to calls. Ignores other signals.
+    pub(super) fn on_signal(&mut self, signal: &Signal) {
+        if let Some(((round, voter, place), reply)) = self.calls.take(signal) {
             self.on_answered(voter);
             let verdict = match reply {
                 Ok(LeaseReply::Done | LeaseReply::Free) => Verdict::Yes,
@@ -285,7 +289,8 @@ impl Rounds {
         }
     }
 
-    fn on_mail(&mut self, cx: &mut ActorContext<'_>, Mail { routes, messages }: Mail) {
+    pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) {
+        let Mail { routes, messages, .. } = mail;
         for (from, LeaseMessage { round, is_answer, content }) in messages {
             if is_answer {
                 self.on_answer(round, from, &read_whole::<Vec<_>>(&content).unwrap_or_default());

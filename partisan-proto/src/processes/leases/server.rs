@@ -7,13 +7,15 @@ use core::mem;
 
 use bytes::Bytes;
 
+use super::fences::{FenceRequest, Fences};
+use super::highest::Highest;
 use super::rounds::{Decision, Item, Kind, Rounds, Subject};
 use super::tally::Outcome;
 use super::votes::{Owner, Verdict};
 use super::{
     LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES, VoteRequest,
 };
-use crate::interface::{LeaseLoss, Signal};
+use crate::interface::{LeaseLoss, Server, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
@@ -31,6 +33,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub struct LeaseServer {
     rounds: Rounds,
+    fences: Fences,
     /// At most one process of this node asks for the votes of a name. So the end of one request never
     /// gives back the votes of another.
     claims: OrderedMap<ProcessName, Claim>,
@@ -80,6 +83,7 @@ impl LeaseServer {
     pub fn new(options: LeaseOptions) -> Self {
         Self {
             rounds: Rounds::new(options),
+            fences: Fences::default(),
             claims: OrderedMap::new(),
             monitors: OrderedMap::new(),
             to_give_back: OrderedSet::new(),
@@ -89,6 +93,16 @@ impl LeaseServer {
             callers: 0,
             timers: OrderedSet::new(),
         }
+    }
+
+    /// Lets a voter keep its highest fencing number across restarts.
+    ///
+    /// The server calls `store` with a `u64` in the postcard format, rarely and one call at a time. `store`
+    /// answers once a loss of power cannot undo the number. `stored` is the last such number, if there is one.
+    #[must_use]
+    pub fn with_store(mut self, store: Server, stored: Option<u64>) -> Self {
+        self.fences.highest = Highest::with_store(store, stored);
+        self
     }
 
     /// Returns the lease server of a node.
@@ -227,6 +241,7 @@ impl LeaseServer {
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
             self.take_decisions(cx);
         }
+        let fences_due = self.run_fences(cx);
         let due = [
             (Kind::GiveBack, self.to_give_back.first().map(|(at, _)| *at)),
             (Kind::Renew, self.to_renew.first().map(|(at, _)| *at)),
@@ -235,11 +250,36 @@ impl LeaseServer {
         let due =
             due.into_iter().filter_map(|(kind, at)| at.filter(|_| self.rounds.can_begin(kind)));
         self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
-        if let Some(at) = due.chain(self.rounds.timeout()).min()
+        if let Some(at) = due.chain(self.rounds.timeout()).chain(fences_due).min()
             && self.timers.first().is_none_or(|first| at < *first)
         {
             self.timers.insert(at);
             cx.send_at(at, cx.me(), Bytes::new());
+        }
+    }
+
+    /// Gives out the fencing numbers that the voters have confirmed. Returns when more is to do.
+    fn run_fences(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
+        let due = self.fences.run(cx, (&self.rounds.options, &self.rounds.votes));
+        for (request, fence) in mem::take(&mut self.fences.results) {
+            let fence = fence.filter(|_| self.is_from_holder(cx.now(), &request));
+            request.reply(cx, fence);
+        }
+        due
+    }
+
+    fn is_from_holder(&self, now: Instant, request: &FenceRequest) -> bool {
+        let reply = self.reply_about(now, &request.name, Some(request.holder));
+        matches!(reply, Some(LeaseReply::Held(_)))
+    }
+
+    fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        if let Some(mut mail) = self.rounds.take_mail(cx, signal) {
+            self.fences.on_mail(cx, (&self.rounds.options, &self.rounds.votes), &mut mail);
+            self.rounds.on_mail(cx, mail);
+        } else {
+            self.fences.highest.on_signal(cx.now(), signal);
+            self.rounds.on_signal(signal);
         }
     }
 
@@ -423,6 +463,8 @@ impl GenServer for LeaseServer {
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
         self.rounds.start(cx);
+        self.fences.start(cx, &self.rounds.options);
+        self.run(cx);
         Init::Run(Next::Wait)
     }
 
@@ -464,8 +506,14 @@ impl GenServer for LeaseServer {
                     self.withdraw(cx, &name);
                 }
             }
-            Info::Signal(signal) => self.rounds.on_signal(cx, &signal),
-            Info::Message { .. } => {}
+            Info::Signal(signal) => self.on_signal(cx, &signal),
+            Info::Message { payload, .. } => match FenceRequest::read(&payload) {
+                Some(request) if self.is_from_holder(cx.now(), &request) => {
+                    self.fences.request(cx.now(), request);
+                }
+                Some(request) => request.reply(cx, None),
+                None => {}
+            },
         }
         self.run(cx);
         Next::Wait

@@ -22,7 +22,7 @@ use crate::types::{
     Bounded, Duration, ExitReason, Instant, NodeId, ProcessName, Serial, Target, TimerId,
     read_whole, write_whole,
 };
-use crate::wire::{ControlMessage, LeaseMessage};
+use crate::wire::{ControlMessage, FEATURE_FENCES, LeaseMessage};
 
 /// The reserved name to which orders are addressed.
 const ORDERS: &str = "partisan.leases";
@@ -49,6 +49,8 @@ pub(crate) enum Order {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mail {
     pub(crate) routes: Vec<(NodeId, VoterRoute)>,
+    /// The connected voters that take questions about fencing numbers, if `routes` is new.
+    pub(crate) fencing_voters: Option<Vec<NodeId>>,
     pub(crate) messages: Vec<(NodeId, LeaseMessage)>,
 }
 
@@ -99,6 +101,11 @@ impl Order {
 }
 
 impl Leasing {
+    /// Returns how many leases the processes of this node hold.
+    pub(super) fn len(&self) -> usize {
+        self.deadlines.len()
+    }
+
     fn remove(&mut self, holder: Serial, name: ProcessName) {
         let key = (holder, name);
         if let Some(at) = self.deadlines.remove(&key) {
@@ -171,6 +178,11 @@ impl Server {
         self.bytes = 0;
         if mem::take(&mut self.has_new_routes) {
             mail.routes = self.voters.iter().map(|voter| (*voter, route(cx, *voter))).collect();
+            let reached = mail.routes.iter().filter(|(_, route)| *route == VoterRoute::Messages);
+            let fencing = reached
+                .map(|(voter, _)| *voter)
+                .filter(|it| cx.routes.has_feature(*it, FEATURE_FENCES));
+            mail.fencing_voters = Some(fencing.collect());
         }
         let payload = write_whole(&mail).unwrap_or_default();
         cx.act(Action::Signal { process: self.process, signal: Signal::Timer { number, payload } });

@@ -537,6 +537,7 @@ impl Processes {
             links: self.links.len(),
             subscriptions: self.subscriptions.len() + self.listeners.len() + self.membership.len(),
             timers: self.timers.len(),
+            leases: self.leasing.len(),
         }
     }
 
@@ -574,6 +575,8 @@ pub struct ProcessCounts {
     pub subscriptions: usize,
     /// Timers that are set.
     pub timers: usize,
+    /// Leases that processes of this node hold.
+    pub leases: usize,
 }
 
 /// Sends a signal on the membership channel. Returns whether there is a session with the node.

@@ -136,7 +136,7 @@ impl Disk {
 
     /// Runs an operation on a thread that may wait, or on a simulated disk at once. A program that
     /// was killed gets no answer.
-    async fn perform<T: Send + 'static>(
+    pub(super) async fn perform<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {

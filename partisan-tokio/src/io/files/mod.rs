@@ -2,4 +2,5 @@
 
 pub(crate) mod claim;
 pub(crate) mod disk;
+pub(crate) mod fence;
 pub(crate) mod store;

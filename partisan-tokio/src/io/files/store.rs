@@ -111,7 +111,7 @@ fn set_aside(file: &Path, disk: &Disk, suffix: &str) -> io::Result<PathBuf> {
 }
 
 /// Replaces the content of `file`. A crash at any moment leaves either the old or the new content.
-fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> {
     let new = file.with_extension("new");
     if disk.is_simulated() {
         disk.write_now(&new, bytes)?;
