@@ -80,6 +80,7 @@ pub use api::calls::{
 pub use api::cluster::{LocalCluster, LocalClusterBuilder};
 pub use api::events::{EventStream, NodeEvent, Subscription};
 pub use api::groups::{Group, GroupError};
+pub use api::keyed::Keyed;
 pub use api::leases::{Lease, LeaseError, Leases};
 pub use api::process::{
     Down, Input, IntoExitReason, Monitor, NodeChange, NodeMonitor, Process, Request, SpawnOptions,
@@ -108,6 +109,7 @@ pub use partisan_proto;
 pub use partisan_proto::interface::{Alias, AliasUntil, Lane, MonitorOptions, NodeFilter, Server};
 pub use partisan_proto::messaging::interposition;
 pub use partisan_proto::processes::behaviour::ServerRef;
+pub use partisan_proto::processes::keyed::{Activation, KeyedCounts, KeyedError, KeyedOptions};
 pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
 pub use partisan_proto::types::{CallError, Compression, Failure, ReplyTo};
 pub use partisan_proto::wire::{Destination, PartitionId};

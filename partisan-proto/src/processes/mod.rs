@@ -42,6 +42,7 @@
 //! | [`groups`] | groups of processes that the whole cluster knows |
 //! | [`leases`] | names that never belong to two processes, given by votes |
 //! | [`mailbox`] | which message a mailbox takes, and which sender waits |
+//! | [`keyed`] | one server for each key, somewhere in the cluster |
 //! | [`host`] | the rules by which drivers run actors |
 //! | [`streams`] | what is too long for one message, with flow control |
 //!
@@ -56,6 +57,7 @@ pub mod behaviour;
 pub mod call;
 pub mod groups;
 pub mod host;
+pub mod keyed;
 pub mod leases;
 pub mod mailbox;
 mod process;

@@ -12,6 +12,7 @@ mod faults;
 mod forgetting;
 mod hyparview_restarts;
 mod joining;
+mod keyed;
 mod membership;
 mod planted;
 mod planted_processes;

@@ -4,6 +4,7 @@ mod calls;
 mod everything;
 mod faults;
 mod flow;
+mod keyed;
 mod machines;
 mod runner;
 mod service_faults;

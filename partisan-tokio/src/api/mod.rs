@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 mod discovery;
 pub(crate) mod events;
 pub(crate) mod groups;
+pub(crate) mod keyed;
 pub(crate) mod leases;
 mod node;
 pub mod process;

@@ -15,6 +15,7 @@ mod groups;
 mod guests;
 mod hostile;
 mod idle;
+mod keyed;
 mod leases;
 mod life;
 mod managers;

@@ -6,6 +6,7 @@ use crate::interface::SpawnOptions;
 use crate::processes::Actor;
 use crate::processes::behaviour::ServerProcess;
 use crate::processes::groups::{GROUP_SERVER, GroupServer};
+use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
 use crate::types::ProcessName;
 
@@ -48,8 +49,8 @@ impl Service {
     }
 }
 
-/// Whether this is the name of a [`Service`].
+/// Whether this is the name of a [`Service`], or of a router of [keyed servers](crate::processes::keyed).
 #[must_use]
 pub fn is_service(name: &str) -> bool {
-    Service::NAMES.contains(&name)
+    Service::NAMES.contains(&name) || name.starts_with(KEYED_PREFIX)
 }

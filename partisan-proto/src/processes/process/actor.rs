@@ -423,6 +423,11 @@ impl<'a> ActorContext<'a> {
         self.effects.len()
     }
 
+    /// Returns the effects since a mark.
+    pub(crate) fn effects_since(&mut self, mark: usize) -> &mut [Effect] {
+        &mut self.effects[mark..]
+    }
+
     /// Returns the numbers that were revoked since a mark: no input about them may be handled.
     pub(crate) fn revoked(&self, mark: usize) -> impl Iterator<Item = u64> {
         let since = self.effects.iter().skip(mark);

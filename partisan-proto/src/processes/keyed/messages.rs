@@ -1,0 +1,173 @@
+//! What callers, routers, shards and servers say to each other. All encodings are a part of the wire format.
+//!
+//! ```text
+//! request = nothing                         "does this node run a router?"; the answer is a `Presence`
+//!         | 00  key  timeout  call          a `KeyedCall`, to a router
+//!         | 02  `Question`                  to a router or a shard
+//! ```
+//!
+//! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
+//! keyed servers answers that there is no such process.
+
+use alloc::format;
+use alloc::string::String;
+use core::fmt;
+use core::marker::PhantomData;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{KeyedError, ShardId, check_key};
+use crate::interface::Server;
+use crate::processes::ActorContext;
+use crate::processes::behaviour::{Never, Protocol};
+use crate::types::{
+    CallError, Duration, ExitReason, ProcessId, ReplyTo, read_whole, write_behind, write_whole,
+};
+
+/// The first byte of a call to any behavior.
+const CALL: u8 = 0;
+const QUESTION: u8 = 2;
+/// The first byte of an `Ok`.
+const OK: u8 = 0;
+/// How long a router waits for the answer to a [`Question`] before it asks again.
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The message with which a shard stops a server.
+pub(super) const STOP: &[u8] = b"\xFFkeyed stop";
+/// The first bytes of the message with which a server says that it is idle. Its number follows.
+pub(super) const IDLE: &[u8] = b"\xFFkeyed idle";
+
+/// The protocol of a [`KeyRouter`](super::KeyRouter) whose servers have the protocol `P`.
+pub struct KeyedProtocol<P>(PhantomData<fn() -> P>);
+
+/// A call to the server of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedCall<C> {
+    /// The key, of at most [`MAX_KEY`](super::MAX_KEY) bytes.
+    pub key: String,
+    /// The router answers within this time. Give the call to the router no timeout of its own, or a longer
+    /// one: only the router knows whether the request has left.
+    pub timeout: Duration,
+    /// The call for the server.
+    pub call: C,
+}
+
+/// A request to a router or a shard, as it arrives.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    Probe,
+    /// The content is the request for the server.
+    Call(KeyedCall<Bytes>),
+    Question(Question),
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Question {
+    /// The answer is the `Presence` of the receiver.
+    Tell(Presence),
+    /// The answer is a [`Found`]: the process to ask next. A shard that serves names itself.
+    Find(ShardId),
+    /// The answer is a [`Found`]: the server of this key, which runs.
+    Locate(String),
+}
+
+pub(super) type Found = Result<ProcessId, KeyedError>;
+
+/// What a router says about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Presence {
+    pub(super) router: ProcessId,
+    /// Grows with each change of the role.
+    pub(super) version: u64,
+    pub(super) role: Role,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Role {
+    /// The node takes shards.
+    Host,
+    /// The node would take shards, but does not reach a majority of the voters.
+    CutOff,
+    /// The node only calls.
+    Client,
+    /// The node stops, and must get no more requests.
+    Leaving,
+}
+
+impl<P: Protocol> Protocol for KeyedProtocol<P> {
+    type Call = KeyedCall<P::Call>;
+    type Reply = Result<P::Reply, KeyedError>;
+    type Cast = Never;
+}
+
+impl<P: Protocol> KeyedProtocol<P> {
+    /// Encodes a [`KeyedCall`] from borrowed parts.
+    ///
+    /// # Errors
+    /// [`KeyedError::KeyTooLong`]; [`KeyedError::NotSent`] if the call does not serialize.
+    pub fn write_call(key: &str, timeout: Duration, call: &P::Call) -> Result<Bytes, KeyedError> {
+        check_key(key)?;
+        let written = write_behind(&[CALL], &(key, timeout, call));
+        written.map_err(|error| KeyedError::NotSent(format!("{error}")))
+    }
+}
+
+impl<P> fmt::Debug for KeyedProtocol<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyedProtocol")
+    }
+}
+
+impl Request {
+    pub(super) fn read(payload: &[u8]) -> Option<Self> {
+        Some(match payload {
+            [] => Self::Probe,
+            [CALL, rest @ ..] => {
+                let ((key, timeout), call) = postcard::take_from_bytes(rest).ok()?;
+                Self::Call(KeyedCall { key, timeout, call: [&[CALL], call].concat().into() })
+            }
+            [QUESTION, rest @ ..] => Self::Question(read_whole(rest).ok()?),
+            _ => return None,
+        })
+    }
+}
+
+impl Question {
+    pub(super) fn write(&self) -> Bytes {
+        write_behind(&[QUESTION], self).unwrap_or_default()
+    }
+
+    /// Returns the number of the call.
+    pub(super) fn ask(&self, cx: &mut ActorContext<'_>, process: ProcessId) -> u64 {
+        cx.call(Server::Process(process.into()), self.write(), Some(QUESTION_TIMEOUT))
+    }
+}
+
+pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {
+    cx.reply(reply_to, Ok(write_whole(value).unwrap_or_default()));
+}
+
+/// Answers a [`KeyedCall`] with the encoded reply of its server.
+pub(super) fn answer_call(
+    cx: &mut ActorContext<'_>,
+    reply_to: ReplyTo,
+    outcome: Result<Bytes, KeyedError>,
+) {
+    match outcome {
+        Ok(reply) => cx.reply(reply_to, Ok([&[OK], &reply[..]].concat().into())),
+        Err(error) => answer(cx, reply_to, &Found::Err(error)),
+    }
+}
+
+pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {
+    let found = result.as_ref().ok().and_then(|payload| read_whole(payload).ok());
+    found.unwrap_or(Err(KeyedError::NotRunning))
+}
+
+/// The reason with which a server says that it has not begun any request that it leaves unanswered. It names
+/// the server, because a link passes a reason on to other processes.
+pub(super) fn unserved(server: ProcessId) -> ExitReason {
+    let bytes = write_behind(b"keyed", &server).unwrap_or_default();
+    ExitReason::shutdown_with(&bytes).unwrap_or(ExitReason::Kill)
+}

@@ -1,0 +1,223 @@
+//! Keyed servers: one server for each key, somewhere in the cluster.
+//!
+//! A call names a key, such as a room or a user. The server of that key starts on demand, and stops when it
+//! is idle. Each node runs a [`LeaseServer`](super::leases::LeaseServer), and one [`KeyRouter`] for each kind
+//! of server. Actors call the router of their own node like any other server:
+//!
+//! ```
+//! use partisan_proto::processes::behaviour::{
+//!     CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
+//! };
+//! use partisan_proto::processes::keyed::{KeyRouter, KeyedCall, KeyedOptions};
+//! use partisan_proto::processes::ActorContext;
+//! use partisan_proto::{Duration, SpawnOptions};
+//!
+//! #[derive(Debug)]
+//! struct Counter(u64);
+//!
+//! impl Protocol for Counter {
+//!     type Call = u64;
+//!     type Reply = u64;
+//!     type Cast = Never;
+//! }
+//!
+//! impl GenServer for Counter {
+//!     type Continue = ();
+//!
+//!     fn handle_call(&mut self, more: u64, _: Caller<u64>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+//!         self.0 += more;
+//!         CallResult::reply(self.0)
+//!     }
+//!
+//!     fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+//!         match cast {}
+//!     }
+//! }
+//!
+//! fn begin(cx: &mut ActorContext<'_>) -> Result<(), Box<dyn std::error::Error>> {
+//!     let options = KeyedOptions::new("counters")?;
+//!     let router = KeyRouter::new(options.clone(), |_| ServerProcess::new(Counter(0)));
+//!     let name = Some(options.router_name().clone());
+//!     cx.spawn_with(Box::new(router), SpawnOptions { name, ..SpawnOptions::default() });
+//!
+//!     let call = KeyedCall { key: "visits".into(), timeout: Duration::from_secs(5), call: 1 };
+//!     let pending = options.router::<Counter>(cx.me().node).call(cx, &call, None)?;
+//!     # _ = pending;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **Promised**, whatever happens to nodes and connections:
+//! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
+//!    server compares the time with its lease before each step.
+//! 2. Each [`Activation`] of a key has a greater fencing number than all before it.
+//! 3. A request is carried out at most once, and an error says whether it may have been
+//!    ([`KeyedError::may_have_run`]).
+//! 4. A node that stops in order hands its shards over first, and no request fails because of that.
+//!
+//! **Not promised.**
+//! - The state of a server does not move with its shard.
+//! - A step that has begun may end after the lease, and so may steps after a suspend of the machine. Guard
+//!   the database with the fencing number.
+//! - A shard moves when all its servers have stopped. A server that calls another key may wait for that very
+//!   move. It is killed after [`STOP_TIMEOUT`].
+//! - Nothing is relayed: callers, hosts and voters must be connected to each other.
+//!
+//! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
+//! that disagreed about it would run a key twice. A rendezvous hash over the hosts proposes the owner of a
+//! shard, and one lease for each shard decides. So there is no coordinator, and nodes that see different hosts
+//! only cause a delay. A shard is taken when a request needs it, and given up when it has no servers or another
+//! host is proposed.
+//!
+//! ```text
+//! router of the caller       router of the owner       process of the shard       server
+//! | Find(shard) -----------> | spawns ---------------> | gets lease and number
+//! | Find(shard) --------------------------------------> |
+//! | Locate(key) --------------------------------------> | spawns ---------------> |
+//! | the call --------------------------------------------------------------------> |
+//! ```
+//!
+//! The router notes the server in its [`Locations`], so later calls take only the last step. A driver may
+//! share them, and call the server without the router.
+
+mod activation;
+mod agenda;
+mod error;
+mod locations;
+mod messages;
+mod peers;
+mod placement;
+mod requests;
+mod router;
+mod shard;
+mod shared;
+#[cfg(test)]
+mod tests;
+
+pub use error::KeyedError;
+pub use locations::{Locations, SharedLocations};
+pub use messages::{KeyedCall, KeyedProtocol};
+pub use router::KeyRouter;
+pub use shared::KeyedCounts;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::behaviour::{Protocol, ServerRef};
+use crate::types::{Duration, NameError, NodeId, ProcessName};
+
+/// The name of each router begins with this, and so does the name of the lease of each shard.
+pub const KEYED_PREFIX: &str = "partisan-keyed-";
+/// The number of shards of each kind of server.
+pub const SHARDS: usize = 1 << u8::BITS;
+/// The longest key, in bytes.
+pub const MAX_KEY: usize = 255;
+/// The most requests that one router has taken and not answered.
+pub const MAX_WAITING: usize = 1 << 14;
+/// As [`MAX_WAITING`], in bytes. A single request may be longer.
+pub const MAX_WAITING_BYTES: usize = 16 << 20;
+/// A server whose start takes this long is killed.
+pub const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server is killed this long after it was asked to stop.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// After a start that failed, the callers of the key get the same error for this long.
+pub const START_PAUSE: Duration = Duration::from_secs(1);
+
+/// The number of a shard.
+type ShardId = u8;
+
+/// Describes one kind of keyed servers. Give all nodes the same options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyedOptions {
+    router: ProcessName,
+    idle: Duration,
+    max_servers: usize,
+    kept: Vec<String>,
+}
+
+/// One run of the server of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Activation {
+    /// The key.
+    pub key: String,
+    /// Greater than the numbers of all earlier activations of this key, and less than 2⁶³. Pass it with each
+    /// write, and let the database refuse a lower number than it has seen for this key.
+    pub fence: u64,
+}
+
+impl KeyedOptions {
+    /// Names a kind of servers, such as `rooms`. Servers stop after two idle minutes, and a node runs at most
+    /// 16,384 of them.
+    ///
+    /// # Errors
+    /// If the name is no [`ProcessName`], or leaves no room for [`KEYED_PREFIX`] and four more bytes.
+    pub fn new(kind: &str) -> Result<Self, NameError> {
+        ProcessName::new(kind)?;
+        let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
+        let idle = Duration::from_secs(120);
+        let options = Self { router, idle, max_servers: 1 << 14, kept: Vec::new() };
+        options.lease_name(ShardId::MAX)?;
+        Ok(options)
+    }
+
+    /// Stops a server that has had no request and no message for this long, at least 10 ms.
+    #[must_use]
+    pub fn idle(mut self, idle: Duration) -> Self {
+        self.idle = idle.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Sets how many servers of this kind one node runs at most. Each takes a process, two monitors and a timer
+    /// of the node's [limits](crate::config::ProcessConfig).
+    #[must_use]
+    pub const fn max_servers(mut self, servers: usize) -> Self {
+        self.max_servers = servers;
+        self
+    }
+
+    /// Keeps the server of this key running, also without calls. That makes it a singleton of the cluster.
+    ///
+    /// # Errors
+    /// [`KeyedError::KeyTooLong`].
+    pub fn keep(mut self, key: &str) -> Result<Self, KeyedError> {
+        check_key(key)?;
+        self.kept.push(key.into());
+        Ok(self)
+    }
+
+    /// Returns the name under which each node must spawn its [`KeyRouter`].
+    #[must_use]
+    pub const fn router_name(&self) -> &ProcessName {
+        &self.router
+    }
+
+    /// Returns the router of a node, for servers with the protocol `P`.
+    #[must_use]
+    pub fn router<P: Protocol>(&self, node: NodeId) -> ServerRef<KeyedProtocol<P>> {
+        ServerRef::named(node, self.router.clone())
+    }
+
+    fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {
+        ProcessName::new(&format!("{}-{shard:03}", self.router.as_str()))
+    }
+}
+
+const fn check_key(key: &str) -> Result<(), KeyedError> {
+    if key.len() <= MAX_KEY { Ok(()) } else { Err(KeyedError::KeyTooLong) }
+}
+
+/// Returns the shard of a key. All nodes of all versions must agree on it.
+fn shard_of(key: &str) -> ShardId {
+    // FNV-1a.
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
+    mix(key.bytes().fold(0xCBF2_9CE4_8422_2325, step)).to_be_bytes()[0]
+}
+
+/// The finalizer of `SplitMix64`.
+const fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    bits ^ (bits >> 31)
+}

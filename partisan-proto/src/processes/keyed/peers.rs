@@ -1,0 +1,173 @@
+//! The routers of one kind on the connected nodes, and what each knows of the others.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::agenda::Agenda;
+use super::messages::{Presence, QUESTION_TIMEOUT, Question, Role};
+use crate::interface::{NodeFilter, Server, Signal};
+use crate::processes::ActorContext;
+use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessName, read_whole};
+
+/// The pause before a node is asked again whose answer was lost.
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Keeps the [`Presence`] of the routers of all connected nodes.
+///
+/// A router probes each node that connects. It tells its presence to each router that answers, and again after
+/// each change. So a router that starts later is learned of without polling.
+#[derive(Debug)]
+pub(super) struct Peers {
+    name: ProcessName,
+    pub(super) me: Presence,
+    nodes: BTreeMap<NodeId, Option<Peer>>,
+    /// The open calls, each with its node and whether it is a probe.
+    calls: BTreeMap<u64, (NodeId, bool)>,
+    probes: Agenda<NodeId>,
+    /// When the last call ended.
+    settled: Instant,
+    /// Whether a role has changed, or a router has come or gone.
+    pub(super) has_changed: bool,
+    /// The nodes whose routers have gone or are leaving.
+    pub(super) gone: Vec<NodeId>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    presence: Presence,
+    monitor: u64,
+}
+
+impl Peers {
+    pub(super) fn start(cx: &mut ActorContext<'_>, name: ProcessName, role: Role) -> Self {
+        cx.monitor_nodes(NodeFilter { tag: None, present: true });
+        Self {
+            name,
+            me: Presence { router: cx.me(), version: 0, role },
+            nodes: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            probes: Agenda::new(),
+            settled: Instant::ZERO,
+            has_changed: false,
+            gone: Vec::new(),
+        }
+    }
+
+    /// Returns all routers, including this one.
+    pub(super) fn all(&self) -> impl Iterator<Item = Presence> {
+        self.nodes.values().flatten().map(|peer| peer.presence).chain([self.me])
+    }
+
+    pub(super) fn is_leaving(&self, node: NodeId) -> bool {
+        matches!(self.nodes.get(&node), Some(Some(peer)) if peer.presence.role == Role::Leaving)
+    }
+
+    /// Returns since when all routers know the present role, if they do.
+    pub(super) fn settled(&self) -> Option<Instant> {
+        self.calls.is_empty().then_some(self.settled)
+    }
+
+    /// Changes the role of this router. [`Role::Leaving`] is final.
+    pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role) {
+        if self.me.role != role && self.me.role != Role::Leaving {
+            (self.me.role, self.me.version, self.has_changed) = (role, self.me.version + 1, true);
+            for (node, peer) in &self.nodes {
+                if let Some(peer) = peer {
+                    let call = Question::Tell(self.me).ask(cx, peer.presence.router);
+                    self.calls.insert(call, (*node, false));
+                }
+            }
+        }
+    }
+
+    /// Notes what the router of a connected node says about itself.
+    pub(super) fn on_presence(&mut self, cx: &mut ActorContext<'_>, presence: Presence) {
+        let node = presence.router.node;
+        let Some(known) = self.nodes.get_mut(&node) else { return };
+        match known {
+            Some(peer) if peer.presence.router == presence.router => {
+                if presence.version <= peer.presence.version {
+                    return;
+                }
+                peer.presence = presence;
+            }
+            _ => {
+                let monitor = cx.monitor(presence.router);
+                if let Some(earlier) = known.replace(Peer { presence, monitor }) {
+                    cx.demonitor(earlier.monitor);
+                }
+            }
+        }
+        self.has_changed = true;
+        self.gone.extend((presence.role == Role::Leaving).then_some(node));
+    }
+
+    /// Handles the signals that concern nodes and routers. Ignores all others.
+    pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        match signal {
+            Signal::NodeUp { instance, .. } => {
+                self.nodes.entry(instance.node).or_default();
+                self.probes.add(cx.now(), instance.node);
+            }
+            Signal::NodeDown { instance, .. } => {
+                self.forget(cx, instance.node);
+                self.nodes.remove(&instance.node);
+            }
+            Signal::Down { number, target, .. } => {
+                let node = target.node();
+                if matches!(self.nodes.get(&node), Some(Some(peer)) if peer.monitor == *number) {
+                    self.forget(cx, node);
+                    self.probes.add(cx.now() + PROBE_PAUSE, node);
+                }
+            }
+            Signal::Answer { number, result } => {
+                if let Some(call) = self.calls.remove(number) {
+                    self.on_answer(cx, call, result);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends the probes that are due.
+    pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
+        while let Some(node) = self.probes.take(cx) {
+            if self.nodes.contains_key(&node) {
+                let router = Server::Process((node, self.name.clone()).into());
+                let call = cx.call(router, Bytes::new(), Some(QUESTION_TIMEOUT));
+                self.calls.insert(call, (node, true));
+            }
+        }
+    }
+
+    fn on_answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (node, was_probe): (NodeId, bool),
+        result: &Result<Bytes, CallError>,
+    ) {
+        self.settled = cx.now();
+        match result.as_ref().map(|payload| read_whole::<Presence>(payload)) {
+            Ok(Ok(presence)) if presence.router.node == node => {
+                self.on_presence(cx, presence);
+                if was_probe {
+                    let call = Question::Tell(self.me).ask(cx, presence.router);
+                    self.calls.insert(call, (node, false));
+                }
+            }
+            // A router that starts there later probes this one.
+            Ok(_) | Err(CallError::Failed(Failure::NoProcess | Failure::NotUnderstood)) => {}
+            Err(_) => self.probes.add(cx.now() + PROBE_PAUSE, node),
+        }
+    }
+
+    fn forget(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if let Some(peer) = self.nodes.get_mut(&node).and_then(Option::take) {
+            cx.demonitor(peer.monitor);
+            self.has_changed = true;
+            self.gone.push(node);
+        }
+    }
+}

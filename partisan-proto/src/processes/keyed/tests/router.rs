@@ -1,0 +1,103 @@
+//! The router of a node that only calls.
+
+use super::*;
+use crate::types::{Channels, Instance, NodeName, NodeSpec};
+
+type Outcome = Result<u8, KeyedError>;
+
+fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
+    let call = KeyedCall { key: key.into(), timeout: SECOND, call: 9 };
+    solo.request(ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap())
+}
+
+/// A router that has probed node 2, and got this answer.
+fn probed(answer: Result<Presence, CallError>) -> Solo<KeyRouter> {
+    let mut solo = Solo::start(KeyRouter::client(options()));
+    let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
+    let instance = Instance { node: NodeId::from_u64(2), incarnation: Incarnation(1) };
+    solo.signal(Signal::NodeUp { instance, spec: spec.unwrap().into() });
+    answer_call(&mut solo, answer);
+    solo
+}
+
+/// A router that has found the server `process(2, 7)` for these calls of the key `a`.
+fn located<const N: usize>() -> (Solo<KeyRouter>, [ReplyTo; N]) {
+    let mut solo = probed(Ok(host(2)));
+    answer_call(&mut solo, Ok(host(2)));
+    let requests = [(); N].map(|()| call(&mut solo, "a"));
+    for (asked, found) in [(1, 5), (5, 5), (5, 7)] {
+        let target = answer_call(&mut solo, Ok(Found::Ok(process(2, found))));
+        assert_eq!(target, process(2, asked).into());
+    }
+    (solo, requests)
+}
+
+#[test]
+fn a_node_without_a_router_gets_one_empty_request() {
+    let mut solo = probed(Err(CallError::Failed(Failure::NoProcess)));
+    let request = call(&mut solo, "a");
+    solo.advance(SECOND);
+    assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoHost)));
+    assert_eq!(calls(&mut solo), []);
+}
+
+#[test]
+fn requests_share_their_questions_and_later_ones_need_none() {
+    let (mut solo, _) = located::<3>();
+    call(&mut solo, "a");
+    let targets: Vec<_> = calls(&mut solo).into_iter().map(|(_, target, _)| target).collect();
+    assert_eq!(targets, vec![process(2, 7).into(); 4]);
+}
+
+#[test]
+fn a_request_follows_its_server_only_if_it_has_not_run() {
+    let (mut solo, [request]) = located();
+    answer_call(&mut solo, Err::<(), _>(CallError::Failed(Failure::NoProcess)));
+    answer_call(&mut solo, Ok(Found::Ok(process(2, 8))));
+    assert_eq!(answer_call(&mut solo, Ok(9_u8)), process(2, 8).into());
+    assert_eq!(reply(&mut solo, request), Some(Outcome::Ok(9)));
+    let request = call(&mut solo, "a");
+    answer_call(&mut solo, Err::<(), _>(CallError::NoConnection));
+    assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoConnection)));
+    assert_eq!((calls(&mut solo), solo.actor().counts().waiting()), (vec![], 0));
+}
+
+#[test]
+fn no_request_goes_to_a_node_that_leaves() {
+    let (mut solo, _) = located::<1>();
+    answer_call(&mut solo, Ok(9_u8));
+    solo.request(Question::Tell(Presence { version: 2, role: Role::Leaving, ..host(2) }).write());
+    call(&mut solo, "a");
+    assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, 7)))), process(2, 5).into());
+    assert_eq!(calls(&mut solo), []);
+}
+
+#[test]
+fn a_router_ends_only_when_the_others_know_that_it_leaves() {
+    let (mut solo, _) = located::<1>();
+    answer_call(&mut solo, Ok(9_u8));
+    solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
+    solo.advance(SECOND / 2);
+    answer_call(&mut solo, Ok(host(2)));
+    assert_eq!(solo.ended(), None);
+    solo.advance(SECOND / 10);
+    assert_eq!(solo.ended(), Some(&ExitReason::Shutdown));
+}
+
+#[test]
+fn requests_beyond_a_limit_fail_at_once_and_the_others_wait() {
+    let mut solo = Solo::start(KeyRouter::client(options()));
+    let long = call(&mut solo, &"k".repeat(MAX_KEY + 1));
+    assert_eq!(reply(&mut solo, long), Some(Outcome::Err(KeyedError::KeyTooLong)));
+    let mut large = KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap().to_vec();
+    large.resize(MAX_WAITING_BYTES + 8, 0);
+    solo.request(large);
+    let behind = call(&mut solo, "a");
+    assert_eq!(reply(&mut solo, behind), Some(Outcome::Err(KeyedError::TooManyWaiting)));
+    solo.advance(SECOND);
+    let requests: Vec<_> = (0..=MAX_WAITING).map(|_| call(&mut solo, "a")).collect();
+    let outcomes = [1, 0].map(|back| reply(&mut solo, requests[MAX_WAITING - back]));
+    assert_eq!(outcomes, [None, Some(Outcome::Err(KeyedError::TooManyWaiting))]);
+    solo.advance(SECOND);
+    assert_eq!(solo.actor().counts().waiting(), 0);
+}

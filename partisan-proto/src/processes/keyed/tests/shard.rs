@@ -1,0 +1,112 @@
+//! The process of one shard.
+
+use super::*;
+use crate::processes::keyed::messages::IDLE;
+use crate::processes::keyed::shard::Shard;
+use crate::processes::leases::LeaseReply;
+use crate::types::write_behind;
+
+fn acquiring(options: KeyedOptions) -> Solo<Shard> {
+    let lease = options.lease_name(0).unwrap();
+    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, process(1, 50)))
+}
+
+fn give_lease(solo: &mut Solo<Shard>, fence: Option<u64>) {
+    answer_call(solo, Ok(LeaseReply::Held(Instant::from_secs(200))));
+    solo.message(write_behind(b"\xFFfence", &fence).unwrap());
+}
+
+fn serving(options: KeyedOptions) -> Solo<Shard> {
+    let mut solo = acquiring(options);
+    give_lease(&mut solo, Some(3));
+    solo
+}
+
+fn locate(solo: &mut Solo<Shard>, key: &str) -> ReplyTo {
+    solo.request(Question::Locate(key.into()).write())
+}
+
+fn is_killed_within(solo: &mut Solo<Shard>, span: Duration) -> bool {
+    solo.advance(span);
+    let kills =
+        |it: &Effect| matches!(it, Effect::Act(ProcessAct::Exit { reason: ExitReason::Kill, .. }));
+    solo.take_effects().iter().any(kills)
+}
+
+#[test]
+fn a_shard_serves_only_with_its_lease_and_a_number() {
+    for (fence, expected) in [(Some(3), Ok(process(1, 1))), (None, Err(KeyedError::NoMajority))] {
+        let mut solo = acquiring(options());
+        let (find, early) = (solo.request(Question::Find(0).write()), locate(&mut solo, "a"));
+        assert_eq!(reply(&mut solo, early), Some(Found::Err(KeyedError::NotRunning)));
+        give_lease(&mut solo, fence);
+        assert_eq!(reply(&mut solo, find), Some(expected));
+        assert_eq!(solo.ended().is_some(), fence.is_none());
+    }
+    let mut solo = acquiring(options());
+    let find = solo.request(Question::Find(0).write());
+    answer_call(&mut solo, Ok(LeaseReply::Taken(process(2, 7))));
+    assert_eq!(reply(&mut solo, find), Some(Found::Ok(process(2, 7))));
+}
+
+#[test]
+fn the_next_server_of_a_key_starts_after_the_end_of_the_last_with_a_greater_number() {
+    let mut solo = serving(options());
+    let asked = [locate(&mut solo, "a"), locate(&mut solo, "a")];
+    answer_call(&mut solo, Ok(()));
+    assert_eq!(
+        asked.map(|it| reply(&mut solo, it)),
+        [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
+    );
+    solo.message(write_behind(IDLE, &Serial(2)).unwrap());
+    let meanwhile = locate(&mut solo, "a");
+    assert_eq!((calls(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
+    down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
+    assert_eq!(reply(&mut solo, meanwhile), Some(Found::Err(KeyedError::NotRunning)));
+    locate(&mut solo, "a");
+    solo.run();
+    assert!(format!("{:?}", solo.take_effects()).contains(&format!("fence: {}", (3 << 20) + 1)));
+}
+
+#[test]
+fn a_start_that_fails_is_not_tried_again_at_once() {
+    let (mut solo, error) = (serving(options()), Found::Err(KeyedError::Start(ExitReason::Killed)));
+    let first = locate(&mut solo, "a");
+    assert!(is_killed_within(&mut solo, START_TIMEOUT));
+    down(&mut solo, 0, process(1, 2), ExitReason::Killed);
+    let second = locate(&mut solo, "a");
+    assert_eq!([first, second].map(|it| reply(&mut solo, it)), [Some(error.clone()), Some(error)]);
+    assert!(calls(&mut solo).is_empty());
+    solo.advance(START_PAUSE);
+    locate(&mut solo, "a");
+    assert_eq!(calls(&mut solo).len(), 1);
+}
+
+#[test]
+fn a_node_runs_as_many_servers_as_stated() {
+    let mut solo = serving(options().max_servers(1));
+    let (_, second) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    assert_eq!(reply(&mut solo, second), Some(Found::Err(KeyedError::TooManyServers)));
+}
+
+#[test]
+fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
+    let mut solo = serving(options());
+    locate(&mut solo, "a");
+    answer_call(&mut solo, Ok(()));
+    solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
+    let late = locate(&mut solo, "a");
+    assert_eq!(reply(&mut solo, late), Some(Found::Err(KeyedError::NotRunning)));
+    assert!(is_killed_within(&mut solo, STOP_TIMEOUT) && solo.ended().is_none());
+    down(&mut solo, 0, process(1, 2), ExitReason::Killed);
+    assert_eq!(solo.ended(), Some(&ExitReason::Shutdown));
+}
+
+#[test]
+fn a_shard_without_servers_ends() {
+    let mut solo = serving(options());
+    solo.advance(100 * SECOND);
+    answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(300))));
+    solo.advance(100 * SECOND);
+    assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+}

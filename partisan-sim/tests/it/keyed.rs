@@ -1,0 +1,93 @@
+//! Keyed servers without tokio: the router and the lease server are ordinary actors.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::ActorContext;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
+};
+use partisan_proto::processes::keyed::{
+    Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
+};
+use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use partisan_proto::{Duration, NodeId, ProcessName};
+use partisan_sim::{World, WorldOptions, check, tier};
+
+const LEASE: Duration = Duration::from_secs(2);
+
+/// Tells its fencing number and its node.
+#[derive(Debug)]
+struct Witness(Activation);
+
+impl Protocol for Witness {
+    type Call = ();
+    type Reply = (u64, NodeId);
+    type Cast = Never;
+}
+
+impl GenServer for Witness {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        (): (),
+        _: Caller<Self::Reply>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        CallResult::reply((self.0.fence, cx.me().node))
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+fn options() -> KeyedOptions {
+    KeyedOptions::new("witnesses").unwrap()
+}
+
+fn call(world: &mut World, node: usize) -> Result<(u64, NodeId), KeyedError> {
+    let router = options().router::<Witness>(world.hosts()[node].name().id());
+    let call = KeyedCall { key: "a".into(), timeout: Duration::from_secs(20), call: () };
+    let outcome = Rc::new(RefCell::new(None));
+    let note = Rc::clone(&outcome);
+    world.ask(node, &router, &call, None, move |_, reply| *note.borrow_mut() = reply.ok());
+    assert!(world.run_until(|_| outcome.borrow().is_some(), Duration::from_secs(21)));
+    outcome.take().unwrap()
+}
+
+#[test]
+fn a_key_moves_to_the_majority_with_a_greater_number() {
+    for seed in tier::seeds(0..10) {
+        let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
+        check::watch(&mut world);
+        world.add_nodes(3);
+        (1..3).for_each(|node| _ = world.join(node, 0));
+        let names: Vec<_> = world.hosts().iter().map(|host| host.name().clone()).collect();
+        let named = |name| SpawnOptions { name: Some(name), ..SpawnOptions::default() };
+        for node in 0..3 {
+            let leases =
+                ServerProcess::new(LeaseServer::new(LeaseOptions::new(&names).length(LEASE)));
+            world.spawn_with(
+                node,
+                Box::new(leases),
+                named(ProcessName::new(LEASE_SERVER).unwrap()),
+            );
+            let router = KeyRouter::new(options(), |it| ServerProcess::new(Witness(it)));
+            world.spawn_with(node, Box::new(router), named(options().router_name().clone()));
+        }
+        let (fence, owner) = call(&mut world, 0).unwrap();
+        assert_eq!([1, 2].map(|node| call(&mut world, node).unwrap()), [(fence, owner); 2]);
+
+        let cut = names.iter().position(|name| name.id() == owner).unwrap();
+        let others = [(cut + 1) % 3, (cut + 2) % 3];
+        world.partition(&[&[cut], &others]);
+        world.run_for(Duration::from_secs(15));
+        assert_eq!(call(&mut world, cut), Err(KeyedError::NoMajority), "seed {seed}");
+        let (next_fence, next_owner) = call(&mut world, others[0]).unwrap();
+        assert!(next_fence > fence && next_owner != owner, "seed {seed}");
+        assert_eq!(world.violations(), [], "seed {seed}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Keyed servers through restarts, crashes and all faults.
+
+mod rooms;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use partisan_sim::services::{ServiceFault, Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::KeyedError;
+use tokio::time::Instant;
+
+use self::rooms::{LEASE, Ledger, MACHINES, Plan, SINGLETON, name};
+use crate::pass;
+
+const SECOND: Duration = Duration::from_secs(1);
+const CALM: Plan = Plan {
+    has_disks: true,
+    keys: 8,
+    pause: Duration::from_millis(200),
+    timeout: Duration::from_secs(5),
+};
+
+fn sweep(quick: u64, long: u64) -> Sweep {
+    Sweep::new(0..tier::pick(quick, long)).once()
+}
+
+/// Checks that all calls since the last look were answered, each within this time.
+fn check_answered(ledger: &Ledger, within: Duration) -> Result<(), String> {
+    let record = ledger.lock();
+    match (record.errors.first(), record.longest) {
+        (Some(error), _) => Err(format!("a call failed: {error}")),
+        (None, longest) if longest > within => Err(format!("a call took {longest:?}")),
+        _ if record.answers == 0 => Err("no call was answered".into()),
+        _ => Ok(()),
+    }
+}
+
+#[test]
+fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
+    sweep(4, 16).run(async |simulation: Simulation| {
+        let ledger = Ledger::start(&simulation, CALM).await;
+        simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL).await;
+        pass(20 * SECOND).await;
+        ledger.forget_outcomes();
+        pass(3 * SECOND).await;
+        ledger.check().and(check_answered(&ledger, SECOND))
+    });
+}
+
+/// Without disks, each voter must get its highest number back from the others.
+#[test]
+fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
+    sweep(2, 6).run(async |simulation: Simulation| {
+        let has_disks = simulation.seed().is_multiple_of(2);
+        let plan = Plan { has_disks, pause: Duration::from_millis(10), ..CALM };
+        let ledger = Ledger::start(&simulation, plan).await;
+        for number in 0..MACHINES {
+            // Clocks that go back must not matter.
+            let (network, node) = (simulation.network(), name(number).id());
+            network.set_wall_clock(node, network.wall_clock(node) - 60 * SECOND);
+        }
+        simulation.restart_in_turn().await;
+        pass(SECOND).await;
+        ledger.check().and(check_answered(&ledger, SECOND))
+    });
+}
+
+#[test]
+fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
+    sweep(2, 10).run(async |simulation: Simulation| {
+        let ledger = Ledger::start(&simulation, CALM).await;
+        pass(2 * SECOND + SECOND / 10 * (simulation.seed() % 8) as u32).await;
+        let (_, victim, _) = ledger.lock().newest[SINGLETON];
+        let survivor = (0..MACHINES).find(|number| name(*number).id() != victim).unwrap();
+        let (rooms, killed) = (ledger.lock().handles[&survivor].clone(), Instant::now());
+        simulation.kill(victim);
+        // Until the node sees that the connection has broken, a request may be lost in it.
+        pass(SECOND / 10).await;
+        let keys: Vec<_> = (0..CALM.keys).map(|number| format!("room {number}")).collect();
+        let calls = keys.iter().map(|key| ledger.call(&rooms, key, LEASE + SECOND * 9 / 10));
+        join_all(calls)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()
+            .map_err(|it| it.to_string())?;
+        pass((killed + LEASE + SECOND).duration_since(Instant::now())).await;
+        assert_ne!(ledger.lock().newest[SINGLETON].1, victim, "the singleton runs again");
+        ledger.check()
+    });
+}
+
+#[test]
+fn without_a_majority_calls_say_so_and_numbers_outlast_a_loss_of_power_on_all_voters() {
+    sweep(1, 4).run(async |simulation: Simulation| {
+        let ledger = Ledger::start(&simulation, CALM).await;
+        pass(2 * SECOND).await;
+        for number in 0..3 {
+            let (network, node) = (simulation.network(), name(number).id());
+            network.set_wall_clock(node, network.wall_clock(node) - 3600 * SECOND);
+            simulation.crash(node);
+        }
+        pass(20 * SECOND).await;
+        let rooms = ledger.lock().handles[&4].clone();
+        assert_eq!(ledger.call(&rooms, "room 0", SECOND).await, Err(KeyedError::NoMajority));
+        assert_eq!((rooms.counts().shards(), rooms.counts().servers()), (0, 0));
+        (0..3).for_each(|number| simulation.restart(name(number).id()));
+        pass(10 * SECOND).await;
+        ledger.forget_outcomes();
+        pass(2 * SECOND).await;
+        ledger.check().and(check_answered(&ledger, SECOND))
+    });
+}

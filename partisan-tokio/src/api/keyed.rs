@@ -1,0 +1,190 @@
+//! One server for each key, somewhere in the cluster.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol, ServerRef};
+use partisan_proto::processes::keyed::{
+    Activation, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, KeyedProtocol, Locations,
+    SharedLocations,
+};
+use partisan_proto::types::CallError;
+use partisan_proto::{ProcessId, Target};
+
+use crate::api::Node;
+use crate::api::calls::CallOptions;
+use crate::api::leases::Leases;
+use crate::types::sync::Mutex;
+use crate::{NodeError, RequestError, SpawnOptions};
+
+/// The timeout of [`Keyed::call`].
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer than a call its router may take.
+const ROUTER_MARGIN: Duration = Duration::from_secs(1);
+
+/// Calls the servers of one kind by their keys. Each key has one server in the cluster, which starts on
+/// demand. What keyed servers promise is documented in [`partisan_proto::processes::keyed`].
+///
+/// It is cheap to clone, and keeps its node running.
+///
+/// ```
+/// use std::time::Duration;
+/// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+/// use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, LocalCluster};
+///
+/// #[derive(Debug, Default)]
+/// struct Room(Vec<String>);
+///
+/// impl Protocol for Room {
+///     type Call = String;
+///     type Reply = usize;
+///     type Cast = ();
+/// }
+///
+/// impl AsyncServer for Room {
+///     async fn handle_call(&mut self, guest: String, _: &AsyncContext) -> usize {
+///         self.0.push(guest);
+///         self.0.len()
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let cluster = LocalCluster::builder(1).start().await?;
+/// let node = cluster.node(0);
+/// let leases = node.leases(LeaseOptions::new(&[node.name()]).length(Duration::from_secs(1))).await?;
+/// let create = |_| AsyncServerProcess::of_async(Room::default());
+/// let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
+/// assert_eq!(rooms.call("lobby", &"ada".into()).await?, 1);
+/// # Ok(())
+/// # }
+/// ```
+pub struct Keyed<P> {
+    node: Node,
+    router: ProcessId,
+    locations: LockedLocations,
+    counts: KeyedCounts,
+    protocol: PhantomData<fn() -> P>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct LockedLocations(Arc<Mutex<Locations>>);
+
+impl<P: Protocol> Keyed<P> {
+    /// Lets the node of `leases` run its share of the servers of this kind, and call all of them. `create`
+    /// makes the server of a key, with `ServerProcess::new` or `AsyncServerProcess::of_async`.
+    ///
+    /// # Errors
+    /// As [`Node::spawn_with`]. The name is taken if the node has this kind already: clone that handle.
+    pub async fn start<E: Engine<Protocol = P> + 'static>(
+        leases: &Leases,
+        options: KeyedOptions,
+        create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
+    ) -> Result<Self, NodeError> {
+        Self::spawn(leases.node(), KeyRouter::new(options.clone(), create), &options).await
+    }
+
+    /// Lets a node call the servers of this kind, without running any.
+    ///
+    /// # Errors
+    /// As [`Keyed::start`].
+    pub async fn client(node: &Node, options: KeyedOptions) -> Result<Self, NodeError> {
+        Self::spawn(node, KeyRouter::client(options.clone()), &options).await
+    }
+
+    /// Calls the server of a key, and waits for the answer for at most five seconds.
+    ///
+    /// # Errors
+    /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
+    pub async fn call(&self, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
+        self.call_with(key, call, TIMEOUT).await
+    }
+
+    /// As [`Keyed::call`], with another timeout. A timeout above the length of a lease outlasts the crash of
+    /// a node.
+    ///
+    /// # Errors
+    /// As [`Keyed::call`].
+    pub async fn call_with(
+        &self,
+        key: &str,
+        call: &P::Call,
+        mut timeout: Duration,
+    ) -> Result<P::Reply, KeyedError> {
+        let server = self.locations.0.lock().get(key);
+        if let Some(server) = server {
+            let began = self.node.shared.clock();
+            match self.node.server::<P>(server).call_with(call, timeout).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => self.locations.0.lock().on_failure(key, server, of_call(error)?)?,
+            }
+            timeout = timeout.saturating_sub(self.node.shared.clock().since(began));
+        }
+        // On the heap, so that direct calls do not copy it with their futures.
+        Box::pin(self.call_router(key, call, timeout)).await
+    }
+
+    /// Returns the counts of this node: shards, servers and waiting requests.
+    #[must_use]
+    pub const fn counts(&self) -> &KeyedCounts {
+        &self.counts
+    }
+
+    async fn spawn(
+        node: &Node,
+        router: KeyRouter,
+        options: &KeyedOptions,
+    ) -> Result<Self, NodeError> {
+        let (locations, counts) = (LockedLocations::default(), router.counts());
+        let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
+        let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
+        Ok(Self { node: node.clone(), router, locations, counts, protocol: PhantomData })
+    }
+
+    async fn call_router(
+        &self,
+        key: &str,
+        call: &P::Call,
+        timeout: Duration,
+    ) -> Result<P::Reply, KeyedError> {
+        let request = KeyedProtocol::<P>::write_call(key, timeout, call)?;
+        let options = CallOptions::from(timeout.saturating_add(ROUTER_MARGIN));
+        match self.node.call_bytes(Target::from(self.router), request, options).await {
+            Ok(reply) => ServerRef::<KeyedProtocol<P>>::read_reply(&reply)
+                .map_err(|error| KeyedError::Decode(error.to_string()))?,
+            Err(error) => Err(KeyedError::of_router(of_call(error)?)),
+        }
+    }
+}
+
+impl SharedLocations for LockedLocations {
+    fn with(&mut self, change: &mut dyn FnMut(&mut Locations)) {
+        change(&mut self.0.lock());
+    }
+}
+
+impl<P> Clone for Keyed<P> {
+    fn clone(&self) -> Self {
+        let Self { node, router, locations, counts, .. } = self;
+        let (node, locations, counts) = (node.clone(), locations.clone(), counts.clone());
+        Self { node, router: *router, locations, counts, protocol: PhantomData }
+    }
+}
+
+impl<P> fmt::Debug for Keyed<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Keyed").field("router", &self.router).finish_non_exhaustive()
+    }
+}
+
+/// Returns the error of the core, or the outcome for an error that only the driver has.
+fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
+    match error {
+        RequestError::Call(error) => Ok(error),
+        RequestError::Encode(error) => Err(KeyedError::NotSent(error.to_string())),
+        RequestError::Decode(error) => Err(KeyedError::Decode(error.to_string())),
+        _ => Err(KeyedError::Stopped),
+    }
+}

@@ -1,0 +1,87 @@
+//! Keyed servers and fencing numbers, over TCP.
+
+use std::time::Duration;
+
+use partisan_proto::processes::keyed::MAX_KEY;
+use partisan_tokio::behaviour::{
+    ActorContext, CallResult, Caller, GenServer, Init, Never, Next, Protocol, ServerProcess,
+};
+use partisan_tokio::{
+    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
+    LocalCluster, NodeId, Process,
+};
+
+use crate::support::DEADLINE;
+
+#[derive(Debug)]
+struct Counter(Activation, u64);
+
+impl Protocol for Counter {
+    type Call = u64;
+    /// The sum, the fencing number and the node.
+    type Reply = (u64, u64, NodeId);
+    type Cast = Never;
+}
+
+impl GenServer for Counter {
+    type Continue = ();
+
+    fn init(&mut self, _: &mut ActorContext<'_>) -> Init<Self> {
+        if self.0.key == "broken" { Init::Ignore } else { Init::Run(Next::Wait) }
+    }
+
+    fn handle_call(
+        &mut self,
+        more: u64,
+        _: Caller<Self::Reply>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        self.1 += more;
+        CallResult::reply((self.1, self.0.fence, cx.me().node))
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+/// Node 0 votes and only calls, nodes 1 and 2 run the servers.
+#[tokio::test]
+async fn a_key_has_one_server_which_moves_when_its_node_stops() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = LocalCluster::builder(3).state_dir(directory.path()).start().await.unwrap();
+    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));
+    let leases = cluster.node(0).leases(voters.clone()).await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let options = KeyedOptions::new("counters").unwrap();
+    let client = Keyed::<Counter>::client(cluster.node(0), options.clone()).await.unwrap();
+    assert!(Keyed::<Counter>::client(cluster.node(0), options.clone()).await.is_err());
+    assert_eq!(client.call_with("a", &1, Duration::from_millis(20)).await, Err(KeyedError::NoHost));
+    let mut hosts = Vec::new();
+    for node in &cluster.nodes()[1..] {
+        let leases = node.leases(voters.clone()).await.unwrap();
+        let create = |activation| ServerProcess::new(Counter(activation, 0));
+        hosts.push(Keyed::start(&leases, options.clone(), create).await.unwrap());
+    }
+
+    let (sum, fence, node) = client.call_with("a", &1, DEADLINE).await.unwrap();
+    assert_eq!(sum, 1);
+    for (sum, handle) in (2..).zip([&client, &hosts[0], &hosts[1], &hosts[0], &hosts[1]]) {
+        assert_eq!(handle.call("a", &1).await, Ok((sum, fence, node)));
+    }
+    assert_eq!(hosts.iter().map(|host| host.counts().servers()).sum::<usize>(), 1);
+    assert_eq!(client.call(&"k".repeat(MAX_KEY + 1), &1).await, Err(KeyedError::KeyTooLong));
+    assert_eq!(client.call("broken", &1).await, Err(KeyedError::Start(ExitReason::Normal)));
+
+    cluster.nodes().iter().find(|host| host.id() == node).unwrap().shutdown().await;
+    let (sum, next_fence, next_node) = client.call_with("a", &1, DEADLINE).await.unwrap();
+    assert!(sum == 1 && next_fence > fence && next_node != node);
+
+    let wait = |mut process: Process| async move { _ = process.receive().await };
+    let holder = cluster.node(0).spawn(wait).await.unwrap();
+    let lease = leases.hold("writer", holder).await.unwrap();
+    assert!(lease.fence().await.unwrap() < lease.fence().await.unwrap());
+    leases.release("writer", holder).await.unwrap();
+    assert_eq!(lease.fence().await, Err(LeaseError::Unavailable));
+    assert!(directory.path().join(format!("fence-{}", cluster.node(0).id())).exists());
+}
