@@ -184,6 +184,7 @@ pub fn components(world: &World) -> Vec<Vec<usize>> {
         parts.resize(parts.len().max(part + 1), Vec::new());
         parts[part].push(overlay.node(place));
     }
+    parts.retain(|part| !part.is_empty());
     parts
 }
 
