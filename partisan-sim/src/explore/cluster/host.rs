@@ -11,15 +11,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
 use partisan_proto::wire::StableHasher;
 use partisan_proto::{
     Action, Address, CloseReason, Config, ConnectionId, Event, Incarnation, Instant, Node,
-    NodeOptions, NodeSpec, OpenError, Outbox, ProcessAct, Snapshot, Tag,
+    NodeOptions, NodeSpec, OpenError, Outbox, Snapshot, Tag,
 };
 
 use super::packet::{Link, Packet, decode};
 use super::record::Record;
-use super::task;
+use super::task::{self, Task};
 use crate::draw::node_seed;
 use crate::explore::Output;
 use crate::network::address;
@@ -49,8 +50,54 @@ struct End {
 struct Past {
     before: Option<Rc<Self>>,
     now: Instant,
-    /// `None` for the start.
-    event: Option<Event>,
+    cause: Cause,
+}
+
+/// Why a node takes a step.
+#[derive(Clone, Debug)]
+enum Cause {
+    Start,
+    Event(Event),
+    Task(Task),
+}
+
+/// A node with its processes. They have handled all their inputs between two steps, so the state of the
+/// node alone tells steps apart.
+struct Running {
+    node: Node,
+    processes: ProcessHost,
+    outbox: Outbox,
+}
+
+impl Running {
+    /// Handles a cause and all that follows from it in the processes. Shows each action to `see`.
+    fn step(&mut self, now: Instant, cause: Cause, mut see: impl FnMut(&Action)) {
+        let Self { node, processes, outbox } = self;
+        let event = match cause {
+            Cause::Start => {
+                task::spawn(processes);
+                None
+            }
+            Cause::Event(event) => Some(event),
+            Cause::Task(task) => task.begin(now, processes),
+        };
+        if let Some(event) = event {
+            processes.handle(node, now, event, outbox);
+        }
+        loop {
+            for action in outbox.actions.drain(..) {
+                see(&action);
+                processes.on_action(node, action);
+            }
+            match processes.poll(now, node) {
+                Some(HostEvent::Node(event)) => processes.handle(node, now, event, outbox),
+                Some(HostEvent::Ready(process)) => processes.run(now, process),
+                Some(HostEvent::Readable(_)) => while processes.receive(task::CLIENT).is_some() {},
+                Some(_) => {}
+                None => return,
+            }
+        }
+    }
 }
 
 /// A node with its driver.
@@ -113,10 +160,9 @@ impl Host {
     pub(super) fn restart(&mut self, setup: &Setup, out: &mut Output<Packet>) {
         self.births += 1;
         self.disk[0] = self.disk[1].clone();
-        self.past = Some(Rc::new(Past { before: None, now: out.now(), event: None }));
-        let mut first = Outbox::default();
-        let node = self.create(setup, out.me(), out.now(), &mut first);
-        self.proceed(setup, node, first, task::spawn().into(), out);
+        self.past = None;
+        let running = self.create(setup, out.me(), out.now());
+        self.proceed(setup, running, Cause::Start, out);
     }
 
     pub(super) fn crash(&mut self, out: &mut Output<Packet>) {
@@ -135,18 +181,21 @@ impl Host {
         packet: Packet,
         out: &mut Output<Packet>,
     ) {
-        let Some(event) = self.event(from, packet, out) else {
-            return;
+        let cause = match packet {
+            Packet::Do(task) => Some(Cause::Task(task)),
+            packet => self.event(from, packet, out).map(Cause::Event),
         };
-        let node = self.revive(setup, out.me());
-        self.proceed(setup, node, Outbox::default(), [event].into(), out);
+        if let Some(cause) = cause {
+            let running = self.replay(setup, out.me());
+            self.proceed(setup, running, cause, out);
+        }
     }
 
     /// What the operating system makes of a packet.
     fn event(&mut self, from: usize, packet: Packet, out: &mut Output<Packet>) -> Option<Event> {
         let broken = |connection, reason| Event::Closed { connection, reason };
         Some(match packet {
-            Packet::Do(task) => task.event(),
+            Packet::Do(_) => return None,
             Packet::Wake => Event::Wake,
             Packet::Dial(link) => {
                 let connection = ConnectionId::accepted(self.accepted);
@@ -205,29 +254,25 @@ impl Host {
         Some(end)
     }
 
-    /// Lets the node handle events, and performs what it asks for.
+    /// Lets the node take a step, and performs what it asks for.
     fn proceed(
         &mut self,
         setup: &Setup,
-        mut node: Node,
-        mut outbox: Outbox,
-        mut events: VecDeque<Event>,
+        mut running: Running,
+        cause: Cause,
         out: &mut Output<Packet>,
     ) {
-        loop {
-            for action in outbox.actions.drain(..) {
-                self.perform(setup, action, &mut events, out);
-            }
-            let Some(event) = events.pop_front() else {
-                break;
-            };
+        let (mut next, mut events) = (Some(cause), VecDeque::new());
+        while let Some(cause) = next {
             let (before, now) = (self.past.take(), out.now());
-            self.past = Some(Rc::new(Past { before, now, event: Some(event.clone()) }));
-            node.handle(now, event, &mut outbox);
+            self.past = Some(Rc::new(Past { before, now, cause: cause.clone() }));
+            running
+                .step(now, cause, |action| self.perform(setup, action.clone(), &mut events, out));
+            next = events.pop_front().map(Cause::Event);
         }
-        self.identity = identity(&node);
-        self.record.look_at(&node, setup.nodes, out);
-        let wake = outbox.wake_at.map(|(at, _)| at);
+        self.identity = identity(&running.node);
+        self.record.look_at(&running.node, setup.nodes, out);
+        let wake = running.outbox.wake_at.map(|(at, _)| at);
         if wake != self.wake {
             out.cancel(Packet::Wake);
             self.wake = wake;
@@ -272,11 +317,6 @@ impl Host {
                     out.send_on(end.link.number(), end.peer, Packet::Closed(end.link));
                 }
             }
-            Action::Serve(request) => {
-                let act = ProcessAct::Reply { reply_to: request.reply_to, result: Ok("!".into()) };
-                self.record.served += 1;
-                events.push_back(Event::Process { process: task::SERVER, act: Box::new(act) });
-            }
             Action::Persist(bytes) => self.disk[1] = Some(bytes),
             other => self.record.note(other, out),
         }
@@ -284,27 +324,25 @@ impl Host {
 
     /// Builds the node that experienced what this one did.
     pub(super) fn revive(&self, setup: &Setup, me: usize) -> Node {
+        self.replay(setup, me).node
+    }
+
+    fn replay(&self, setup: &Setup, me: usize) -> Running {
         let mut past = Vec::new();
         let mut latest = self.past.as_ref();
         while let Some(one) = latest {
             past.push(one);
             latest = one.before.as_ref();
         }
-        let mut outbox = Outbox::default();
-        let start = past.pop().expect("a node that runs has started");
-        let mut node = self.create(setup, me, start.now, &mut outbox);
+        let start = past.last().expect("a node that runs has started");
+        let mut running = self.create(setup, me, start.now);
         for one in past.into_iter().rev() {
-            outbox.actions.clear();
-            node.handle(
-                one.now,
-                one.event.clone().expect("only the first is a start"),
-                &mut outbox,
-            );
+            running.step(one.now, one.cause.clone(), |_| {});
         }
-        node
+        running
     }
 
-    fn create(&self, setup: &Setup, me: usize, now: Instant, outbox: &mut Outbox) -> Node {
+    fn create(&self, setup: &Setup, me: usize, now: Instant) -> Running {
         let snapshot = self.disk[0].as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
         let (config, tags) = (&setup.config, setup.tags.clone());
@@ -318,7 +356,11 @@ impl Host {
         };
         let manager = setup.overlay.map(|overlay| (overlay.create)(&options));
         options.manager = manager.transpose().expect("the custom manager starts");
-        Node::start(now, options, config.clone(), outbox).expect("the configuration is valid")
+        let mut outbox = Outbox::default();
+        let node = Node::start(now, options, config.clone(), &mut outbox);
+        let node = node.expect("the configuration is valid");
+        let options = HostOptions { returns_unclaimed: true, ..HostOptions::default() };
+        Running { processes: ProcessHost::new(now, &node, options), node, outbox }
     }
 }
 

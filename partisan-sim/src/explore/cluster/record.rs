@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use partisan_proto::process_host::HOST_TICKET;
 use partisan_proto::{Action, Answer, Node, NodeId, Notification, Signal};
 
 use super::packet::Packet;
@@ -65,7 +66,7 @@ impl Record {
                     out.fail("a broadcast arrives twice");
                 }
             }
-            Action::Reply { ticket, result } if ticket.0 > 0 => {
+            Action::Reply { ticket, result } if ticket != HOST_TICKET => {
                 if self.answered.iter().any(|(other, _)| *other == ticket.0) {
                     out.fail(format!("command {} is answered twice", ticket.0));
                 }
@@ -84,6 +85,7 @@ impl Record {
                     out.fail("a call has two answers");
                 }
             }
+            Action::Serve(_) => self.served += 1,
             Action::Notify(notification) => self.notified(&notification, out),
             _ => {}
         }

@@ -5,9 +5,11 @@ use std::fmt;
 use bytes::Bytes;
 use clap::ValueEnum;
 use partisan_proto::config::BroadcastConfig;
-use partisan_proto::interface::{Lane, Server, SpawnOptions};
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::process_host::ProcessHost;
+use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{
-    Broadcast, Command, Contact, Duration, Event, ExitReason, HandlerId, HandlerName, ProcessAct,
+    Broadcast, Command, Contact, Duration, Event, ExitReason, HandlerId, HandlerName, Instant,
     ProcessName, SendReliable, Serial, Target, Ticket,
 };
 
@@ -15,7 +17,7 @@ use crate::network::address;
 use crate::world::node_name;
 
 /// The process that every node starts with.
-pub(super) const SERVER: Serial = Serial(1);
+const SERVER: Serial = Serial(1);
 /// The process that monitors and calls the server of another node.
 pub(super) const CLIENT: Serial = Serial(2);
 
@@ -85,13 +87,11 @@ impl fmt::Display for Task {
 }
 
 impl Task {
-    /// The event that tells the node.
-    pub(super) fn event(self) -> Event {
+    /// Does the task with the processes of a node, or returns the command for the node.
+    pub(super) fn begin(self, now: Instant, processes: &mut ProcessHost) -> Option<Event> {
         let to = node_name(1).id();
-        let (number, lane) = (1, Lane::default());
         let server = Target::Name(to, server_name());
-        let act = |process, act| Event::Process { process, act: Box::new(act) };
-        match self {
+        Some(match self {
             Self::Join => command(1, Command::Join(Contact::at(address(0)))),
             Self::Leave => command(2, Command::Leave),
             Self::Broadcast => {
@@ -106,28 +106,44 @@ impl Task {
                 command(10 + u64::from(number), Command::SendReliable(Box::new(message)))
             }
             Self::Monitor => {
-                let (target, tag, alias) = (server, 0, None);
-                act(CLIENT, ProcessAct::Monitor { number, target, lane, tag, alias })
+                processes.act(now, CLIENT, |cx| cx.monitor(server)).expect("the client runs");
+                return None;
             }
             Self::Call => {
-                let (payload, server) = (Bytes::from_static(b"?"), Server::Process(server));
                 let timeout = Some(Duration::from_secs(5));
-                act(CLIENT, ProcessAct::Call { number, server, payload, timeout, lane })
+                let call = |cx: &mut ActorContext<'_>| cx.call(server.into(), "?".into(), timeout);
+                processes.act(now, CLIENT, call).expect("the client runs");
+                return None;
             }
-            Self::End => act(SERVER, ProcessAct::Ended(ExitReason::Normal)),
+            Self::End => {
+                processes.end(SERVER, ExitReason::Normal);
+                return None;
+            }
+        })
+    }
+}
+
+/// Answers every request.
+#[derive(Debug)]
+struct Server;
+
+impl Actor for Server {
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        if let Input::Request { reply_to, .. } = input {
+            cx.reply(reply_to, Ok("!".into()));
         }
     }
 }
 
-pub(super) fn command(ticket: u64, command: Command) -> Event {
+fn command(ticket: u64, command: Command) -> Event {
     Event::Command { ticket: Ticket(ticket), command }
 }
 
-/// The commands that start the processes of a node.
-pub(super) fn spawn() -> [Event; 2] {
+/// Starts the processes of a node: [`SERVER`], then [`CLIENT`].
+pub(super) fn spawn(processes: &mut ProcessHost) {
     let named = SpawnOptions { name: Some(server_name()), ..SpawnOptions::default() };
-    let spawn = |process, options| command(0, Command::Spawn { process, options });
-    [spawn(SERVER, named), spawn(CLIENT, SpawnOptions::default())]
+    processes.spawn(Box::new(Server), named);
+    processes.attach(SpawnOptions::default());
 }
 
 fn server_name() -> ProcessName {
