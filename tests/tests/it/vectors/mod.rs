@@ -5,6 +5,7 @@
 //! that differ. A change of an existing file requires a new version of the protocol.
 
 mod broadcasts;
+mod built_in;
 mod coverage;
 mod hyparview;
 mod later;

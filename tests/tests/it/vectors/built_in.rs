@@ -1,0 +1,92 @@
+//! The arguments and answers of the built-in functions. Each line of `built_in.txt` has a name and the
+//! bytes.
+
+use std::fs;
+use std::sync::Arc;
+
+use partisan_proto::built_in::{self, Description, Served, SpawnRequest, TreePart};
+use partisan_proto::interface::{Lane, SpawnOptions};
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::{
+    Command, Config, Event, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox,
+    ProcessAct, ProcessId, ProcessName, Serial, Tag, Ticket,
+};
+
+fn name(text: &str) -> ProcessName {
+    ProcessName::new(text).unwrap()
+}
+
+/// A node with its own process and two others. The second is linked to the first and monitors it.
+fn node() -> Node {
+    let (config, mut out) = (Arc::new(Config::default()), Outbox::default());
+    let addresses = vec!["10.0.0.1:9000".parse().unwrap()];
+    let spec =
+        NodeSpec::new("alice@10.0.0.1".parse().unwrap(), addresses, &config.channels, vec![]);
+    let (spec, incarnation) = (spec.unwrap(), Incarnation(1_700_000_000_000));
+    let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
+    let mut node = Node::start(Instant::ZERO, options, config, &mut out).unwrap();
+    let (link, name) = (Some(Serial(1)), Some(name("server")));
+    let server = SpawnOptions { link, name, trap_exit: true, monitor: None };
+    for (serial, options) in
+        [(0, SpawnOptions::default()), (1, SpawnOptions::default()), (300, server)]
+    {
+        let command = Command::Spawn { process: Serial(serial), options };
+        node.handle(Instant::ZERO, Event::Command { ticket: Ticket(1), command }, &mut out);
+    }
+    let target = ProcessId { serial: Serial(1), ..node.own_process() }.into();
+    let act = ProcessAct::Monitor { number: 1, target, lane: Lane::default(), tag: 0, alias: None };
+    node.handle(Instant::ZERO, Event::Process { process: Serial(300), act: act.into() }, &mut out);
+    node
+}
+
+#[test]
+fn the_built_in_functions_keep_their_arguments_and_answers() {
+    let (node, mut text) = (node(), String::new());
+    let mut line = |name: &str, bytes: &[u8]| {
+        text += &format!("{name} [{}]\n", super::hex(bytes).replace('\n', ""));
+    };
+    let server = ProcessId { serial: Serial(300), ..node.own_process() };
+    let tags = built_in::tags(["web", "db"].map(|tag| Tag::new(tag).unwrap())).unwrap();
+    let spawn = SpawnRequest {
+        name: Some(name("child")),
+        trap_exit: true,
+        mailbox: Some((10, 1_000)),
+        ..SpawnRequest::new(name("worker"), vec![1, 200])
+    };
+    let calls = [
+        (built_in::WHEREIS, write_whole(&name("server"))),
+        (built_in::WHEREIS, write_whole(&name("nobody"))),
+        (built_in::IS_ALIVE, write_whole(&server)),
+        (built_in::PROCESS_INFO, write_whole(&server)),
+        (built_in::PROCESSES, write_whole(&())),
+        (built_in::TAGS, write_whole(&())),
+        (built_in::BROADCAST_TREE, write_whole(&server.node)),
+        (built_in::SPAWN, write_whole(&spawn)),
+    ];
+    for (function, argument) in calls {
+        let argument = argument.unwrap();
+        line(function, &argument);
+        match built_in::serve(&node, &name(function), &argument, &tags, |_| 7).unwrap() {
+            Served::Spawn(request) => assert_eq!(request, spawn),
+            Served::Answer(answer) => {
+                line("  answer", &answer);
+                if function == built_in::PROCESS_INFO {
+                    let core: Option<Description> = read_whole(&answer).unwrap();
+                    let tokio: Option<partisan_tokio::ProcessInfo> = read_whole(&answer).unwrap();
+                    assert_eq!(
+                        format!("{tokio:?}").replace("ProcessInfo", "Description"),
+                        format!("{core:?}")
+                    );
+                }
+            }
+        }
+    }
+    let [eager, lazy] = [1, 2].map(|node| vec![NodeId::from_u64(node)]);
+    line("a part of a tree", &write_whole(&TreePart { eager, lazy }).unwrap());
+
+    let file = super::folder().with_file_name("built_in.txt");
+    if std::env::var_os("UPDATE_VECTORS").is_some() {
+        fs::write(&file, &text).unwrap();
+    }
+    assert_eq!(text, fs::read_to_string(file).unwrap());
+}
