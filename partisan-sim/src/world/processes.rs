@@ -201,7 +201,9 @@ impl World {
             return;
         };
         if serial == Serial::NODE {
-            processes.wake = Instant::FAR_FUTURE;
+            if processes.wake <= self.now {
+                processes.wake = Instant::FAR_FUTURE;
+            }
             return self.poll_host(number);
         }
         if host.paused || processes.paused.contains(&serial) {

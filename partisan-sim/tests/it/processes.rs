@@ -4,10 +4,12 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use partisan_proto::built_in::{self, SpawnRequest};
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::processes::behaviour::{AnswerError, Protocol, ServerRef};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::{CallError, Failure};
+use partisan_proto::types::{CallError, Failure, read_whole, write_whole};
+use partisan_proto::wire::Destination;
 use partisan_proto::{
     ChannelId, Command, Duration, ExitReason, ProcessId, ProcessName, Send, Serial, Signal, Target,
 };
@@ -73,7 +75,7 @@ fn second(world: &mut World) {
 }
 
 fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
-    let destination = partisan_proto::wire::Destination::of(&Target::Process(to));
+    let destination = Destination::of(&Target::Process(to));
     let (to, channel, payload) = (to.node, ChannelId::DEFAULT, Bytes::from_static(payload));
     let send = Send { to, channel, key: None, destination, relay: false, payload };
     world.command(from, Command::Send(send));
@@ -181,7 +183,7 @@ fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
 }
 
 #[test]
-fn a_full_mailbox_loses_no_message_refuses_requests_and_accepts_signals() {
+fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
     let mut world = cluster();
     let (busy, told) = probe(|_| {});
     let busy = world.spawn(1, busy).unwrap();
@@ -189,8 +191,7 @@ fn a_full_mailbox_loses_no_message_refuses_requests_and_accepts_signals() {
     for _ in 0..=MAILBOX {
         tell(&mut world, 1, busy, b"x");
     }
-    let full = world.process_traffic(1);
-    assert_eq!((full.delivered, full.overflowed), (MAILBOX as u64 + 1, 1));
+    assert_eq!((world.process_traffic(1).delivered, world.waiting_sends(1)), (MAILBOX as u64, 1));
     let (client, answers) = probe(move |cx| {
         cx.call(Server::Process(busy.into()), "x".into(), None);
         cx.exit(busy, ExitReason::Shutdown);
@@ -330,4 +331,83 @@ fn the_output_of_an_actor_waits_for_a_full_mailbox_while_its_timers_go_on() {
         let in_order = |(number, input): (usize, &Input)| matches!(input, Input::Message { payload, .. } if *payload == number.to_string());
         assert!(received.len() == COUNT && received.iter().enumerate().all(in_order));
     }
+}
+
+#[test]
+fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
+    /// Sends this many numbered messages, ten in each step, and ends.
+    #[derive(Debug)]
+    struct Counts(ProcessId, std::ops::Range<usize>);
+
+    impl Actor for Counts {
+        fn start(&mut self, cx: &mut ActorContext<'_>) {
+            for number in self.1.by_ref().take(10) {
+                cx.send(&self.0.into(), number.to_string().into());
+            }
+            match self.1.is_empty() {
+                true => cx.end(ExitReason::Normal),
+                false => _ = cx.send_after(Duration::from_millis(10), cx.me(), Bytes::new()),
+            }
+        }
+
+        fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+            self.start(cx);
+        }
+    }
+
+    const COUNT: usize = 2 * MAILBOX;
+    let mut world = cluster();
+    let (receiver, received) = probe(|_| {});
+    let receiver = world.spawn(1, receiver).unwrap();
+    let destination = Destination::of(&receiver.into());
+    world.pause_receiver(1, &destination);
+    let sender = world.spawn(0, Counts(receiver, 0..COUNT)).unwrap();
+    world.run_for(Duration::from_secs(20));
+    let waiting = world.mailbox_len(1, &destination);
+    assert!((MAILBOX..MAILBOX + 100).contains(&waiting), "{waiting}");
+    assert_eq!(world.processes(0), [sender], "the sender ends only after its output");
+
+    world.resume_receiver(1, &destination);
+    world.run_for(Duration::from_secs(60));
+    let payloads = |input: &Input| match input {
+        Input::Message { payload, .. } => payload.clone(),
+        other => panic!("{other:?}"),
+    };
+    let received: Vec<Bytes> = received.lock().unwrap().iter().map(payloads).collect();
+    assert_eq!(received, (0..COUNT).map(|number| number.to_string()).collect::<Vec<_>>());
+    assert!(world.processes(0).is_empty() && world.violations().is_empty());
+}
+
+#[test]
+fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down() {
+    let mut world = cluster();
+    let (worker, there) = (ProcessName::new("worker").unwrap(), world.hosts()[1].name().id());
+    let call = |world: &mut World, function: &str, argument: Bytes| {
+        let server = Server::Function(there, ProcessName::new(function).unwrap());
+        let (caller, told) = probe(move |cx| _ = cx.call(server, argument, None));
+        world.spawn(0, caller);
+        second(world);
+        match signals(&told).pop() {
+            Some(Signal::Answer { result, .. }) => result.unwrap(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let whereis = |world: &mut World| -> Option<ProcessId> {
+        read_whole(&call(world, built_in::WHEREIS, write_whole(&worker).unwrap())).unwrap()
+    };
+    assert_eq!(whereis(&mut world), None);
+
+    world.register_spawnable(worker.clone(), Arc::new(|_| Ok(Box::new(probe(|_| {}).0))));
+    let request = SpawnRequest::new(worker.clone(), Vec::new());
+    let request = write_whole(&SpawnRequest { name: Some(worker.clone()), ..request }).unwrap();
+    let spawned: ProcessId = read_whole(&call(&mut world, built_in::SPAWN, request)).unwrap();
+    assert_eq!((whereis(&mut world), world.processes(1)), (Some(spawned), vec![spawned]));
+
+    let (watcher, told) = probe(move |cx| _ = cx.monitor(spawned));
+    world.spawn(0, watcher);
+    second(&mut world);
+    world.shut_down(1, Duration::from_secs(5));
+    second(&mut world);
+    assert!(matches!(signals(&told)[..], [Signal::Down { reason: ExitReason::Shutdown, .. }]));
+    assert!(world.hosts()[1].node().is_some_and(|node| node.is_stopping()));
 }
