@@ -137,7 +137,7 @@ fn in_the_service_simulator(make: MakeCase) {
 async fn on_tokio(make: MakeCase, driver: DriverConfig) -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::builder(3).config(config()).driver(driver).start().await?;
     for node in cluster.nodes() {
-        let waiter = |mut process: Process, (): ()| async move { _ = process.recv().await };
+        let waiter = |mut process: Process, (): ()| async move { _ = process.receive().await };
         node.register_spawnable(WAITER, waiter)?;
     }
     cluster.join_all(DEADLINE).await?;
