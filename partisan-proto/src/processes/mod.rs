@@ -60,7 +60,13 @@ pub mod host;
 pub mod keyed;
 pub mod leases;
 pub mod mailbox;
+mod marked;
+mod offer;
 mod process;
+mod retry;
 pub mod streams;
+#[cfg(test)]
+mod testing;
 
+pub use offer::Offer;
 pub use process::*;

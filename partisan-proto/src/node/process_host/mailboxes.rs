@@ -2,13 +2,14 @@
 //! accepts.
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers};
 use crate::node::Node;
-use crate::processes::Input;
 use crate::processes::host::{Directory, NameRefused, Queued};
 use crate::processes::mailbox::{Admission, Arrival, FlowControl, INBOX_GRACE, Load, Sender};
+use crate::processes::{Input, Offer};
 use crate::types::{Instant, ProcessId, ProcessName, Serial};
 use crate::wire::Destination;
 
@@ -189,13 +190,20 @@ impl ProcessHost {
             return;
         }
         mailbox.entries.push_back(entry);
+        let is_first = mailbox.entries.len() == 1;
+        self.on_entry(key, is_first);
+    }
+
+    /// Tells the driver if the receiver of a mailbox has something to do with its new entries.
+    pub(super) fn on_entry(&mut self, key: Key, is_first: bool) {
+        let Some(mailbox) = self.mailboxes.get(key) else { return };
         match key {
             Key::Process(process)
                 if self.processes.get(&process).is_some_and(|one| !one.is_attached()) =>
             {
                 self.schedule(process);
             }
-            _ if mailbox.entries.len() == 1 => {
+            _ if is_first => {
                 self.events.push_back(HostEvent::Readable(mailbox.destination.clone()));
             }
             _ => {}
@@ -276,6 +284,21 @@ impl Mailboxes {
             self.woken.extend(mailbox.senders.pop_front());
         }
         Some(entry)
+    }
+
+    /// Adds a message that an actor passes on, unless the mailbox is full. A mailbox that was empty is
+    /// added to `filled`.
+    pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
+        let Offer { to, from, channel, payload } = offer;
+        let key = Key::Process(to);
+        let Some(mailbox) = self.all.get_mut(&key) else { return true };
+        if !mailbox.admission.has_room() {
+            return false;
+        }
+        mailbox.admission.add(payload.len(), &mut self.flow);
+        filled.extend(mailbox.entries.is_empty().then_some(key));
+        mailbox.entries.push_back(Entry::Other(Input::Message { from, channel, payload }));
+        true
     }
 
     pub(super) fn wait_for_room(&mut self, key: Key, head: Head) {

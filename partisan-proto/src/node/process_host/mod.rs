@@ -307,10 +307,12 @@ impl ProcessHost {
         let Some(entry) = self.processes.get_mut(&process) else { return };
         entry.is_ready = false;
         let input = position.and_then(|at| self.mailboxes.take(Key::Process(process), at));
+        let mut filled = Vec::new();
         let step = Step {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
             effects: &mut self.spare,
+            mailboxes: Some(&mut |offer| self.mailboxes.offer(offer, &mut filled)),
             catch: &self.options.catch,
         };
         match (&entry.state, input) {
@@ -321,6 +323,7 @@ impl ProcessHost {
             (_, Some(input)) => entry.runner.handle(step, input.into()),
             (_, None) => return,
         }
+        filled.into_iter().for_each(|key| self.on_entry(key, true));
         self.after_step(now, process);
     }
 
@@ -362,6 +365,7 @@ impl ProcessHost {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
             effects: &mut self.spare,
+            mailboxes: None,
             catch: &self.options.catch,
         };
         let result = runner.with_context(step, |_, cx| code(cx));

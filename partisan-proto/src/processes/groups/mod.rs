@@ -30,18 +30,45 @@
 //! the name of a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer, or if the node
 //! is connected to none of its members, and for a second if a peer runs no group server.
 //!
+//! **Presence.** A member can carry a [`Value`], and change it. Nodes that can reach each other know
+//! the same values soon after the last change; they may skip values in between. A follower gets each
+//! difference as a [`MemberChange`]. These, the cheap reads, and messages for all members are
+//! [`MemberRequest`]s to [`GroupServer::members_on`].
+//!
+//! **Earlier releases** share members and names with this one. They know no values, and their members
+//! get one copy each of a message for the group.
+//!
 //! **How it works.** Each server numbers its own changes: a process joined or left. It broadcasts
 //! them, and the others take them in their order. Every ten seconds a server compares what it knows
 //! with one neighbor, so that whatever a broadcast missed arrives too. It works with every membership
 //! manager, because broadcasts and relayed messages reach nodes that are not connected.
+//!
+//! Only the server of a node changes its record, so nothing has to be merged. A node whose session
+//! ended is given up unless it shows new life within seconds, since in a partial view neighbors part
+//! without dying. The price: cluster names are always available, so two processes can have one for a
+//! while.
 
 mod catch_up;
+mod exchange;
+mod followers;
+#[cfg(test)]
+mod member_tests;
+mod members;
+mod news;
+mod reading;
 mod records;
+mod sending;
 mod server;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
+pub use members::{
+    GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
+    MemberRequest, Value, ValueError,
+};
+pub use sending::{MAX_COURIERS, Recipient, SendOutcome};
 pub use server::GroupServer;
 
 use alloc::vec::Vec;
@@ -55,6 +82,9 @@ pub const GROUP_SERVER: &str = "partisan-groups";
 
 /// The broadcast handler of the group servers. Every node has it.
 pub const GROUP_HANDLER: &str = "partisan-groups";
+
+/// The group of the servers for topics. It is left out of the lists and the counts of groups.
+pub(super) const TOPIC_GROUP: &str = "partisan.topics";
 
 /// The greatest number of places in groups, and of cluster names, that the processes of one node may
 /// have together. They may also watch as many groups.

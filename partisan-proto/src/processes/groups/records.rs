@@ -77,6 +77,10 @@ impl Record {
 }
 
 impl Records {
+    /// The least identifier, with which each range of members begins.
+    pub(super) const FIRST: ProcessId =
+        ProcessId { node: NodeId::from_u64(0), birth: Incarnation(0), serial: Serial(0) };
+
     /// Begins the record of this node.
     pub(super) fn begin(&mut self, now: Instant, own: RecordState) {
         self.by_node.insert(own.node, Record::new(own, now));
@@ -95,6 +99,16 @@ impl Records {
         let change = RecordChange { place: place.clone(), process: serial, joined: *joined };
         Self::enter(&mut self.joined, record, (version, change), now);
         true
+    }
+
+    /// Lets a process of this node join a place, also if it is there already. Returns the number of
+    /// the change, which replaces the earlier one in the record.
+    pub(super) fn renew(&mut self, now: Instant, place: Place, process: ProcessId) -> u64 {
+        let Some(record) = self.by_node.get_mut(&process.node) else { return 0 };
+        record.state.version += 1;
+        let change = RecordChange { place, process: process.serial, joined: true };
+        Self::enter(&mut self.joined, record, (record.state.version, change), now);
+        record.state.version
     }
 
     /// Enters a change into a record and its group.
@@ -293,11 +307,39 @@ impl Records {
     }
 
     /// The processes that joined a place, by their identifiers.
-    pub(super) fn at(&self, place: &Place) -> impl Iterator<Item = ProcessId> {
-        let (node, birth, serial) = (NodeId::from_u64(0), Incarnation(0), Serial(0));
-        let first = (place.clone(), ProcessId { node, birth, serial });
-        let entries = self.joined.range(first..).map(|(entry, _)| entry);
+    pub(super) fn at(&self, place: &Place) -> impl Iterator<Item = ProcessId> + Clone {
+        self.from(place, Self::FIRST)
+    }
+
+    /// As [`Records::at`], from this identifier on.
+    pub(super) fn from(
+        &self,
+        place: &Place,
+        first: ProcessId,
+    ) -> impl Iterator<Item = ProcessId> + Clone {
+        let entries = self.joined.range((place.clone(), first)..).map(|(entry, _)| entry);
         entries.take_while(move |(other, _)| other == place).map(|(_, process)| *process)
+    }
+
+    /// As [`Records::at`], of one node.
+    pub(super) fn on_node(
+        &self,
+        place: &Place,
+        node: NodeId,
+    ) -> impl Iterator<Item = ProcessId> + Clone {
+        let from = self.from(place, ProcessId { node, ..Self::FIRST });
+        from.take_while(move |process| process.node == node)
+    }
+
+    /// The number of the change by which a process joined, if it is in the place.
+    pub(super) fn joined_by(&self, place: Place, process: ProcessId) -> Option<u64> {
+        self.joined.get(&(place, process)).copied()
+    }
+
+    /// The process of a node that has a name, and the number of the change by which it took it.
+    pub(super) fn announced(&self, node: NodeId, name: &Place) -> Option<(ProcessId, u64)> {
+        let process = self.on_node(name, node).next()?;
+        Some((process, self.joined_by(name.clone(), process)?))
     }
 
     /// The processes of a group: first those of this node, then the others.
@@ -306,17 +348,6 @@ impl Records {
         let (mut here, there): (Vec<_>, Vec<_>) = all.partition(|process| process.node == me);
         here.extend(there);
         here
-    }
-
-    /// The names of the groups that have a process.
-    pub(super) fn groups(&self) -> Vec<ProcessName> {
-        let groups = self.joined.keys().filter_map(|(place, _)| match place {
-            Place::Group(group) => Some(group.clone()),
-            Place::Name(_) => None,
-        });
-        let mut groups: Vec<_> = groups.collect();
-        groups.dedup();
-        groups
     }
 }
 

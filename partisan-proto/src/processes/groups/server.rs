@@ -6,55 +6,52 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::catch_up::CatchUp;
-use super::records::{Change, Outcome, Records};
+use super::exchange::{COLLECT, COMPARE_INTERVAL, GREET_DELAY, Task};
+use super::followers::Followers;
+use super::news::{GroupDigest, MemberNews, courier_name, offers_name};
+use super::reading::Sizes;
+use super::records::{Change, Records};
+use super::sending::{Couriers, offer_to_all};
+use super::values::{Member, Values};
 use super::{
     GROUP_HANDLER, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, MAX_JOINED,
-    NAME_LOST, Place, RecordPart, RecordState, ServerRun,
+    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, Place, RecordState,
+    ServerRun, Value,
 };
-use crate::interface::{Broadcast, NodeFilter, Send, Signal};
-use crate::processes::ActorContext;
+use crate::interface::{NodeFilter, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
+use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, Duration, ExitReason, HandlerId, HandlerName, Incarnation, NodeId, ProcessId,
-    ProcessName, Serial,
+    ChannelId, ExitReason, HandlerId, HandlerName, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
 };
-use crate::wire::Destination;
-
-/// The time between two comparisons with a neighbor.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long changes are collected before they are broadcast together.
-const COLLECT: Duration = Duration::from_millis(10);
-/// How long a server waits before it greets, so that one greeting serves for several new sessions.
-const GREET_DELAY: Duration = Duration::from_millis(500);
-/// How long a node whose session has ended may take to show that it lives.
-const GRACE: Duration = Duration::from_secs(2);
-/// After the grace, the servers that noticed the end act one after the other: usually only the first
-/// has to broadcast it. This is the time between two of them, and the number of turns.
-const TURN: Duration = Duration::from_millis(50);
-const TURNS: u64 = 32;
-/// How many nodes answer the greeting of a server that they do not know.
-const GREETERS: usize = 3;
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
 #[derive(Debug, Default)]
 pub struct GroupServer {
-    records: Records,
+    /// This node, once the server has started.
+    pub(super) node: Option<NodeId>,
+    pub(super) records: Records,
+    pub(super) sizes: Sizes,
+    pub(super) values: Values,
+    pub(super) followers: Followers,
+    couriers: Couriers,
+    has_announced: bool,
     /// The processes of this node that are in a group or watch one.
     local: OrderedMap<Serial, Local>,
     monitors: OrderedMap<u64, Serial>,
     /// The number of entries that processes of this node have in groups.
     entries: usize,
-    watchers: OrderedSet<(ProcessName, Serial)>,
-    connected: OrderedSet<NodeId>,
+    pub(super) watchers: OrderedSet<(ProcessName, Serial)>,
+    pub(super) connected: OrderedSet<NodeId>,
     /// The last change of this node that was broadcast.
-    told: u64,
-    timers: OrderedMap<u64, Task>,
+    pub(super) told: u64,
+    pub(super) timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
-    compared: Option<NodeId>,
-    catch_up: Option<CatchUp>,
+    pub(super) compared: Option<NodeId>,
+    pub(super) catch_up: Option<CatchUp>,
 }
 
 /// A process of this node that uses groups.
@@ -63,17 +60,7 @@ struct Local {
     monitor: u64,
     joined: OrderedSet<Place>,
     watches: OrderedSet<ProcessName>,
-}
-
-/// What a timer is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Task {
-    Compare,
-    Tell,
-    Greet,
-    CatchUp,
-    /// Give up the node if its server has shown no more life than this.
-    Doubt(RecordState),
+    follows: OrderedSet<ProcessName>,
 }
 
 impl GroupServer {
@@ -83,7 +70,13 @@ impl GroupServer {
         ServerRef::named(node, ProcessName::new(GROUP_SERVER).expect("the constant name is valid"))
     }
 
-    fn serve(&mut self, cx: &mut ActorContext<'_>, call: GroupCall) -> GroupReply {
+    /// Returns the group server of a node, for a [`MemberRequest`].
+    #[must_use]
+    pub fn members_on(node: NodeId) -> ServerRef<MemberProtocol> {
+        ServerRef::new(Self::on(node).target().clone())
+    }
+
+    pub(super) fn serve(&mut self, cx: &mut ActorContext<'_>, call: GroupCall) -> GroupReply {
         let me = cx.me();
         match call {
             GroupCall::Join(_, process)
@@ -110,10 +103,8 @@ impl GroupServer {
                 let holder = self.records.at(&Place::Name(name)).next();
                 holder.map_or(GroupReply::Free, GroupReply::Taken)
             }
-            GroupCall::Processes(group) => {
-                GroupReply::Processes(self.records.processes(me.node, group))
-            }
-            GroupCall::Groups => GroupReply::Groups(self.records.groups()),
+            GroupCall::Processes(group) => GroupReply::Processes(self.processes(&group)),
+            GroupCall::Groups => GroupReply::Groups(self.groups()),
             GroupCall::Watch(group, process)
                 if self.watchers.len() >= MAX_JOINED
                     && !self.watchers.contains(&(group.clone(), process.serial)) =>
@@ -122,7 +113,7 @@ impl GroupServer {
             }
             GroupCall::Watch(group, process) => {
                 self.watch(cx, &group, process);
-                GroupReply::Processes(self.records.processes(me.node, group))
+                GroupReply::Processes(self.processes(&group))
             }
             GroupCall::Unwatch(group, process) => {
                 self.unwatch(cx, group, process);
@@ -131,36 +122,114 @@ impl GroupServer {
         }
     }
 
-    fn set(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
-        if matches!(task, Task::Doubt(_)) || self.timers.values().all(|other| *other != task) {
-            let number = cx.send_after(after, cx.me(), Bytes::new());
-            self.timers.insert(number, task);
+    fn serve_members(&mut self, cx: &mut ActorContext<'_>, request: MemberRequest) -> MemberReply {
+        let me = cx.me();
+        match request {
+            MemberRequest::Join(_, process, _)
+            | MemberRequest::Follow(_, process)
+            | MemberRequest::Unfollow(_, process)
+                if (process.node, process.birth) != (me.node, me.birth) =>
+            {
+                MemberReply::NotHere
+            }
+            MemberRequest::Join(group, process, value) => {
+                self.join_with(cx, (group, process), value)
+            }
+            MemberRequest::Follow(group, process) => {
+                let follower = (group.clone(), process.serial);
+                if self.followers.len() >= MAX_JOINED && !self.followers.contains(&follower) {
+                    return MemberReply::Full;
+                }
+                self.local(cx, process).follows.insert(group);
+                self.followers.add(&self.records, follower);
+                MemberReply::Done
+            }
+            MemberRequest::Unfollow(group, process) => {
+                if let Some(local) = self.local.get_mut(&process.serial) {
+                    local.follows.remove(&group);
+                    self.followers.remove(&(group, process.serial));
+                    self.release(cx, process.serial);
+                }
+                MemberReply::Done
+            }
+            question => self.read(&question).unwrap_or(MemberReply::Done),
         }
     }
 
-    fn broadcast(cx: &mut ActorContext<'_>, news: &GroupNews) {
-        let name = HandlerName::new(GROUP_HANDLER);
-        if let (Ok(name), Ok(payload)) = (name, ServerRef::<Self>::write_cast(news)) {
-            let (handler, key) = (HandlerId::of(&name), Bytes::new());
-            cx.broadcast(Broadcast { handler, key, payload });
+    fn on_member_news(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (from, channel): (NodeId, ChannelId),
+        news: MemberNews,
+    ) {
+        let me = cx.me();
+        match news {
+            MemberNews::AskValues(asked) => {
+                if let Some(answer) = self.values.answer(&self.records, me.node, asked) {
+                    cx.relay(Self::on(from).target(), answer.write());
+                }
+            }
+            MemberNews::Values { asked, last, values } if from != me.node => {
+                for member in self.values.take(&self.records, from, (asked, last), values) {
+                    self.followers.on_change(&member, true, true);
+                }
+                self.ask_values(cx, from);
+            }
+            MemberNews::Offer { group, reply_to, payload } => {
+                let message = Offer::new(me.serial, from, channel, payload.into());
+                let group = Place::Group(group);
+                let receipt = offer_to_all(cx, self.records.on_node(&group, me.node), &message);
+                cx.relay(&reply_to.into(), receipt);
+            }
+            MemberNews::CourierStarted(group, serial) => {
+                let courier = ProcessId { serial, ..me };
+                if from == me.node && self.couriers.is_running(&group, courier) {
+                    self.announce_courier(cx, &group, courier, true);
+                }
+            }
+            MemberNews::Values { .. } => {}
         }
     }
 
-    fn send(cx: &mut ActorContext<'_>, to: NodeId, news: &GroupNews) {
-        if let Ok(payload) = ServerRef::<Self>::write_cast(news) {
-            let destination = Destination::of(Self::on(to).target());
-            let (channel, key, relay) = (ChannelId::DEFAULT, None, true);
-            cx.send_with(Send { to, channel, key, destination, relay, payload });
-        }
+    fn announce_courier(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        group: &ProcessName,
+        process: ProcessId,
+        joined: bool,
+    ) {
+        let place = courier_name(process.node, GroupDigest::of(group));
+        self.change(cx, Change { place, process, joined });
     }
 
-    /// Tells the watchers of this node about changes, and settles who keeps a name.
-    fn follow(&mut self, cx: &mut ActorContext<'_>, changes: Vec<Change>) {
-        for Change { place, process, joined } in changes {
-            match place {
-                Place::Group(group) => self.notify(cx, &GroupChange { group, process, joined }),
+    /// Passes changes of the records on to all that depends on them.
+    pub(super) fn follow(&mut self, cx: &mut ActorContext<'_>, changes: Vec<Change>) {
+        for change in changes {
+            self.values.on_change(&change);
+            let Change { place, process, joined } = change;
+            match &place {
+                Place::Group(group) => self.on_member(cx, group, process, joined),
                 Place::Name(_) if joined => self.settle(cx, &place),
                 Place::Name(_) => {}
+            }
+        }
+    }
+
+    fn on_member(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        group: &ProcessName,
+        process: ProcessId,
+        joined: bool,
+    ) {
+        let (me, place) = (cx.me().node, Place::Group(group.clone()));
+        self.sizes.on_change(me, group, process.node, joined);
+        self.followers.on_change(&(group.clone(), process), !joined, joined);
+        self.notify(cx, &GroupChange { group: group.clone(), process, joined });
+        if process.node == me {
+            let members = self.records.on_node(&place, me);
+            if let Some(ended) = self.couriers.on_change(cx, (group, process, joined), members) {
+                self.announce_courier(cx, group, ended, false);
             }
         }
     }
@@ -168,8 +237,9 @@ impl GroupServer {
     fn notify(&self, cx: &mut ActorContext<'_>, change: &GroupChange) {
         let first = (change.group.clone(), Serial(0));
         let watchers = self.watchers.range(first..);
-        let watchers = watchers.take_while(|(group, _)| *group == change.group);
-        let Ok(payload) = postcard::to_allocvec(change).map(Bytes::from) else { return };
+        let mut watchers = watchers.take_while(|(group, _)| *group == change.group).peekable();
+        let payload = watchers.peek().and_then(|_| postcard::to_allocvec(change).ok());
+        let Some(payload) = payload.map(Bytes::from) else { return };
         for (_, serial) in watchers {
             let watcher = ProcessId { serial: *serial, ..cx.me() };
             cx.send(&watcher.into(), payload.clone());
@@ -201,7 +271,9 @@ impl GroupServer {
 
     /// Forgets a process that no longer uses groups.
     fn release(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
-        let idle = |local: &&Local| local.joined.is_empty() && local.watches.is_empty();
+        let idle = |local: &&Local| {
+            local.joined.is_empty() && local.watches.is_empty() && local.follows.is_empty()
+        };
         if let Some(monitor) = self.local.get(&serial).filter(idle).map(|local| local.monitor) {
             cx.demonitor(monitor);
             self.monitors.remove(&monitor);
@@ -221,11 +293,35 @@ impl GroupServer {
         if self.entries >= MAX_JOINED && !self.local.get(&process.serial).is_some_and(has_joined) {
             return GroupReply::Full;
         }
+        if matches!(place, Place::Group(_)) && !core::mem::replace(&mut self.has_announced, true) {
+            let process = cx.me();
+            self.change(cx, Change { place: offers_name(process.node), process, joined: true });
+        }
         if self.local(cx, process).joined.insert(place.clone()) {
             self.entries += 1;
             self.change(cx, Change { place, process, joined: true });
         }
         GroupReply::Done
+    }
+
+    fn join_with(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        member: Member,
+        value: Value,
+    ) -> MemberReply {
+        if !self.values.has_room(&member, &value) {
+            return MemberReply::ValuesFull;
+        }
+        if self.join(cx, Place::Group(member.0.clone()), member.1) == GroupReply::Full {
+            return MemberReply::Full;
+        }
+        if self.values.get(&member) != Some(&value) {
+            self.followers.on_change(&member, true, true);
+            self.values.set(&mut self.records, (cx.now(), cx.me()), member, value);
+            self.set(cx, COLLECT, Task::Tell);
+        }
+        MemberReply::Done
     }
 
     fn register(
@@ -269,6 +365,9 @@ impl GroupServer {
         for group in local.watches {
             self.watchers.remove(&(group, serial));
         }
+        for group in local.follows {
+            self.followers.remove(&(group, serial));
+        }
         self.entries -= local.joined.len();
         let process = ProcessId { serial, ..cx.me() };
         for place in local.joined {
@@ -276,231 +375,10 @@ impl GroupServer {
         }
     }
 
-    fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if self.connected.is_empty() && self.catch_up.is_none() {
-            self.begin_catch_up(cx);
-        }
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.on_node_up(cx, node);
-        }
-        self.connected.insert(node);
-        self.set(cx, GREET_DELAY, Task::Greet);
-    }
-
-    fn begin_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        self.catch_up = Some(CatchUp::new(cx.now()));
-        self.set(cx, Duration::ZERO, Task::CatchUp);
-    }
-
-    /// Asks the peers that have not answered: a few about all nodes, the others about themselves.
-    fn ask_awaited(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = &mut self.catch_up else { return };
-        let (pause, awaited) = (catch_up.next_pause(), catch_up.awaited().collect::<Vec<_>>());
-        self.set(cx, pause, Task::CatchUp);
-        for (place, node) in awaited.into_iter().enumerate() {
-            if place < GREETERS {
-                self.ask(cx, node, true);
-                continue;
-            }
-            let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
-            let unknown = RecordState { node, server, beat: 0, version: 0 };
-            let (from, known) = (cx.me().node, vec![self.records.state(node).unwrap_or(unknown)]);
-            Self::send(cx, node, &GroupNews::Compare { from, known, all: false, mutual: false });
-        }
-    }
-
-    /// Serves the requests that waited, as soon as the server knows the names of its cluster.
-    fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx.now())) else { return };
-        for (call, caller) in catch_up.end(cx) {
-            let reply = self.serve(cx, call);
-            caller.reply(cx, &reply);
-        }
-    }
-
-    /// The session with a node has ended. Both greet, to show the others that they live.
-    fn on_node_down(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        self.connected.remove(&node);
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.forget(cx, node);
-        }
-        self.set(cx, GREET_DELAY, Task::Greet);
-        if let Some(state) = self.records.state(node) {
-            let turn = (cx.me().node.as_u64() ^ node.as_u64()) % TURNS;
-            self.set(cx, GRACE + TURN * turn as u32, Task::Doubt(state));
-        }
-    }
-
-    fn on_timer(&mut self, cx: &mut ActorContext<'_>, task: Task) {
-        let me = cx.me().node;
-        match task {
-            Task::Compare => {
-                self.set(cx, COMPARE_INTERVAL, Task::Compare);
-                self.records.beat(cx.now(), me);
-                let left = self.records.tidy(cx.now(), me);
-                self.follow(cx, left);
-                self.compare(cx);
-            }
-            Task::Tell => self.tell(cx),
-            Task::CatchUp => self.ask_awaited(cx),
-            Task::Greet => {
-                self.records.beat(cx.now(), me);
-                self.tell(cx);
-            }
-            Task::Doubt(doubted) => {
-                let is_silent = |state: &RecordState| {
-                    (state.server, state.beat) == (doubted.server, doubted.beat)
-                };
-                if self.records.state(doubted.node).as_ref().is_some_and(is_silent) {
-                    self.lose(cx, &doubted);
-                    Self::broadcast(cx, &GroupNews::Lost(doubted));
-                }
-            }
-        }
-    }
-
-    fn lose(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
-        let left = self.records.lose(cx.now(), lost);
-        self.follow(cx, left);
-    }
-
-    /// Broadcasts the changes of this node that were not broadcast yet, or only that it lives.
-    fn tell(&mut self, cx: &mut ActorContext<'_>) {
-        if let Some(part) = self.records.since(cx.me().node, self.told) {
-            let more = self.records.state(part.state.node).map(|state| state.version);
-            self.told = part.state.version;
-            if more > Some(self.told) {
-                self.set(cx, COLLECT, Task::Tell);
-            }
-            Self::broadcast(cx, &GroupNews::Record(part));
-        }
-    }
-
-    /// Compares with the next connected server, or with one that is not connected if there is none.
-    fn compare(&mut self, cx: &mut ActorContext<'_>) {
-        let me = cx.me().node;
-        let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
-        let connected = others.clone().filter(|node| self.connected.contains(node));
-        let after = |node: &NodeId| Some(*node) > self.compared;
-        let next = connected.clone().find(after).or_else(|| connected.clone().next());
-        let next = next.or_else(|| others.clone().find(after)).or_else(|| others.clone().next());
-        if let Some(next) = next {
-            self.compared = Some(next);
-            self.ask(cx, next, true);
-        }
-    }
-
-    fn ask(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
-        let (from, known) = (cx.me().node, self.records.states().collect());
-        Self::send(cx, node, &GroupNews::Compare { from, known, all: true, mutual });
-    }
-
-    /// Takes news of a record. Returns whether news before them are missing.
-    fn take(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
-        if part.state.node == cx.me().node {
-            self.on_own_state(cx, &part.state);
-            return false;
-        }
-        let Outcome { changes, behind } = self.records.take(cx.now(), part);
-        self.follow(cx, changes);
-        behind
-    }
-
-    fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
-        let (node, me) = (part.state.node, cx.me().node);
-        let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
-        let is_behind = self.take(cx, part);
-        if is_behind && self.catch_up.is_some() {
-            // An answer about one node would count as a whole comparison.
-            self.ask(cx, node, false);
-        } else if is_behind {
-            let known = self.records.state(node).into_iter().collect();
-            let ask = GroupNews::Compare { from: me, known, all: false, mutual: false };
-            Self::send(cx, node, &ask);
-        }
-        // A server that has just started or come back knows nothing. The next ones in the order of
-        // all nodes answer it.
-        let nodes = self.records.states().map(|state| state.node);
-        let between = nodes.filter(|other| match node < me {
-            true => (node..me).contains(other),
-            false => *other >= node || *other < me,
-        });
-        if is_new && node != me && between.take(GREETERS + 1).count() <= GREETERS {
-            self.ask(cx, node, true);
-        }
-    }
-
-    /// Tells another server which of the nodes that it knows were lost.
-    fn tell_lost(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
-        for lost in self.records.lost_among(known) {
-            Self::send(cx, to, &GroupNews::Lost(lost));
-        }
-    }
-
-    /// Another node tells what it knows of this one. It may be from before a restart.
-    fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
-        if self.records.outdo(state) {
-            self.set(cx, COLLECT, Task::Greet);
-        }
-    }
-
-    fn on_news(&mut self, cx: &mut ActorContext<'_>, news: GroupNews) {
-        let me = cx.me().node;
-        match news {
-            GroupNews::Record(part) => self.on_record(cx, part),
-            GroupNews::Lost(state) if state.node == me => {
-                self.on_own_state(cx, &state);
-                self.set(cx, COLLECT, Task::Greet);
-            }
-            GroupNews::Lost(state) => self.lose(cx, &state),
-            GroupNews::Compare { from, known, all, mutual } => {
-                if let Some(own) = known.iter().find(|state| state.node == me) {
-                    self.on_own_state(cx, own);
-                }
-                let (parts, more) = self.records.newer(&known, all);
-                // Even an empty answer: the sender may wait for it.
-                Self::send(cx, from, &GroupNews::Answer { from: me, parts, more });
-                if let Some(catch_up) = &mut self.catch_up
-                    && all
-                    && !self.records.lacks_changes(&known)
-                {
-                    catch_up.on_compared(cx, from);
-                }
-                self.tell_lost(cx, from, &known);
-                if mutual && self.records.is_behind(&known) {
-                    self.ask(cx, from, false);
-                }
-            }
-            GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
-        }
-    }
-
-    fn on_answer(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        from: NodeId,
-        parts: Vec<RecordPart>,
-        more: bool,
-    ) {
-        // Otherwise the next answer would bring the same nodes again.
-        let known: Vec<_> = parts.iter().map(|part| part.state).collect();
-        self.tell_lost(cx, from, &known);
-        let is_news = self.records.lacks_changes(&known);
-        for part in parts {
-            self.take(cx, part);
-        }
-        match &mut self.catch_up {
-            Some(catch_up) if !more => catch_up.on_compared(cx, from),
-            Some(catch_up) if is_news && !self.records.lacks_changes(&known) => {
-                catch_up.on_progress(cx.now());
-            }
-            // The answer to a repeated question. The first one has asked for more.
-            Some(_) if !is_news => return,
-            _ => {}
-        }
-        if more {
-            self.ask(cx, from, false);
-        }
+    /// Does what is left after each input.
+    fn finish(&mut self, cx: &mut ActorContext<'_>) {
+        self.end_catch_up(cx);
+        self.followers.tell(cx, &self.records, &self.values);
     }
 }
 
@@ -517,6 +395,7 @@ impl GenServer for GroupServer {
         let ProcessId { node, birth, serial } = cx.me();
         let server = ServerRun { term: 0, birth, serial };
         let own = RecordState { node, server, beat: 1, version: 0 };
+        self.node = Some(node);
         self.records.begin(cx.now(), own);
         if let Ok(name) = HandlerName::new(GROUP_HANDLER) {
             cx.subscribe(HandlerId::of(&name));
@@ -549,18 +428,31 @@ impl GenServer for GroupServer {
                 true => CallResult::later(),
                 false => CallResult::reply(GroupReply::Full),
             },
-            None => CallResult::reply(self.serve(cx, call)),
+            None => {
+                let reply = self.serve(cx, call);
+                self.followers.tell(cx, &self.records, &self.values);
+                CallResult::reply(reply)
+            }
         }
+    }
+
+    fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        let Some(request) = MemberCall::read(call) else { return false };
+        let reply = self.serve_members(cx, request);
+        self.followers.tell(cx, &self.records, &self.values);
+        Caller::new(from).reply(cx, &reply);
+        true
     }
 
     fn handle_cast(&mut self, news: GroupNews, cx: &mut ActorContext<'_>) -> Next<Self> {
         self.on_news(cx, news);
-        self.end_catch_up(cx);
+        self.finish(cx);
         Next::Wait
     }
 
     /// Says that the processes of this node are in no group any more.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
+        self.couriers.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
             Self::broadcast(cx, &GroupNews::Lost(state));
         }
@@ -569,6 +461,7 @@ impl GenServer for GroupServer {
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         match info {
             Info::Signal(Signal::Timer { number, .. }) => {
+                self.followers.on_timer(number);
                 if let Some(task) = self.timers.remove(&number) {
                     self.on_timer(cx, task);
                 }
@@ -576,15 +469,23 @@ impl GenServer for GroupServer {
             Info::Signal(Signal::Down { number, target, .. }) => {
                 self.catch_up.iter_mut().for_each(|it| it.on_down(target.node(), number));
                 self.on_process_end(cx, number);
+                if let Some((group, courier)) = self.couriers.on_down(number) {
+                    self.announce_courier(cx, &group, courier, false);
+                }
             }
             Info::Signal(Signal::Members { members, .. }) => {
                 self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
             }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, .. }) => self.on_node_down(cx, instance.node),
-            Info::Signal(_) | Info::Message { .. } => {}
+            Info::Message { from, channel, payload } => {
+                if let Some(news) = MemberNews::read(&payload) {
+                    self.on_member_news(cx, (from, channel), news);
+                }
+            }
+            Info::Signal(_) => {}
         }
-        self.end_catch_up(cx);
+        self.finish(cx);
         Next::Wait
     }
 }

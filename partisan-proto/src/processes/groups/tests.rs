@@ -11,25 +11,25 @@ use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Solo};
 use crate::types::{Duration, Instant};
 
-fn at(seconds: u64) -> Instant {
+pub(super) fn at(seconds: u64) -> Instant {
     Instant::from_secs(seconds)
 }
 
-fn name(text: &str) -> ProcessName {
+pub(super) fn name(text: &str) -> ProcessName {
     ProcessName::new(text).unwrap()
 }
 
-fn process(node: u64, serial: u64) -> ProcessId {
+pub(super) fn process(node: u64, serial: u64) -> ProcessId {
     let (node, birth) = (NodeId::from_u64(node), Incarnation(1));
     ProcessId { node, birth, serial: Serial(serial) }
 }
 
-fn change(group: &str, process: ProcessId, joined: bool) -> Change {
+pub(super) fn change(group: &str, process: ProcessId, joined: bool) -> Change {
     Change { place: Place::Group(name(group)), process, joined }
 }
 
 /// The records of a node that has just started.
-fn records(node: u64) -> Records {
+pub(super) fn records(node: u64) -> Records {
     let server = ServerRun { term: 0, birth: Incarnation(1), serial: Serial(1) };
     let mut records = Records::default();
     let own = RecordState { node: NodeId::from_u64(node), server, beat: 1, version: 0 };
@@ -42,7 +42,7 @@ fn known(records: &Records) -> Vec<RecordState> {
 }
 
 /// Gives `to` what it lacks, in as many answers as necessary. Returns how many.
-fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
+pub(super) fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
         let (parts, more) = from.newer(&known(to), true);
         for part in parts {
@@ -98,7 +98,7 @@ fn a_lost_node_comes_back_only_with_new_signs_of_life() {
     let lost = other.state(me).unwrap();
     assert_eq!(other.lose(at(1), &lost), [change("a", process(1, 7), false)]);
     catch_up(at(1), &third, &mut other);
-    assert_eq!(other.groups(), [], "the third node knows no more");
+    assert_eq!(other.processes(me, name("a")), [], "the third node knows no more");
     assert_eq!(other.lost_among(&known(&third)), [RecordState { version: 0, ..lost }]);
     one.beat(at(2), me);
     catch_up(at(2), &one, &mut other);
@@ -140,7 +140,7 @@ fn many_changes_come_in_several_answers() {
         one.change(at(0), &change(&format!("g{}", serial % 3), process(1, serial), true));
     }
     assert_eq!(catch_up(at(0), &one, &mut other), 3);
-    let all = other.groups();
+    let all = ["g0", "g1", "g2"].map(name);
     let joined = all.into_iter().map(|group| other.processes(NodeId::from_u64(2), group).len());
     assert_eq!(joined.sum::<usize>() as u64, count);
 }
@@ -177,9 +177,9 @@ fn the_greatest_numbers_of_a_broken_peer_do_no_harm() {
     assert_eq!(processes, GroupReply::Processes(vec![other]));
 }
 
-type Server = Solo<ServerProcess<GroupServer>>;
+pub(super) type Server = Solo<ServerProcess<GroupServer>>;
 
-fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
+pub(super) fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
     let request = server.request(ServerRef::<GroupServer>::write_call(call).unwrap());
     server.run();
     let reply = server.take_reply(request).unwrap().unwrap();

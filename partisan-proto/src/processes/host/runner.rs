@@ -10,7 +10,7 @@ use core::fmt;
 use core::task::Context;
 
 use super::{Output, Queued, urgent_signal};
-use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
+use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial};
 
 /// An actor, with the numbers of its calls and timers and with its [`Output`].
@@ -34,6 +34,8 @@ pub struct Step<'a> {
     pub serials: &'a mut dyn FnMut() -> Serial,
     /// Receives the effects of the step.
     pub effects: &'a mut Vec<Effect>,
+    /// Adds a message to a mailbox of the node: see [`ActorContext::offering`].
+    pub mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
     /// Runs code of the actor: see [`Catch`](super::Catch).
     pub catch: &'a Catcher<'a>,
 }
@@ -146,8 +148,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// again.
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
-        let (Step { now, serials, effects, catch }, actor) = (step, &mut *self.actor);
+        let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects);
+        if let Some(mailboxes) = mailboxes {
+            cx = cx.offering(mailboxes);
+        }
         let mut code = Some(code);
         if let Err(text) = catch(&mut || _ = code.take().map(|code| code(actor, &mut cx))) {
             tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));

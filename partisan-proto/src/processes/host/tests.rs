@@ -248,7 +248,13 @@ fn an_actor_keeps_its_effects_through_panics_and_ends_after_too_many() {
         let (mut runner, mut effects) =
             (Runner::new(Box::new(Panics(panics)), process(1, 1), None), Vec::new());
         let serials = &mut || Serial(2);
-        runner.start(Step { now: NOW, serials, effects: &mut effects, catch: &catch_panic });
+        runner.start(Step {
+            now: NOW,
+            serials,
+            effects: &mut effects,
+            mailboxes: None,
+            catch: &catch_panic,
+        });
         let reason = match effects.pop_if(|effect| matches!(effect, Effect::End(_))) {
             Some(Effect::End(reason)) => Some(reason),
             _ => None,

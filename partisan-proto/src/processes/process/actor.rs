@@ -11,6 +11,7 @@ use crate::interface::{
     Alias, Broadcast, Lane, MonitorOptions, NodeFilter, ProcessAct, Send, Server, Signal,
     SpawnOptions,
 };
+use crate::processes::Offer;
 use crate::processes::behaviour::Report;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
@@ -146,6 +147,7 @@ pub struct ActorContext<'a> {
     numbers: &'a mut u64,
     serials: &'a mut dyn FnMut() -> Serial,
     effects: &'a mut Vec<Effect>,
+    mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
 }
 
 impl fmt::Debug for ActorContext<'_> {
@@ -168,7 +170,18 @@ impl<'a> ActorContext<'a> {
         serials: &'a mut dyn FnMut() -> Serial,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { now, me, numbers, serials, effects }
+        Self { now, me, numbers, serials, effects, mailboxes: None }
+    }
+
+    /// Gives the context the mailboxes of its node; for drivers. `mailboxes` adds a message to one
+    /// at once, or returns `false` if that is full. For a process that has ended it returns `true`.
+    ///
+    /// Groups and topics notice in this way that a process does not read. Without it their messages
+    /// are an [`Effect::Send`], and seem to come from the receiver's own node.
+    #[inline]
+    #[must_use]
+    pub fn offering(self, mailboxes: &'a mut dyn FnMut(Offer) -> bool) -> Self {
+        Self { mailboxes: Some(mailboxes), ..self }
     }
 
     /// Returns the current time.
@@ -209,6 +222,25 @@ impl<'a> ActorContext<'a> {
     /// Sends a message with any options.
     pub fn send_with(&mut self, send: Send) {
         self.effects.push(Effect::Send(send));
+    }
+
+    /// Sends a message, by way of other nodes where necessary.
+    pub(crate) fn relay(&mut self, target: &Target, payload: Bytes) {
+        let (to, destination) = (target.node(), Destination::of(target));
+        let (channel, key, relay) = (ChannelId::DEFAULT, None, true);
+        self.send_with(Send { to, channel, key, destination, relay, payload });
+    }
+
+    /// Puts a message into a mailbox of this node at once, ahead of the effects of this step.
+    /// Returns `false` if the mailbox is full.
+    #[inline]
+    pub(crate) fn offer(&mut self, offer: Offer) -> bool {
+        if let Some(mailboxes) = &mut self.mailboxes {
+            return mailboxes(offer);
+        }
+        let to = ProcessId { serial: offer.to, ..self.me };
+        self.send_on(&to.into(), Lane { channel: offer.channel, key: None }, offer.payload);
+        true
     }
 
     /// Broadcasts a message, best effort.

@@ -208,7 +208,13 @@ impl<A: Actor> Solo<A> {
         };
         run(
             &mut self.runner,
-            Step { now: self.now, serials, effects: &mut self.turn_effects, catch },
+            Step {
+                now: self.now,
+                serials,
+                effects: &mut self.turn_effects,
+                mailboxes: None,
+                catch,
+            },
         );
         for effect in core::mem::take(&mut self.turn_effects) {
             if self.ended.is_none() {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use partisan_proto::interface::Receivers;
+use partisan_proto::processes::Offer;
 use partisan_proto::processes::host::{Directory, NameRefused};
 use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
@@ -225,6 +226,13 @@ impl Mailboxes {
             return Ok(());
         };
         mailbox.push_local(lane, payload).map_err(|_| mailbox)
+    }
+
+    /// Delivers a message that an actor passes on. Returns `false` if the mailbox is full.
+    #[inline]
+    pub(crate) fn offer(&self, Offer { to, from, channel, payload, .. }: Offer) -> bool {
+        let destination = Destination::Process(ProcessAt { birth: self.birth(), serial: to });
+        self.deliver_local(Lane::local(from, channel), &destination, payload).is_ok()
     }
 
     /// Delivers a message whose connection has waited for room, even if there is none now. Returns

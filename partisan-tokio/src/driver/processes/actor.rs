@@ -251,7 +251,9 @@ impl ActorTask {
             })
         };
         let (now, serials) = (shared.clock(), &mut || shared.serial());
-        run(&mut self.runner, Step { now, serials, effects: &mut self.effects, catch });
+        let mailboxes = &mut |offer| shared.mailboxes.offer(offer);
+        let effects = &mut self.effects;
+        run(&mut self.runner, Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
     }
 }
 

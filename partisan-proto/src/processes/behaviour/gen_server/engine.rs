@@ -99,7 +99,13 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
+        let (call, from) = match envelope::read(call) {
+            Ok(call) => (call, Caller::new(reply_to)),
+            Err(_) if self.server.handle_other_call(call, reply_to, cx) => {
+                return Ok(ControlFlow::Continue(()));
+            }
+            Err(error) => return Err(error),
+        };
         self.wake(cx);
         let next = match self.server.handle_call(call, from, cx) {
             CallResult::Reply(reply, next @ Next::Stop(_)) => {

@@ -69,7 +69,7 @@ use bytes::Bytes;
 
 use super::{Behaviour, Caller, Info, Protocol, Report, Started};
 use crate::processes::ActorContext;
-use crate::types::{Duration, ExitReason};
+use crate::types::{Duration, ExitReason, ReplyTo};
 
 /// A server: its state, and how it handles calls, casts and other inputs. See the [module](self)
 /// for an example and the rules.
@@ -90,6 +90,14 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
         from: Caller<Self::Reply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self>;
+
+    /// Handles a call that does not decode as [`Protocol::Call`], for a server that has a second
+    /// protocol. Returns whether it has answered; by default the caller gets
+    /// [`Failure::NotUnderstood`](crate::types::Failure::NotUnderstood).
+    fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        _ = (call, from, cx);
+        false
+    }
 
     /// Handles a cast (`handle_cast/2`).
     fn handle_cast(&mut self, cast: Self::Cast, cx: &mut ActorContext<'_>) -> Next<Self>;

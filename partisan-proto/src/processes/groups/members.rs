@@ -1,0 +1,183 @@
+//! The requests about members, their values and their followers, and the replies.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Recipient;
+use crate::processes::behaviour::{Never, Protocol};
+use crate::processes::marked::Mark;
+use crate::types::{Bounded, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
+
+/// The greatest length of the value of a member, in bytes.
+pub const MAX_VALUE: usize = 4 << 10;
+
+/// The greatest length of the values of all members on one node together, in bytes.
+pub const MAX_VALUE_BYTES: usize = 64 << 20;
+
+/// The first byte of a [`MemberCall`]. No [`GroupCall`](super::GroupCall) begins with it.
+const CALL_MARK: u8 = 0x40;
+const CHANGE_MARK: Mark = Mark::new(*b"gm");
+
+/// The second protocol of a [`GroupServer`](super::GroupServer): see
+/// [`GroupServer::members_on`](super::GroupServer::members_on).
+#[derive(Clone, Copy, Debug)]
+pub enum MemberProtocol {}
+
+impl Protocol for MemberProtocol {
+    type Call = MemberCall;
+    type Reply = MemberReply;
+    type Cast = Never;
+}
+
+/// A [`MemberRequest`] in the form that a server can tell from a [`GroupCall`](super::GroupCall).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberCall(u8, MemberRequest);
+
+impl MemberCall {
+    pub(super) fn read(call: &[u8]) -> Option<MemberRequest> {
+        let Self(mark, request) = read_whole(call).ok()?;
+        (mark == CALL_MARK).then_some(request)
+    }
+}
+
+impl From<MemberRequest> for MemberCall {
+    fn from(request: MemberRequest) -> Self {
+        Self(CALL_MARK, request)
+    }
+}
+
+/// A request about the members of a group, to the server of the same node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MemberRequest {
+    /// Add a process of this node with a value, or change its value if it is a member.
+    Join(ProcessName, ProcessId, Value),
+    /// Send a process of this node a [`MemberChange`] for each present member, and then one for
+    /// each change. This ends with the process.
+    Follow(ProcessName, ProcessId),
+    /// Send no more changes to a process.
+    Unfollow(ProcessName, ProcessId),
+    /// Get the number of members.
+    Count(ProcessName),
+    /// Get the member whose turn comes after this one: of this node, if it has any.
+    Pick(ProcessName, Option<ProcessId>),
+    /// Get the value of a member.
+    Value(ProcessName, ProcessId),
+    /// Get all members that have a value.
+    Values(ProcessName),
+    /// Get the processes to which a message for all members goes. Each gets it unchanged.
+    Recipients(ProcessName),
+    /// Get the processes to which a message goes that passes over members that do not read. See
+    /// [`SendOutcome`](super::SendOutcome).
+    OfferRecipients(ProcessName),
+    /// Get the sizes of what the server keeps.
+    Counts,
+}
+
+/// The reply to a [`MemberRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MemberReply {
+    /// The request was carried out.
+    Done,
+    /// The process runs on another node: ask the server there.
+    NotHere,
+    /// The node has [`MAX_JOINED`](super::MAX_JOINED) entries in groups, or as many followers.
+    Full,
+    /// The values of the members on this node would exceed [`MAX_VALUE_BYTES`].
+    ValuesFull,
+    /// A number of members.
+    Count(usize),
+    /// A member, unless the group is empty.
+    Picked(Option<ProcessId>),
+    /// The value, if the process is a member and has one.
+    Value(Option<Value>),
+    /// Members with their values, in the order of their identifiers.
+    Values(Vec<(ProcessId, Value)>),
+    /// The processes to send to.
+    Recipients(Vec<Recipient>),
+    /// The sizes of what the server keeps.
+    Counts(GroupCounts),
+}
+
+/// The sizes of what a group server keeps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupCounts {
+    /// The groups of the cluster that have a member.
+    pub groups: usize,
+    /// Their members. A process counts once for each of its groups.
+    pub members: usize,
+    /// The members on this node.
+    pub local_members: usize,
+    /// The followers and watchers on this node, once for each group.
+    pub followers: usize,
+}
+
+/// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Value(Bounded<u8, MAX_VALUE>);
+
+/// Why there is no [`Value`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ValueError {
+    /// The value has this many bytes, more than [`MAX_VALUE`].
+    #[error("the value has {0} bytes; the limit is {MAX_VALUE}: store a key to it instead")]
+    TooLong(usize),
+    /// The value does not serialize.
+    #[error("the value is not written: {}", NotWritten(.0))]
+    Encode(postcard::Error),
+}
+
+impl Value {
+    /// Serializes a value.
+    ///
+    /// # Errors
+    /// [`ValueError`].
+    pub fn new(value: &(impl Serialize + ?Sized)) -> Result<Self, ValueError> {
+        let bytes = write_whole(value).map_err(ValueError::Encode)?;
+        if bytes.len() > MAX_VALUE {
+            return Err(ValueError::TooLong(bytes.len()));
+        }
+        Ok(Self(Bounded::from_first(bytes.iter().copied())))
+    }
+
+    /// Decodes the value.
+    ///
+    /// # Errors
+    /// If it was written as another type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
+        read_whole(&self.0)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// A difference between a group and what its follower was told before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// The process is a member. The value of a member on another node may follow as `Changed`.
+    Joined(ProcessId, Option<Value>),
+    /// The member has a new value.
+    Changed(ProcessId, Value),
+    /// The process is no longer a member.
+    Left(ProcessId),
+}
+
+impl MemberChange {
+    /// Decodes a message to a follower, with the name of the group. `None` for any other message.
+    #[must_use]
+    pub fn read(payload: &[u8]) -> Option<(ProcessName, Self)> {
+        CHANGE_MARK.read(payload)
+    }
+
+    pub(super) fn write(&self, group: &ProcessName) -> Bytes {
+        CHANGE_MARK.write(&(group, self))
+    }
+}

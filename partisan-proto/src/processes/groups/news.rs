@@ -1,0 +1,94 @@
+//! What group servers tell each other besides [`GroupNews`](super::GroupNews), and the names by
+//! which they announce that they understand it.
+//!
+//! An announcement is a cluster name that contains the identifier of its node, so no other node
+//! competes for it. It is a part of the same record as the members of that node: a server that
+//! knows a member also knows what its node understands. Nodes of earlier releases pass it on like
+//! any name, and announce nothing.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::{Place, ServerRun, Value};
+use crate::processes::marked::Mark;
+use crate::types::{NodeId, ProcessId, ProcessName, Serial};
+
+const MARK: Mark = Mark::new(*b"gn");
+
+/// A message to a group server. Variants are appended, and never change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum MemberNews {
+    /// The sender wants the values of the receiver's members.
+    AskValues(ValuesAsked),
+    /// The answer: the values that were set after `asked.after`, up to the change `last`.
+    Values { asked: ValuesAsked, last: u64, values: Vec<MemberValue> },
+    /// A message for the members on the receiver's node that have room for it.
+    Offer { group: ProcessName, reply_to: ProcessId, payload: Vec<u8> },
+    /// A courier of the same node runs.
+    CourierStarted(ProcessName, Serial),
+}
+
+/// A question about the values of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ValuesAsked {
+    /// The server whose record the numbers refer to.
+    pub(super) server: ServerRun,
+    /// The sender knows the members up to this change.
+    pub(super) known: u64,
+    /// The sender knows the values up to this change.
+    pub(super) after: u64,
+}
+
+/// The value of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MemberValue {
+    pub(super) group: ProcessName,
+    pub(super) process: Serial,
+    /// The change by which the member joined.
+    pub(super) joined: u64,
+    pub(super) value: Value,
+}
+
+impl MemberNews {
+    pub(super) fn write(&self) -> Bytes {
+        MARK.write(self)
+    }
+
+    pub(super) fn read(payload: &[u8]) -> Option<Self> {
+        MARK.read(payload)
+    }
+}
+
+/// The server of this node takes [`MemberNews::Offer`].
+pub(super) fn offers_name(node: NodeId) -> Place {
+    name(&format!("partisan.offers.{node}"))
+}
+
+/// Members of this node have values. Its server takes the name anew with each new value.
+pub(super) fn values_name(node: NodeId) -> Place {
+    name(&format!("partisan.values.{node}"))
+}
+
+/// The holder passes messages on to the members of a group on this node.
+pub(super) fn courier_name(node: NodeId, group: GroupDigest) -> Place {
+    name(&format!("partisan.courier.{node}.{:032x}", group.0))
+}
+
+/// Stands for the name of a group, which may be too long to be a part of another name.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GroupDigest(u128);
+
+impl GroupDigest {
+    pub(super) fn of(group: &ProcessName) -> Self {
+        let digest = Sha256::digest(group.as_str());
+        Self(digest.iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte)))
+    }
+}
+
+fn name(text: &str) -> Place {
+    Place::Name(ProcessName::new(text).expect("a short name without white space is valid"))
+}

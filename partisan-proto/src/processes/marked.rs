@@ -1,0 +1,40 @@
+//! Messages of the library that share a mailbox with those of the application.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::read_flat;
+
+/// The first bytes of one kind of message. No UTF-8 text begins with them, and another payload does
+/// by chance only once in 2^64.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark([u8; 8]);
+
+impl Mark {
+    pub(super) const fn new([first, second]: [u8; 2]) -> Self {
+        Self([0xFF, first, second, 1, 0x9D, 0xC4, 0xE7, 0xB1])
+    }
+
+    /// Encodes a message of the library. Its types always serialize.
+    pub(super) fn write(self, message: &impl Serialize) -> Bytes {
+        self.append(Vec::new(), message).into()
+    }
+
+    /// As [`Mark::write`], at the end of a buffer.
+    pub(super) fn append(self, mut buffer: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
+        buffer.extend_from_slice(&self.0);
+        postcard::to_extend(message, buffer).unwrap_or_default()
+    }
+
+    /// Decodes a message. `None` if the payload is of another kind.
+    pub(super) fn read<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<T> {
+        read_flat(payload.strip_prefix(&self.0)?).ok()
+    }
+
+    /// Decodes the beginning of a message, and returns the rest too.
+    pub(super) fn split<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<(T, &'a [u8])> {
+        postcard::take_from_bytes(payload.strip_prefix(&self.0)?).ok()
+    }
+}

@@ -1,0 +1,37 @@
+//! The timer of an actor that waits for room in the mailboxes of other processes.
+
+use bytes::Bytes;
+
+use super::ActorContext;
+use crate::types::Duration;
+
+/// A mailbox does not tell when it has room again. The first pause is short, so that a reader
+/// that keeps up does not run dry; the last is long, so that one that has stopped costs little.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// A timer whose pause doubles until there is progress.
+#[derive(Debug, Default)]
+pub(super) struct Retry {
+    timer: Option<u64>,
+    pause: Duration,
+}
+
+impl Retry {
+    /// Sets the timer, unless it is set.
+    pub(super) fn set(&mut self, cx: &mut ActorContext<'_>) {
+        if self.timer.is_none() {
+            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.timer = Some(cx.send_after(self.pause, cx.me(), Bytes::new()));
+        }
+    }
+
+    /// Returns whether the timer that fired is this one.
+    pub(super) fn on_timer(&mut self, number: u64) -> bool {
+        self.timer.take_if(|timer| *timer == number).is_some()
+    }
+
+    pub(super) const fn on_progress(&mut self) {
+        self.pause = Duration::ZERO;
+    }
+}

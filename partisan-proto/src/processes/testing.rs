@@ -1,0 +1,77 @@
+//! A context for tests of code that offers messages to mailboxes.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Actor, ActorContext, Effect, Input, Offer};
+use crate::interface::{ProcessAct, Signal};
+use crate::types::{Incarnation, Instant, NodeId, ProcessId, Serial};
+
+/// The first process of the first node, and the mailboxes of the others.
+pub(super) struct Bench {
+    /// The processes whose mailboxes take nothing.
+    pub(super) full: BTreeSet<Serial>,
+    pub(super) effects: Vec<Effect>,
+    offered: Vec<Offer>,
+    numbers: u64,
+    serials: u64,
+}
+
+impl Bench {
+    pub(super) const ME: ProcessId =
+        ProcessId { node: NodeId::from_u64(1), birth: Incarnation(1), serial: Serial(1) };
+
+    pub(super) fn new() -> Self {
+        let (full, effects, offered) = (BTreeSet::new(), Vec::new(), Vec::new());
+        Self { full, effects, offered, numbers: 0, serials: 100 }
+    }
+
+    pub(super) fn step<R>(&mut self, run: impl FnOnce(&mut ActorContext<'_>) -> R) -> R {
+        let mut serials = || {
+            self.serials += 1;
+            Serial(self.serials)
+        };
+        let mut mailboxes = |offer: Offer| {
+            let has_room = !self.full.contains(&offer.to);
+            self.offered.extend(has_room.then_some(offer));
+            has_room
+        };
+        let (numbers, effects) = (&mut self.numbers, &mut self.effects);
+        let cx = ActorContext::new(Instant::ZERO, Self::ME, numbers, &mut serials, effects);
+        run(&mut cx.offering(&mut mailboxes))
+    }
+
+    pub(super) fn handle(&mut self, actor: &mut impl Actor, input: Input) {
+        self.step(|cx| actor.handle(cx, input));
+    }
+
+    /// Takes the only timer that is set.
+    pub(super) fn timer(&mut self) -> u64 {
+        let mut timers = Vec::new();
+        self.effects.retain(|effect| {
+            let Effect::Act(ProcessAct::SendAfter { number, .. }) = effect else { return true };
+            timers.push(*number);
+            false
+        });
+        assert_eq!(timers.len(), 1);
+        timers[0]
+    }
+
+    pub(super) fn fire(&mut self, actor: &mut impl Actor) {
+        let timer = Signal::Timer { number: self.timer(), payload: Bytes::new() };
+        self.handle(actor, Input::Signal(timer));
+    }
+
+    /// Takes the messages of a process.
+    pub(super) fn take(&mut self, serial: u64) -> Vec<Offer> {
+        self.offered.extract_if(.., |offer| offer.to == Serial(serial)).collect()
+    }
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
