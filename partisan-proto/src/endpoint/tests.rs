@@ -23,6 +23,7 @@ use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::processes::streams::{
     Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress,
 };
+use crate::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{
     ChannelId, ChannelOptions, Channels, CloseReason, Compression, Duration, ExitReason, OpenError,
@@ -278,6 +279,25 @@ fn groups_and_leases_work_between_endpoints() {
     };
     assert!(matches!(acquire(first), LeaseReply::Held(_)));
     assert_eq!(acquire(second), LeaseReply::Taken(first.1));
+}
+
+#[test]
+fn topics_work_between_endpoints() {
+    let (mut net, topic) = (cluster(2, |_, _| {}), TopicName::new("a b").unwrap());
+    let now = net.now();
+    for index in 0..2 {
+        net[index].start_service(now, Service::Groups).unwrap();
+        net[index].start_service(now, Service::Topics).unwrap();
+    }
+    net.run_for(SECOND);
+    let (publisher, subscriber) = ((0, attach(&mut net, 0)), (1, attach(&mut net, 1)));
+    let subscribe = TopicCall::Subscribe(topic.clone(), subscriber.1, WhenFull::Miss);
+    call::<TopicServer>(&mut net, subscriber, &Service::Topics, &subscribe);
+    let publish = TopicCall::publish(&topic, ChannelId::DEFAULT, &7_u8).unwrap();
+    call::<TopicServer>(&mut net, publisher, &Service::Topics, &publish);
+    let Some(Input::Message { from, payload, .. }) = net[1].receive(subscriber.1) else { panic!() };
+    let event = Some(("a b", TopicEvent::Message(7_u8)));
+    assert_eq!((from, TopicEvent::read(&payload)), (net[0].id(), event));
 }
 
 #[test]

@@ -40,6 +40,7 @@
 //! | [`call`] | requests and their answers |
 //! | [`behaviour`] | OTP's behaviours: servers, state machines, supervisors, event managers |
 //! | [`groups`] | groups of processes that the whole cluster knows |
+//! | [`topics`] | publish and subscribe across the cluster |
 //! | [`leases`] | names that never belong to two processes, given by votes |
 //! | [`mailbox`] | which message a mailbox takes, and which sender waits |
 //! | [`keyed`] | one server for each key, somewhere in the cluster |
@@ -67,6 +68,7 @@ mod retry;
 pub mod streams;
 #[cfg(test)]
 mod testing;
+pub mod topics;
 
 pub use offer::Offer;
 pub use process::*;

@@ -27,4 +27,5 @@ mod set_back;
 mod silence;
 mod spans;
 mod supervisors;
+mod topics;
 mod tree_check;

@@ -8,6 +8,7 @@ use crate::processes::behaviour::ServerProcess;
 use crate::processes::groups::{GROUP_SERVER, GroupServer};
 use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use crate::processes::topics::{TOPIC_SERVER, TopicServer};
 use crate::types::ProcessName;
 
 /// A server of the library. It works for the whole cluster, so it never pauses for one peer, has
@@ -17,19 +18,22 @@ use crate::types::ProcessName;
 pub enum Service {
     /// The server of [groups](crate::processes::groups) and cluster names.
     Groups,
+    /// The server of [topics](crate::processes::topics). It needs that of groups.
+    Topics,
     /// The server of [leases](crate::processes::leases).
     Leases(LeaseOptions),
 }
 
 impl Service {
     /// The names of all servers of the library.
-    pub const NAMES: &[&str] = &[GROUP_SERVER, LEASE_SERVER];
+    pub const NAMES: &[&str] = &[GROUP_SERVER, TOPIC_SERVER, LEASE_SERVER];
 
     /// The name of the server on each node.
     #[must_use]
     pub fn name(&self) -> ProcessName {
         let name = match self {
             Self::Groups => GROUP_SERVER,
+            Self::Topics => TOPIC_SERVER,
             Self::Leases(_) => LEASE_SERVER,
         };
         ProcessName::new(name).expect("the constant name is valid")
@@ -43,6 +47,7 @@ impl Service {
             SpawnOptions { name: Some(self.name()), trap_exit: true, ..SpawnOptions::default() };
         let actor: Box<dyn Actor> = match self {
             Self::Groups => Box::new(ServerProcess::new(GroupServer::default())),
+            Self::Topics => Box::new(ServerProcess::new(TopicServer::default())),
             Self::Leases(options) => Box::new(ServerProcess::new(LeaseServer::new(options))),
         };
         (actor, options)

@@ -1,0 +1,169 @@
+//! How a server learns which other servers there are.
+//!
+//! It asks each connected node, since a subscription must wait for exactly those that have topics. A
+//! node without a server, of whatever release, answers that there is no such process. For all other
+//! nodes, and for their ends, the servers join a group.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::{TopicCall, TopicReply, TopicServer};
+use crate::interface::Signal;
+use crate::processes::ActorContext;
+use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
+use crate::processes::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
+use crate::types::{
+    CallError, CommandError, Duration, Failure, NodeId, ProcessId, ProcessName, read_flat,
+};
+
+/// How long a server waits for an answer before it asks again.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The connected nodes, and the group of servers.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    connected: BTreeSet<NodeId>,
+    /// The connected nodes that must say whether they have a server: whom to ask, and the open call.
+    unidentified: BTreeMap<NodeId, (ServerRef<TopicServer>, Option<Pending<TopicReply>>)>,
+    /// The members of the group.
+    listed: BTreeSet<ProcessId>,
+    /// The monitor on the group server, while this server takes itself for a member of the group.
+    monitor: Option<u64>,
+    /// The calls that join and watch the group.
+    calls: Vec<Pending<GroupReply>>,
+}
+
+/// What a server has learned about the others.
+#[derive(Debug)]
+pub(super) enum Found {
+    /// A connected node has this server, or none.
+    OnNode(NodeId, Option<ProcessId>),
+    /// These servers have joined the group, and those have left it.
+    Listed(Vec<ProcessId>, Vec<ProcessId>),
+}
+
+impl Directory {
+    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+        self.connected.contains(&node)
+    }
+
+    pub(super) fn is_listed(&self, server: ProcessId) -> bool {
+        self.listed.contains(&server)
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.connected.is_empty()
+    }
+
+    /// Whether each connected node has said if it has a server.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unidentified.is_empty()
+    }
+
+    pub(super) const fn has_joined(&self) -> bool {
+        self.monitor.is_some()
+    }
+
+    pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        self.connected.insert(node);
+        self.doubt(TopicServer::on(node));
+        self.ask(cx);
+    }
+
+    pub(super) fn on_node_down(&mut self, node: NodeId) {
+        self.connected.remove(&node);
+        self.unidentified.remove(&node);
+    }
+
+    /// Notes that a server must be asked whether it runs, if its node is connected. One that is known
+    /// is asked by its identifier: output for a name waits behind that for any courier of its node.
+    pub(super) fn doubt(&mut self, server: ServerRef<TopicServer>) {
+        let node = server.target().node();
+        if self.is_connected(node) {
+            self.unidentified.entry(node).or_insert((server, None));
+        }
+    }
+
+    /// Asks the unidentified nodes that have no open call.
+    pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>) {
+        for (server, call) in self.unidentified.values_mut().filter(|(_, call)| call.is_none()) {
+            *call = server.call(cx, &TopicCall::Identify, Some(PATIENCE)).ok();
+        }
+    }
+
+    /// Joins and watches the group, unless that is done.
+    pub(super) fn join(&mut self, cx: &mut ActorContext<'_>) {
+        let Ok(group) = ProcessName::new(TOPIC_GROUP) else { return };
+        if !self.has_joined() {
+            let (me, server) = (cx.me(), GroupServer::on(cx.me().node));
+            self.monitor = Some(cx.monitor(server.target().clone()));
+            let calls = [GroupCall::Join(group.clone(), me), GroupCall::Watch(group, me)];
+            self.calls = calls.iter().filter_map(|call| server.call(cx, call, None).ok()).collect();
+        }
+    }
+
+    /// Takes a message of the same node, which may be from its group server.
+    pub(super) fn on_message(&mut self, payload: &[u8]) -> Option<Found> {
+        let GroupChange { group, process, joined } = read_flat(payload).ok()?;
+        match joined {
+            _ if group.as_str() != TOPIC_GROUP => None,
+            true => self.listed.insert(process).then(|| Found::Listed(vec![process], vec![])),
+            false => self.listed.remove(&process).then(|| Found::Listed(vec![], vec![process])),
+        }
+    }
+
+    pub(super) fn on_down(&mut self, monitor: u64) {
+        self.monitor.take_if(|own| *own == monitor);
+    }
+
+    pub(super) fn on_answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        signal: &Signal,
+    ) -> Option<Found> {
+        if let Some(answer) = self.calls.iter().find_map(|call| call.answer(signal)) {
+            match answer {
+                Ok(GroupReply::Processes(servers)) => {
+                    let old =
+                        core::mem::replace(&mut self.listed, servers.iter().copied().collect());
+                    let left = old.difference(&self.listed).copied().collect();
+                    return Some(Found::Listed(servers, left));
+                }
+                Ok(GroupReply::Done) => {}
+                _ => cx.demonitor(self.monitor.take()?),
+            }
+            return None;
+        }
+        let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, (_, call))| {
+            let answer = (*call)?.answer(signal)?;
+            Some((*node, call, answer))
+        })?;
+        let found = match answer {
+            Ok(TopicReply::Server(server)) if server.node == node => {
+                Some(Found::OnNode(node, Some(server)))
+            }
+            Err(AnswerError::Call(error)) if may_pass(&error) => {
+                *call = None;
+                return None;
+            }
+            // The node cannot be asked, so only the group can tell.
+            Err(AnswerError::Call(CallError::NotSent(_))) => None,
+            _ => Some(Found::OnNode(node, None)),
+        };
+        self.unidentified.remove(&node);
+        found
+    }
+}
+
+/// Whether the same call may succeed a moment later.
+const fn may_pass(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::Timeout
+            | CallError::NoConnection
+            | CallError::TooManyCalls { .. }
+            | CallError::Failed(Failure::Overloaded)
+            | CallError::NotSent(CommandError::LaneDown(_) | CommandError::QueueFull(_))
+    )
+}

@@ -1,0 +1,300 @@
+//! Topics: publish and subscribe across the cluster.
+//!
+//! A topic is any short text. It exists while it has a subscriber. A [`TopicServer`] on each node
+//! knows which nodes have subscribers of each topic. Start it under the name [`TOPIC_SERVER`], beside
+//! a [group server](super::groups), on each node that publishes or subscribes.
+//!
+//! ```
+//! use partisan_proto::ChannelId;
+//! use partisan_proto::processes::ActorContext;
+//! use partisan_proto::processes::topics::{TopicCall, TopicRefusal, TopicName, TopicServer};
+//!
+//! fn greet(cx: &mut ActorContext<'_>) -> Result<(), TopicRefusal> {
+//!     let call = TopicCall::publish(&TopicName::new("room 1")?, ChannelId::DEFAULT, "hello")?;
+//!     TopicServer::on(cx.me().node).call(cx, &call, None).map_err(TopicRefusal::Encode)?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! # What is promised
+//!
+//! - A publication goes once to each node that has a subscriber. Other nodes carry it only where
+//!   the two are not connected.
+//! - The publications of one publisher on one channel arrive in their order, and at most once.
+//! - A subscription is answered when every connected node with topics has confirmed it or is gone.
+//!   Later publications of these nodes arrive. The answer waits 300 ms for nodes that are not
+//!   connected; they learn of the subscription in time.
+//! - A subscriber misses nothing untold. It gets [`TopicEvent::Missed`] where the number is known,
+//!   and [`TopicEvent::Gap`] where it is not. This holds for each node whose server has been in
+//!   touch with that of the subscriber, before the publication or after it.
+//! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
+//!   chose [`WhenFull::Wait`].
+//!
+//! Nodes of earlier releases have no topics. They relay publications like any message.
+//!
+//! # How it works
+//!
+//! Each topic has a *courier* on each node with a subscriber: a process that passes publications on
+//! to the subscribers there. Servers tell each other their couriers, and a publisher sends straight
+//! to them. So a publication is a plain message, and the flow control of a courier's mailbox holds
+//! up the publishers of one topic and no others. The price is one process for each topic and node.
+//!
+//! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. The price: a new
+//! topic costs a message to each node with topics, and under a partial view most of them are relayed.
+
+mod audiences;
+mod courier;
+mod directory;
+mod interests;
+mod news;
+mod peer;
+mod server;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+
+pub use news::Stamp;
+pub use server::TopicServer;
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::marked::Mark;
+use crate::types::{ChannelId, NotWritten, ProcessId, append, read_whole};
+
+/// The name under which each node runs its [`TopicServer`].
+pub const TOPIC_SERVER: &str = "partisan-topics";
+
+/// The greatest length of the name of a topic, in bytes of UTF-8.
+pub const MAX_TOPIC_NAME: usize = 255;
+
+/// The greatest number of topics in a cluster. A node that knows as many refuses a new one.
+pub const MAX_TOPICS: usize = 100_000;
+
+/// The greatest number of subscriptions on one node.
+pub const MAX_SUBSCRIPTIONS: usize = 1 << 20;
+
+/// The greatest length of a serialized message, in bytes.
+pub const MAX_PUBLICATION: usize = 1 << 20;
+
+/// The greatest number of requests that wait in one server.
+pub const MAX_WAITING: usize = 1 << 16;
+
+/// The greatest length of the publications that wait in one server, in bytes.
+pub const MAX_WAITING_BYTES: usize = 64 << 20;
+
+const EVENT_MARK: Mark = Mark::new(*b"te");
+
+/// The name of a topic: any text of at most [`MAX_TOPIC_NAME`] bytes. Cloning it is cheap.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct TopicName(Arc<str>);
+
+impl TopicName {
+    /// Creates a name.
+    ///
+    /// # Errors
+    /// [`TopicRefusal::NameTooLong`].
+    pub fn new(text: &str) -> Result<Self, TopicRefusal> {
+        match text.len() {
+            0..=MAX_TOPIC_NAME => Ok(Self(text.into())),
+            bytes => Err(TopicRefusal::NameTooLong(bytes)),
+        }
+    }
+
+    /// The text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Encodes a message in the form that subscribers get, into a buffer whose content is replaced.
+    /// For drivers: see [`TopicServer::begin_publication`].
+    ///
+    /// # Errors
+    /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
+    pub fn write(
+        &self,
+        mut buffer: Vec<u8>,
+        message: &(impl Serialize + ?Sized),
+    ) -> Result<Vec<u8>, TopicRefusal> {
+        buffer.clear();
+        let buffer = EVENT_MARK.append(buffer, &(self, TopicEvent::Message(())));
+        let head = buffer.len();
+        let buffer = append(buffer, message).map_err(TopicRefusal::Encode)?;
+        match buffer.len() - head {
+            0..=MAX_PUBLICATION => Ok(buffer),
+            bytes => Err(TopicRefusal::MessageTooLong(bytes)),
+        }
+    }
+
+    fn notice(&self, event: &TopicEvent<()>) -> Bytes {
+        EVENT_MARK.write(&(self, event))
+    }
+}
+
+impl TryFrom<String> for TopicName {
+    type Error = TopicRefusal;
+
+    fn try_from(text: String) -> Result<Self, TopicRefusal> {
+        Self::new(&text)
+    }
+}
+
+impl fmt::Debug for TopicName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
+impl fmt::Display for TopicName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// What a subscriber gets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TopicEvent<T> {
+    /// A publication.
+    Message(T),
+    /// The subscriber has missed this many publications: its mailbox was full, or they were lost on
+    /// their way.
+    Missed(u64),
+    /// The subscriber may have missed publications, and their number is not known: a node with topics
+    /// has crashed, or was out of touch.
+    Gap,
+    /// A publication that does not decode as `T`.
+    Unreadable,
+    /// The subscription has ended, because the server or the courier of its topic has.
+    Ended,
+}
+
+impl<T: DeserializeOwned> TopicEvent<T> {
+    /// Decodes a message to a subscriber, with the name of its topic. `None` for any other message.
+    #[must_use]
+    pub fn read(payload: &[u8]) -> Option<(&str, Self)> {
+        let (topic, event) = EVENT_MARK.split(payload)?;
+        Some((topic, read_whole(event).unwrap_or(Self::Unreadable)))
+    }
+}
+
+/// What happens to a publication while the mailbox of a subscriber is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WhenFull {
+    /// The subscriber misses it, and gets [`TopicEvent::Missed`] later.
+    #[default]
+    Miss,
+    /// It waits, and so do the other subscribers of the topic on this node. When the mailbox of the
+    /// courier is full too, the publishers of the topic wait.
+    Wait,
+}
+
+/// A request to the topic server of the same node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TopicCall {
+    /// Get the identifier of the server. Servers ask each other this.
+    Identify,
+    /// Send a process of this node the [`TopicEvent`]s of a topic, until it ends or unsubscribes.
+    /// Subscribing again changes only [`WhenFull`].
+    Subscribe(TopicName, ProcessId, WhenFull),
+    /// End a subscription. Publications that have reached the node may still arrive.
+    Unsubscribe(TopicName, ProcessId),
+    /// Publish a message: see [`TopicCall::publish`].
+    Publish(Publication),
+    /// Answer when [`TopicServer::begin_publication`] would succeed.
+    AwaitReady,
+    /// Get the sizes of what the server keeps.
+    Counts,
+}
+
+impl TopicCall {
+    /// The request that publishes a message. The answer comes when the message is sent, so a
+    /// publisher that awaits it keeps pace with the subscribers that chose [`WhenFull::Wait`]. The
+    /// channel must exist, and must not be monotonic.
+    ///
+    /// # Errors
+    /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
+    pub fn publish(
+        topic: &TopicName,
+        channel: ChannelId,
+        message: &(impl Serialize + ?Sized),
+    ) -> Result<Self, TopicRefusal> {
+        let event = topic.write(Vec::new(), message)?;
+        Ok(Self::Publish(Publication { topic: topic.clone(), channel, event }))
+    }
+}
+
+/// A serialized message with its topic and its channel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publication {
+    topic: TopicName,
+    channel: ChannelId,
+    event: Vec<u8>,
+}
+
+/// The reply to a [`TopicCall`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TopicReply {
+    /// The identifier of the server.
+    Server(ProcessId),
+    /// The request was carried out.
+    Done,
+    /// The request was refused, and has changed nothing.
+    Refused(TopicRefusal),
+    /// The sizes of what the server keeps.
+    Counts(TopicCounts),
+}
+
+/// The sizes of what a topic server keeps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicCounts {
+    /// The topics of the cluster.
+    pub topics: usize,
+    /// The topics that have a subscriber on this node.
+    pub local_topics: usize,
+    /// The subscribers on this node. A process counts once for each of its topics.
+    pub subscribers: usize,
+    /// The other nodes with topics.
+    pub nodes: usize,
+}
+
+/// Why a name, a message or a request is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum TopicRefusal {
+    /// The name has this many bytes, more than [`MAX_TOPIC_NAME`].
+    #[error("the name of the topic has {0} bytes; the limit is {MAX_TOPIC_NAME}")]
+    NameTooLong(usize),
+    /// The message has this many bytes, more than [`MAX_PUBLICATION`].
+    #[error("the message has {0} bytes; the limit is {MAX_PUBLICATION}: publish a key to it")]
+    MessageTooLong(usize),
+    /// The message does not serialize.
+    #[error("the message is not written: {}", NotWritten(.0))]
+    Encode(postcard::Error),
+    /// The process runs on another node.
+    #[error("{0:?} runs on another node; subscribe there")]
+    NotHere(ProcessId),
+    /// The cluster has [`MAX_TOPICS`] topics.
+    #[error("the cluster has {MAX_TOPICS} topics; end the subscriptions of some first")]
+    TooManyTopics,
+    /// The node has [`MAX_SUBSCRIPTIONS`] subscriptions.
+    #[error("this node has {MAX_SUBSCRIPTIONS} subscriptions; end some first")]
+    TooManySubscriptions,
+    /// [`MAX_WAITING`] requests, or publications of [`MAX_WAITING_BYTES`], wait.
+    #[error("too many requests about topics wait; await their answers, and try again")]
+    Busy,
+    /// The node has no room for the courier of the topic, or has ended it.
+    #[error("the node is stopping or has too many processes; raise processes.max_processes")]
+    NoCourier,
+}

@@ -1,0 +1,134 @@
+//! What servers and couriers tell each other. Variants are appended, and never change.
+//!
+//! A server sends these only to a server that has answered [`TopicCall::Identify`] or has joined the
+//! group of topic servers, and to the couriers that such a server has named.
+//!
+//! [`TopicCall::Identify`]: super::TopicCall::Identify
+
+use alloc::vec::Vec;
+use core::hash::Hasher;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::{TopicName, WhenFull};
+use crate::processes::marked::Mark;
+use crate::types::{ChannelId, ProcessId, Serial};
+use crate::wire::StableHasher;
+
+const MARK: Mark = Mark::new(*b"tn");
+
+/// A message to a server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ServerNews {
+    /// The state of a link, and the next interests of the sender.
+    Sync(Link, Option<Batch>),
+    /// The sender ends. The tallies are those that the receiver's couriers have not confirmed.
+    Goodbye(Link, Vec<(Serial, Stamp)>),
+    /// A courier has got this tally.
+    Confirmed(TopicName, Stamp),
+    /// A courier of the same node has added a subscriber.
+    Added(TopicName, Serial),
+}
+
+impl ServerNews {
+    pub(super) fn write(&self) -> Bytes {
+        MARK.write(self)
+    }
+
+    pub(super) fn read(payload: &[u8]) -> Option<Self> {
+        MARK.read(payload)
+    }
+}
+
+/// What one server knows of its link to another. A server that gives the other one up and meets it
+/// again takes a greater number, and both begin anew.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Link {
+    pub(super) from: ProcessId,
+    /// The sender's number for the link.
+    pub(super) number: u64,
+    /// The receiver's number for it, or zero if the sender does not know that.
+    pub(super) peer_number: u64,
+    /// The sender knows the receiver's interests up to this change.
+    pub(super) known: Option<u64>,
+    /// Whether the sender's node has published anything, to any topic.
+    pub(super) has_published: bool,
+}
+
+/// The changes of a server's interests that follow `after`, up to `last`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Batch {
+    pub(super) after: u64,
+    pub(super) last: u64,
+    pub(super) has_more: bool,
+    /// Each topic with its courier, or with `None` if it has no subscriber any more.
+    pub(super) changes: Vec<(TopicName, Option<Serial>)>,
+}
+
+/// A message to a courier. It has no mark, since a courier gets no others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum CourierNews<'a> {
+    /// A publication, in the form that subscribers get.
+    Publication(Stamp, #[serde(serialize_with = "as_bytes")] &'a [u8]),
+    /// A feed has sent as many publications as the number of this stamp says.
+    Tally(Stamp),
+    /// From its own server: a process subscribes.
+    Add(Serial, WhenFull),
+    /// From its own server: a subscription has ended.
+    Remove(Serial),
+    /// From its own server: publications may have been lost.
+    Gap,
+    /// From its own server: a server is gone, and so are its feeds.
+    Forget(Run),
+}
+
+impl CourierNews<'_> {
+    pub(super) fn write(&self) -> Bytes {
+        postcard::to_allocvec(self).unwrap_or_default().into()
+    }
+}
+
+/// The place of a publication among those that one node sends to one courier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub(super) run: Run,
+    pub(super) way: Way,
+    /// Grows when the sender begins to count anew.
+    pub(super) feed: u64,
+    /// Counts from zero.
+    pub(super) number: u64,
+}
+
+impl Stamp {
+    /// The message for the courier. `event` is what [`TopicName::write`] returned.
+    #[must_use]
+    pub fn on(self, event: &[u8]) -> impl Serialize + Sync {
+        CourierNews::Publication(self, event)
+    }
+}
+
+/// Identifies one run of a server in few bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Run([u8; 8]);
+
+impl Run {
+    pub(super) fn of(ProcessId { node, birth, serial }: ProcessId) -> Self {
+        let mut hasher = StableHasher::default();
+        [node.as_u64(), birth.0, serial.0].into_iter().for_each(|part| hasher.write_u64(part));
+        Self(hasher.finish().to_le_bytes())
+    }
+}
+
+/// The publications of one node to one courier keep their order if they take the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Way {
+    /// The channel, by its number on the publisher's node.
+    pub(super) channel: ChannelId,
+    /// If true, the driver sends the publications. If false, the server does.
+    pub(super) is_direct: bool,
+}
+
+fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}

@@ -1,0 +1,370 @@
+//! Tests of the parts, and of one server. The simulator tests many servers with faults.
+
+use alloc::string::ToString;
+use alloc::vec;
+
+use super::TopicEvent::{Gap, Message, Missed};
+use super::audiences::Audiences;
+use super::courier::Courier;
+use super::interests::Interests;
+use super::news::{Batch, CourierNews, Link, Run, ServerNews, Way};
+use super::peer::Peer;
+use super::subscriptions::Subscriptions;
+use super::*;
+use crate::interface::Signal;
+use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
+use crate::processes::testing::{Bench, hex};
+use crate::processes::{Actor, Effect, Input, Solo};
+use crate::types::{CallError, Duration, Failure, Incarnation, Instant, NodeId, Serial, read_flat};
+
+const CHANNEL: ChannelId = ChannelId::DEFAULT;
+
+fn topic(text: impl ToString) -> TopicName {
+    TopicName::new(&text.to_string()).unwrap()
+}
+
+const fn process(node: u64, serial: u64) -> ProcessId {
+    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
+}
+
+fn stamp(feed: u64, number: u64) -> Stamp {
+    Stamp { run: Run::default(), way: Way { channel: ChannelId(1), is_direct: true }, feed, number }
+}
+
+/// A courier whose subscribers have the serials 7, 8 and so on.
+struct Delivery(Courier, Bench);
+
+impl Delivery {
+    fn new(subscribers: &[WhenFull]) -> Self {
+        let mut delivery = Self(Courier::new(topic("t")), Bench::new());
+        for (serial, when_full) in (7..).zip(subscribers) {
+            delivery.tell(1, &CourierNews::Add(Serial(serial), *when_full));
+        }
+        delivery
+    }
+
+    fn tell(&mut self, node: u64, news: &CourierNews<'_>) {
+        let (from, payload) = (NodeId::from_u64(node), news.write());
+        self.1.handle(&mut self.0, Input::Message { from, channel: CHANNEL, payload });
+    }
+
+    fn publish(&mut self, feed: u64, number: u64) {
+        let event = topic("t").write(Vec::new(), &number).unwrap();
+        self.tell(2, &CourierNews::Publication(stamp(feed, number), &event));
+    }
+
+    fn events(&mut self, serial: u64) -> Vec<TopicEvent<u64>> {
+        self.1.take(serial).iter().map(|it| TopicEvent::read(&it.payload).unwrap().1).collect()
+    }
+}
+
+#[test]
+fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_missed() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
+    delivery.1.full.insert(Serial(7));
+    (0..3).for_each(|number| delivery.publish(1, number));
+    assert!(!delivery.0.is_full());
+    assert_eq!(delivery.events(8), [0, 1, 2].map(Message));
+    delivery.1.full.clear();
+    delivery.1.fire(&mut delivery.0);
+    assert_eq!(delivery.events(7), [Missed(3)], "it needs no later publication");
+    delivery.publish(1, 3);
+    assert_eq!(delivery.events(7), [Message(3)]);
+}
+
+#[test]
+fn a_subscriber_that_chose_so_makes_its_courier_wait() {
+    let mut delivery = Delivery::new(&[WhenFull::Wait]);
+    delivery.publish(1, 0);
+    delivery.1.full.insert(Serial(7));
+    delivery.publish(1, 2);
+    delivery.1.fire(&mut delivery.0);
+    assert!(delivery.0.is_full());
+    delivery.1.full.clear();
+    delivery.1.fire(&mut delivery.0);
+    assert!(!delivery.0.is_full());
+    assert_eq!(delivery.events(7), [Message(0), Missed(1), Message(2)]);
+}
+
+#[test]
+fn numbers_show_losses_and_late_publications_are_dropped() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss]);
+    for (feed, number) in [(1, 0), (1, 3), (1, 2), (1, 3), (2, 1), (1, 4)] {
+        delivery.publish(feed, number);
+    }
+    assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
+    for _ in 0..2 {
+        delivery.tell(2, &CourierNews::Tally(stamp(2, 6)));
+    }
+    assert_eq!(delivery.events(7), [Missed(4)]);
+    delivery.tell(1, &CourierNews::Forget(Run::default()));
+    delivery.publish(2, 6);
+    assert_eq!(delivery.events(7), [Gap, Message(6)]);
+}
+
+#[test]
+fn a_courier_takes_orders_only_from_its_node() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss]);
+    delivery.tell(2, &CourierNews::Remove(Serial(7)));
+    delivery.tell(1, &CourierNews::Gap);
+    delivery.tell(1, &CourierNews::Remove(Serial(7)));
+    delivery.publish(1, 0);
+    assert_eq!(delivery.events(7), [Gap]);
+}
+
+/// The tallies that were sent.
+fn tallies(bench: &mut Bench) -> Vec<Stamp> {
+    let tally = |effect| match effect {
+        Effect::Send(send) => match read_flat(&send.payload) {
+            Ok(CourierNews::Tally(stamp)) => Some(stamp),
+            _ => None,
+        },
+        _ => None,
+    };
+    bench.effects.drain(..).filter_map(tally).collect()
+}
+
+#[test]
+fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
+    let (mut audiences, mut bench, mut copies) = (Audiences::default(), Bench::new(), Vec::new());
+    for (node, name) in [(2, "t"), (3, "t"), (4, "t"), (5, "other")] {
+        audiences.set(process(node, 1), topic(name), Some(Serial(9)));
+    }
+    audiences.set(process(3, 1), topic("t"), None);
+    audiences.forget(process(4, 1));
+    audiences.begin(&topic("t"), CHANNEL, &mut copies);
+    let [(courier, first)] = copies[..] else { panic!("{copies:?}") };
+    assert_eq!((courier, first.number), (process(2, 9), 0));
+    let mut tick = |audiences: &mut Audiences| {
+        bench.step(|cx| audiences.on_tick(cx));
+        tallies(&mut bench)
+    };
+    assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
+    audiences.end(&topic("t"));
+    let tally = Stamp { number: 1, ..first };
+    assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[tally]; 2]);
+    audiences.on_confirmed(&topic("t"), tally);
+    assert_eq!(tick(&mut audiences), []);
+}
+
+#[test]
+fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
+    let (mut audiences, mut bench, t) = (Audiences::default(), Bench::new(), topic("t"));
+    audiences.set(process(2, 1), t.clone(), Some(Serial(9)));
+    let long = Publication { topic: t.clone(), channel: CHANNEL, event: vec![0; 1 << 18] };
+    let mut fill = |audiences: &mut Audiences| {
+        let mut sent = 0;
+        while audiences.has_room(&t, |_| true) {
+            bench.step(|cx| audiences.publish(cx, &long));
+            sent += 1;
+        }
+        (sent, tallies(&mut bench))
+    };
+    let (sent, asked) = fill(&mut audiences);
+    assert_eq!((sent, asked.len()), (8, 1));
+    assert!(audiences.has_room(&t, |_| false), "a node that is not connected holds up nobody");
+    audiences.on_confirmed(&t, asked[0]);
+    assert_eq!(fill(&mut audiences).0, 5);
+}
+
+#[test]
+fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known() {
+    let mut interests = Interests::default();
+    let first = interests.add(topic("t"), Serial(5));
+    interests.remove(first);
+    interests.add(topic("t"), Serial(6));
+    let again = (topic("t"), Some(Serial(6)));
+    assert_eq!(interests.batch(first).changes, [(topic("t"), None), again.clone()]);
+    assert_eq!((interests.excess_end(0), interests.excess_end(1)), (Some(2), None));
+    interests.forget_ends(2);
+    assert_eq!(interests.batch(0).changes, [again]);
+    (0..3_000).for_each(|number| _ = interests.add(topic(number), Serial(7)));
+    let one = interests.batch(3);
+    let two = interests.batch(one.last);
+    assert_eq!((one.has_more, two.has_more, two.last), (true, false, interests.version));
+    assert_eq!(one.changes.len() + two.changes.len(), 3_000);
+}
+
+#[test]
+fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
+    let (mut peer, from) = (Peer::new(4), process(2, 1));
+    let link = |number, peer_number, known| Link {
+        from,
+        number,
+        peer_number,
+        known,
+        has_published: false,
+    };
+    let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
+    let heard = peer.on_sync(&link(7, 3, Some(1)), batch(0, 5), 9);
+    assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
+    let heard = peer.on_sync(&link(7, 4, Some(2)), batch(0, 5), 9);
+    assert_eq!((heard.batch, heard.learned), (batch(0, 5), Some((0, 2))));
+    let heard = peer.on_sync(&link(7, 4, Some(1)), batch(6, 8), 9);
+    assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
+    assert_eq!(peer.on_sync(&link(7, 4, Some(u64::MAX)), None, 9).learned, Some((2, 9)));
+    assert!(!peer.on_sync(&link(6, 4, None), batch(5, 6), 9).needs_answer, "an older link");
+    assert!(peer.on_sync(&link(8, 4, None), None, 9).is_anew);
+    assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
+}
+
+type Server = Solo<ServerProcess<TopicServer>>;
+
+fn call(server: &mut Server, call: &TopicCall) -> crate::types::ReplyTo {
+    let request = server.request(ServerRef::<TopicServer>::write_call(call).unwrap());
+    server.run();
+    request
+}
+
+fn reply(server: &mut Server, request: crate::types::ReplyTo) -> Option<TopicReply> {
+    Some(ServerRef::<TopicServer>::read_reply(&server.take_reply(request)?.unwrap()).unwrap())
+}
+
+/// A server with one connected node, that node, and the number of the call to it.
+fn connected() -> (Server, crate::Instance, u64) {
+    let mut server = Solo::start(ServerProcess::new(TopicServer::default()));
+    let spec = Arc::new(crate::connections::tests::net::spec(0, &crate::Config::default()));
+    let instance = crate::Instance { node: spec.id(), incarnation: Incarnation(1) };
+    server.signal(Signal::NodeUp { instance, spec });
+    server.signal(Signal::Members { number: 1, version: 1, members: Arc::new([]) });
+    server.run();
+    let number = server.take_effects().iter().rev().find_map(|effect| match effect {
+        Effect::Act(crate::ProcessAct::Call { number, .. }) => Some(*number),
+        _ => None,
+    });
+    (server, instance, number.unwrap())
+}
+
+/// What a server has sent to the couriers of its node.
+fn orders(server: &mut Server) -> Vec<Bytes> {
+    let me = server.me().node;
+    let order = |effect| match effect {
+        Effect::Send(send) if send.to == me => Some(send.payload),
+        _ => None,
+    };
+    server.take_effects().into_iter().filter_map(order).collect()
+}
+
+fn hear(server: &mut Server, from: NodeId, news: &ServerNews) {
+    server.put(Input::Message { from, channel: CHANNEL, payload: news.write() });
+    server.run();
+}
+
+#[test]
+fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_or_is_gone() {
+    for case in ["confirms", "has no topics", "is gone"] {
+        let (mut server, instance, number) = connected();
+        let (subscriber, from) =
+            (server.other(), ProcessId { node: instance.node, ..process(0, 1) });
+        let request =
+            call(&mut server, &TopicCall::Subscribe(topic("t"), subscriber, WhenFull::Miss));
+        let link = |known| Link { from, number: 1, peer_number: 1, known, has_published: true };
+        if case != "has no topics" {
+            let result = Ok(Caller::write(&TopicReply::Server(from)).unwrap());
+            server.signal(Signal::Answer { number, result });
+            hear(&mut server, from.node, &ServerNews::Sync(link(Some(0)), None));
+        }
+        server.advance(Duration::from_secs(2));
+        assert_eq!(orders(&mut server), [Bytes::new(); 0], "{case}");
+        match case {
+            "confirms" => hear(&mut server, from.node, &ServerNews::Sync(link(Some(1)), None)),
+            "has no topics" => {
+                let result = Err(CallError::Failed(Failure::NoProcess));
+                server.signal(Signal::Answer { number, result });
+            }
+            _ => server.signal(Signal::NodeDown { instance, reason: crate::CloseReason::Broken }),
+        }
+        server.run();
+        let add = CourierNews::Add(subscriber.serial, WhenFull::Miss).write();
+        assert_eq!((orders(&mut server), reply(&mut server, request)), (vec![add], None), "{case}");
+        hear(&mut server, subscriber.node, &ServerNews::Added(topic("t"), Serial(2)));
+        assert_eq!(reply(&mut server, request), Some(TopicReply::Done), "{case}");
+    }
+}
+
+#[test]
+fn publications_wait_for_a_silent_node_within_bounds() {
+    let (mut server, ..) = connected();
+    let publish = TopicCall::publish(&topic("t"), CHANNEL, &()).unwrap();
+    let waiting: Vec<_> = (0..MAX_WAITING).map(|_| call(&mut server, &publish)).collect();
+    let further = call(&mut server, &publish);
+    assert_eq!(reply(&mut server, further), Some(TopicReply::Refused(TopicRefusal::Busy)));
+    assert_eq!(reply(&mut server, waiting[0]), None);
+    server.advance(Duration::from_secs(4));
+    assert!(waiting.into_iter().all(|it| reply(&mut server, it) == Some(TopicReply::Done)));
+}
+
+#[test]
+fn names_and_messages_are_bounded() {
+    let longest = "ü \n".repeat(MAX_TOPIC_NAME / 4) + "xyz";
+    assert!(TopicName::new(&longest).is_ok() && TopicName::new("").is_ok());
+    assert_eq!(
+        TopicName::new(&(longest + "x")),
+        Err(TopicRefusal::NameTooLong(MAX_TOPIC_NAME + 1))
+    );
+    let write = |bytes| topic("t").write(Vec::new(), &"x".repeat(bytes)).map(drop);
+    assert_eq!(write(MAX_PUBLICATION - 3), Ok(()));
+    assert_eq!(write(MAX_PUBLICATION - 2), Err(TopicRefusal::MessageTooLong(MAX_PUBLICATION + 1)));
+    let event = topic("t").write(Vec::new(), "text").unwrap();
+    assert_eq!(TopicEvent::<bool>::read(&event), Some(("t", TopicEvent::Unreadable)));
+    assert_eq!(TopicEvent::<bool>::read(b"other"), None);
+}
+
+#[test]
+fn topics_and_subscriptions_are_bounded() {
+    let (mut audiences, mut bench) = (Audiences::default(), Bench::new());
+    let (mut subscriptions, caller) =
+        (Subscriptions::default(), Caller::new(connected().0.request("")));
+    for number in 0..=MAX_TOPICS {
+        audiences.set(process(2, 1), topic(number), Some(Serial(9)));
+    }
+    assert_eq!(audiences.len(), MAX_TOPICS, "a peer cannot name more");
+    let mut subscribe = |subscriptions: &mut Subscriptions, name, serial| {
+        let request = (topic(name), process(1, serial), WhenFull::Miss);
+        bench.step(|cx| subscriptions.subscribe(cx, &mut audiences, request, caller))
+    };
+    assert_eq!(subscribe(&mut subscriptions, "new", 7), Err(TopicRefusal::TooManyTopics));
+    assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "the cluster has it");
+    subscriptions.count = MAX_SUBSCRIPTIONS;
+    assert_eq!(subscribe(&mut subscriptions, "0", 8), Err(TopicRefusal::TooManySubscriptions));
+    assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "it needs no new one");
+}
+
+#[test]
+fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
+    let (mut peer, interests) = (Peer::new(1), Interests::default());
+    let mut sent = Vec::new();
+    for millis in (0..1_000).step_by(50) {
+        let now = Instant::ZERO + Duration::from_millis(millis);
+        if peer.is_due(now, &interests) {
+            assert_eq!(peer.next_batch(now, &interests), None, "it does not know the link");
+            sent.push((millis, peer.is_silent));
+        }
+    }
+    assert_eq!(sent, [(0, false), (100, false), (300, true), (700, true)]);
+}
+
+/// Nodes of different releases exchange these.
+#[test]
+fn the_messages_between_nodes_never_change() {
+    let (t, from) = (topic("t"), process(2, 3));
+    let link = Link { from, number: 4, peer_number: 5, known: Some(6), has_published: true };
+    let changes = vec![(t.clone(), Some(Serial(9))), (t.clone(), None)];
+    let batch = Batch { after: 7, last: 8, has_more: false, changes };
+    let stamp = Stamp { run: Run::of(from), ..stamp(10, 300) };
+    let stamped = "5fe628ca97c3133d01010aac02";
+    for (news, bytes) in [
+        (ServerNews::Sync(link, Some(batch)), ["000201030405010601", "010708000201740109017400"]),
+        (ServerNews::Goodbye(link, vec![(Serial(9), stamp)]), ["0102010304050106010109", stamped]),
+        (ServerNews::Confirmed(t.clone(), stamp), ["020174", stamped]),
+    ] {
+        assert_eq!(hex(&news.write()), ["ff746e019dc4e7b1", &bytes.concat()].concat());
+        assert_eq!(ServerNews::read(&news.write()), Some(news));
+    }
+    let event = t.write(Vec::new(), &7_u8).unwrap();
+    let publication = crate::types::write_whole(&stamp.on(&event)).unwrap();
+    assert_eq!(hex(&publication), ["00", stamped, "0cff7465019dc4e7b101740007"].concat());
+    assert_eq!(hex(&CourierNews::Tally(stamp).write()), ["01", stamped].concat());
+    assert_eq!(hex(&ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()), "0000");
+    assert_eq!(hex(&Caller::write(&TopicReply::Server(from)).unwrap()), "00020103");
+}
