@@ -79,7 +79,7 @@ pub use api::calls::{
 };
 pub use api::cluster::{LocalCluster, LocalClusterBuilder};
 pub use api::events::{EventStream, NodeEvent, Subscription};
-pub use api::groups::{Group, GroupError};
+pub use api::groups::{Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
 pub use api::leases::{Lease, LeaseError, Leases};
 pub use api::process::{
@@ -87,6 +87,7 @@ pub use api::process::{
 };
 pub use api::sending::{Recipient, SendOptions};
 pub use api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
+pub use api::topics::{Subscriber, Topic, TopicError};
 pub use api::{behaviour, process};
 pub use config::discovery::DiscoveryConfig;
 pub use config::driver::DriverConfig;
@@ -109,8 +110,10 @@ pub use partisan_proto;
 pub use partisan_proto::interface::{Alias, AliasUntil, Lane, MonitorOptions, NodeFilter, Server};
 pub use partisan_proto::messaging::interposition;
 pub use partisan_proto::processes::behaviour::ServerRef;
+pub use partisan_proto::processes::groups::{MemberChange, SendOutcome};
 pub use partisan_proto::processes::keyed::{Activation, KeyedCounts, KeyedError, KeyedOptions};
 pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
+pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};
 pub use partisan_proto::types::{CallError, Compression, Failure, ReplyTo};
 pub use partisan_proto::wire::{Destination, PartitionId};
 pub use partisan_proto::{

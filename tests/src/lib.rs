@@ -440,6 +440,10 @@ pub struct Messaging;
 pub struct Processes;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/topics.md")]
+pub struct Topics;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/simulator.md")]
 pub struct Simulator;
 

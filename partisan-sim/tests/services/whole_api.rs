@@ -354,6 +354,14 @@ async fn services(task: &Task) -> Outcome {
         group.join(me.id()).await;
         timeout(SECOND, followed.changed()).await;
         (group.pick().await, group.send(&()).await, node.groups().await);
+        (group.join_with(me.id(), &7).await, group.values::<i32>().await, node.group_counts());
+        group.offer(&(), &SendOptions::default().deadline(SECOND)).await;
+        async {
+            let topic = node.topic::<u8>("all").await?;
+            let mut subscriber = timeout(SECOND, topic.subscribe()).await??;
+            timeout(SECOND, topic.publish(&7)).await??;
+            Ok::<_, Box<dyn Error + Send + Sync>>((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))
+        }.await;
         node.register_in_cluster("one", me.id()).await;
         node.whereis_in_cluster("one").await;
         node.unregister_in_cluster("one", me.id()).await;

@@ -1,27 +1,32 @@
 //! Process groups and names for the whole cluster.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+mod sending;
 
-use partisan_proto::processes::behaviour::{ServerProcess, ServerRef};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::{Stream, StreamExt};
+use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::groups::{
-    GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer, MAX_JOINED, MAX_WAITING,
-    NAME_PATIENCE,
+    GROUP_SERVER, GroupCall, GroupChange, GroupCounts, GroupReply, GroupServer, MAX_JOINED,
+    MAX_VALUE_BYTES, MAX_WAITING, MemberChange, MemberProtocol, MemberReply, MemberRequest,
+    NAME_PATIENCE, Value, ValueError,
 };
-use partisan_proto::types::{CallError, Failure, NameError, read_whole, write_whole};
-use partisan_proto::{ProcessId, ProcessName};
+use partisan_proto::types::{CallError, Failure, NameError, read_whole};
+use partisan_proto::{ChannelId, CommandError, ProcessId, ProcessName, Target};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
+use tokio::task::coop;
 
-use super::behaviour::{ServerHandle, ServerStartError, StartOptions};
-use super::calls::{CallOptions, RequestError};
-use super::process::Process;
-use crate::api::Node;
-use crate::api::sending::SendOptions;
-use crate::driver::shared::View;
-use crate::types::error::SendError;
+use crate::driver::services::Slot;
+use crate::types::sync::Mutex;
+use crate::{
+    CallOptions, Node, Process, RequestError, SendError, ServerHandle, ServerStartError,
+    SpawnOptions, StartOptions, View,
+};
 
 /// A group of processes that all nodes know (Erlang's `pg`). What it promises is documented in
 /// [`partisan_proto::processes::groups`].
@@ -44,9 +49,13 @@ use crate::types::error::SendError;
 pub struct Group {
     server: ServerHandle<GroupServer>,
     name: ProcessName,
-    /// Counts the calls of [`Group::pick`].
-    picked: Arc<AtomicUsize>,
+    /// The last result of [`Group::pick`].
+    picked: Arc<Mutex<Option<ProcessId>>>,
 }
+
+/// The differences of a group, as a [`Stream`]: see [`Group::changes`].
+#[derive(Debug)]
+pub struct MemberChanges(Process);
 
 /// Why a request about a group or a cluster name failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -74,9 +83,15 @@ pub enum GroupError {
          requests about names wait; leave some groups first, or try again later"
     )]
     Full,
-    /// The message does not serialize.
+    /// The message does not serialize, or its channel cannot carry it.
     #[error(transparent)]
     Send(#[from] SendError),
+    /// The value of a member is too long, or does not serialize.
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    /// The values of the members on this node are too long together.
+    #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
+    ValuesFull,
 }
 
 impl Node {
@@ -96,10 +111,20 @@ impl Node {
     /// # Errors
     /// [`GroupError::Start`]; [`GroupError::Request`].
     pub async fn groups(&self) -> Result<Vec<ProcessName>, GroupError> {
-        match self.group_server().await?.call(&GroupCall::Groups).await? {
+        let server = self.group_server().await?;
+        if let Some(names) = self.read_groups(GroupServer::groups).await {
+            return Ok(names);
+        }
+        match server.call(&GroupCall::Groups).await? {
             GroupReply::Groups(names) => Ok(names),
             other => Err(refused(other, None)),
         }
+    }
+
+    /// The numbers of groups and members; zero until the node uses groups. This takes no time.
+    #[must_use]
+    pub fn group_counts(&self) -> GroupCounts {
+        self.shared.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
     }
 
     /// Registers a process of this node under a name for the whole cluster
@@ -160,18 +185,48 @@ impl Node {
     }
 
     /// The group server of this node, started if necessary.
-    async fn group_server(&self) -> Result<ServerHandle<GroupServer>, GroupError> {
-        let name = ProcessName::new(GROUP_SERVER)?;
-        if self.shared.mailboxes.of_process(&(self.id(), name.clone()).into()).is_none() {
-            // So that it can say when the node stops that its processes are gone.
+    pub(super) async fn group_server(&self) -> Result<ServerHandle<GroupServer>, ServerStartError> {
+        self.service(GroupServer::on(self.id()), &self.shared.services.groups).await
+    }
+
+    /// The server of this node that has a name, started behind a lock if none runs.
+    pub(super) async fn service<S: GenServer + Default + Sync>(
+        &self,
+        server: ServerRef<S>,
+        slot: &Slot<S>,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        if let Target::Name(_, name) = server.target()
+            && self.shared.mailboxes.of_process(server.target()).is_none()
+        {
+            // So that it can say goodbye when the node stops.
             let options = StartOptions::default().name(name.clone()).trap_exit();
-            let server = ServerProcess::new(GroupServer::default());
-            match self.start_behaviour(options, server).await {
+            match self.start_behaviour(options, ServerProcess::new(slot.server())).await {
                 Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
-        Ok(self.server((self.id(), name)))
+        Ok(self.server(server))
+    }
+
+    /// Reads the state of the group server. `None` if it must be called instead.
+    async fn read_groups<R>(&self, read: impl FnOnce(&GroupServer) -> R) -> Option<R> {
+        // A task that reads in a loop lets the server run.
+        coop::consume_budget().await;
+        self.shared.services.groups.get().map(|server| read(&server.read()))
+    }
+
+    /// Checks that a channel can carry messages for many receivers.
+    pub(super) fn check_fan_out(&self, channel: ChannelId) -> Result<(), SendError> {
+        let channels = &self.config().channels;
+        Err(match channels.name(channel) {
+            None => CommandError::UnknownChannel(channel.0),
+            Some(_) if channel == ChannelId::MEMBERSHIP => CommandError::ReservedChannel,
+            Some(_) if channels.is_monotonic(channel) => {
+                CommandError::NotSupported("groups and topics on monotonic channels")
+            }
+            Some(_) => return Ok(()),
+        }
+        .into())
     }
 }
 
@@ -191,6 +246,20 @@ impl Group {
         done(self.server.call(&GroupCall::Join(self.name.clone(), process)).await?, process)
     }
 
+    /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a
+    /// member. All nodes learn the value, and it ends with the membership.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn join_with<V: Serialize + ?Sized + Sync>(
+        &self,
+        process: ProcessId,
+        value: &V,
+    ) -> Result<(), GroupError> {
+        let request = MemberRequest::Join(self.name.clone(), process, Value::new(value)?);
+        self.change(request, process).await
+    }
+
     /// Removes a process of this node (`pg:leave/2`).
     ///
     /// # Errors
@@ -204,7 +273,48 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn processes(&self) -> Result<Vec<ProcessId>, GroupError> {
-        processes(self.server.call(&GroupCall::Processes(self.name.clone())).await?)
+        match self.server.node().read_groups(|server| server.processes(&self.name)).await {
+            Some(processes) => Ok(processes),
+            None => processes(self.server.call(&GroupCall::Processes(self.name.clone())).await?),
+        }
+    }
+
+    /// The number of processes on all nodes.
+    ///
+    /// # Errors
+    /// [`GroupError::Request`].
+    pub async fn count(&self) -> Result<usize, GroupError> {
+        match self.ask(MemberRequest::Count(self.name.clone())).await? {
+            MemberReply::Count(count) => Ok(count),
+            _ => Err(not_understood()),
+        }
+    }
+
+    /// The value of a process, if it is a member and has one.
+    ///
+    /// # Errors
+    /// [`GroupError::Request`], also if the value has another type.
+    pub async fn value<V: DeserializeOwned>(
+        &self,
+        process: ProcessId,
+    ) -> Result<Option<V>, GroupError> {
+        match self.ask(MemberRequest::Value(self.name.clone(), process)).await? {
+            MemberReply::Value(value) => value.as_ref().map(decode).transpose(),
+            _ => Err(not_understood()),
+        }
+    }
+
+    /// The members that have a value, in the order of their identifiers.
+    ///
+    /// # Errors
+    /// [`GroupError::Request`], also if a value has another type.
+    pub async fn values<V: DeserializeOwned>(&self) -> Result<Vec<(ProcessId, V)>, GroupError> {
+        match self.ask(MemberRequest::Values(self.name.clone())).await? {
+            MemberReply::Values(values) => {
+                values.iter().map(|(process, value)| Ok((*process, decode(value)?))).collect()
+            }
+            _ => Err(not_understood()),
+        }
     }
 
     /// Chooses a process to do some work: one of this node if there is any, in turn.
@@ -212,36 +322,34 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn pick(&self) -> Result<Option<ProcessId>, GroupError> {
-        let all = self.processes().await?;
-        let me = self.server.node().id();
-        let here = all.iter().take_while(|process| process.node == me).count();
-        let choice = if here > 0 { &all[..here] } else { &all };
-        let turn = self.picked.fetch_add(1, Ordering::Relaxed);
-        Ok(choice.get(turn % choice.len().max(1)).copied())
+        loop {
+            let last = *self.picked.lock();
+            let reply = self.ask(MemberRequest::Pick(self.name.clone(), last)).await?;
+            let MemberReply::Picked(next) = reply else { return Err(not_understood()) };
+            let mut picked = self.picked.lock();
+            // Otherwise another task has had this turn.
+            if *picked == last {
+                *picked = next;
+                return Ok(next);
+            }
+        }
     }
 
-    /// Sends a message to every process of the group, by way of other nodes where necessary. Returns
-    /// to how many. Like all plain messages it may get lost with a connection.
+    /// Follows the differences of the group: first [`MemberChange::Joined`] for each present member,
+    /// then each change. A follower that reads slowly skips what has been undone or replaced since.
     ///
     /// # Errors
-    /// [`GroupError::Request`]; [`GroupError::Send`] if the message does not serialize.
-    pub async fn send<T: Serialize + ?Sized + Sync>(
-        &self,
-        message: &T,
-    ) -> Result<usize, GroupError> {
-        let payload = write_whole(message).map_err(SendError::Encode)?;
-        let (node, options, mut sent) = (self.server.node(), SendOptions::default().relay(), 0);
-        for process in self.processes().await? {
-            // A node that has just gone takes its processes with it.
-            sent +=
-                usize::from(node.send_bytes_to(process, payload.clone(), &options).await.is_ok());
-        }
-        Ok(sent)
+    /// [`GroupError`].
+    pub async fn changes(&self) -> Result<MemberChanges, GroupError> {
+        let process = self.attach().await?;
+        self.change(MemberRequest::Follow(self.name.clone(), process.id()), process.id()).await?;
+        Ok(MemberChanges(process))
     }
 
     /// Follows the group: the receiver always has its present processes, in the order of their
     /// identifiers (`pg:monitor/1`). It ends with the node. Call this once for each task: clones of one
-    /// receiver wake in a random order, so simulated runs would differ.
+    /// receiver wake in a random order, so simulated runs would differ. For a large group,
+    /// [`Group::changes`] tells what has changed.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -262,18 +370,62 @@ impl Group {
         follower.map_err(ServerStartError::from)?;
         begun.await.map_err(|_| RequestError::Stopped)?
     }
+
+    async fn ask(&self, request: MemberRequest) -> Result<MemberReply, GroupError> {
+        let node = self.server.node();
+        if let Some(reply) = node.read_groups(|server| server.read(&request)).await.flatten() {
+            return Ok(reply);
+        }
+        let server: ServerHandle<MemberProtocol> = node.server(GroupServer::members_on(node.id()));
+        Ok(server.call(&request.into()).await?)
+    }
+
+    async fn change(&self, request: MemberRequest, process: ProcessId) -> Result<(), GroupError> {
+        match self.ask(request).await? {
+            MemberReply::Done => Ok(()),
+            MemberReply::NotHere => Err(GroupError::NotHere(process)),
+            MemberReply::Full => Err(GroupError::Full),
+            MemberReply::ValuesFull => Err(GroupError::ValuesFull),
+            _ => Err(not_understood()),
+        }
+    }
+
+    async fn attach(&self) -> Result<Process, ServerStartError> {
+        Ok(self.server.node().attach(SpawnOptions::default()).await?)
+    }
+}
+
+impl MemberChanges {
+    /// The next difference. `None` once the node has stopped. Cancel safe: none is lost.
+    pub async fn recv(&mut self) -> Option<MemberChange> {
+        self.next().await
+    }
+}
+
+impl Stream for MemberChanges {
+    type Item = MemberChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<MemberChange>> {
+        loop {
+            let input = ready!(pin!(self.0.receive()).poll(cx));
+            let Some(input) = input else { return Poll::Ready(None) };
+            if let Some((_, change)) = input.payload().and_then(|it| MemberChange::read(it)) {
+                return Poll::Ready(Some(change));
+            }
+        }
+    }
 }
 
 type Followed = Result<watch::Receiver<Vec<ProcessId>>, GroupError>;
 
 /// Gets the changes of a group for as long as there is a receiver.
 async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender<Followed>) {
-    let mut present = match watch(&process, group).await {
+    let present = match watch(&process, group).await {
         Ok(present) => present,
         // This fails when nobody waits any more.
         Err(error) => return drop(begin.send(Err(error))),
     };
-    let (sender, receiver) = watch::channel(present.iter().copied().collect());
+    let (sender, receiver) = watch::channel(present);
     if begin.send(Ok(receiver)).is_err() {
         return;
     }
@@ -286,23 +438,25 @@ async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender
         let Some(input) = input else { return };
         let change = input.payload().map(|payload| read_whole::<GroupChange>(payload));
         if let Some(Ok(GroupChange { process, joined, .. })) = change {
-            match joined {
-                true => present.insert(process),
-                false => present.remove(&process),
-            };
-            sender.send_replace(present.iter().copied().collect());
+            sender.send_modify(|present| match (present.binary_search(&process), joined) {
+                (Err(place), true) => present.insert(place, process),
+                (Ok(place), false) => _ = present.remove(place),
+                _ => {}
+            });
         }
     }
 }
 
-/// Asks for the changes of a group. Returns its present processes.
-async fn watch(process: &Process, group: ProcessName) -> Result<BTreeSet<ProcessId>, GroupError> {
+/// Asks for the changes of a group. Returns its present processes, sorted.
+async fn watch(process: &Process, group: ProcessName) -> Result<Vec<ProcessId>, GroupError> {
     let call = GroupCall::Watch(group, process.id());
     let call = ServerRef::<GroupServer>::write_call(&call).map_err(RequestError::Encode)?;
     let server = (process.node().id(), ProcessName::new(GROUP_SERVER)?);
     let reply = process.call_bytes(server, call, CallOptions::default()).await?;
     let reply = ServerRef::<GroupServer>::read_reply(&reply).map_err(RequestError::Decode)?;
-    Ok(processes(reply)?.into_iter().collect())
+    let mut present = processes(reply)?;
+    present.sort_unstable();
+    Ok(present)
 }
 
 fn processes(reply: GroupReply) -> Result<Vec<ProcessId>, GroupError> {
@@ -324,6 +478,14 @@ fn refused(reply: GroupReply, process: Option<ProcessId>) -> GroupError {
         (GroupReply::NotHere, Some(process)) => GroupError::NotHere(process),
         (GroupReply::Full, _) => GroupError::Full,
         (GroupReply::Taken(holder), _) => GroupError::Taken(holder),
-        _ => RequestError::from(CallError::Failed(Failure::NotUnderstood)).into(),
+        _ => not_understood(),
     }
+}
+
+fn not_understood() -> GroupError {
+    RequestError::from(CallError::Failed(Failure::NotUnderstood)).into()
+}
+
+fn decode<V: DeserializeOwned>(value: &Value) -> Result<V, GroupError> {
+    Ok(value.decode().map_err(RequestError::Decode)?)
 }

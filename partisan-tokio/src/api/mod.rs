@@ -19,5 +19,6 @@ mod simulated;
 mod start;
 pub(crate) mod streams;
 pub(crate) mod tags;
+pub(crate) mod topics;
 
 pub use node::Node;

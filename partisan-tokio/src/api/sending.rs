@@ -96,6 +96,14 @@ impl SendOptions {
         self
     }
 
+    pub(crate) const fn chosen_channel(&self) -> ChannelId {
+        self.envelope.channel
+    }
+
+    pub(crate) const fn time_limit(&self) -> Option<Duration> {
+        self.deadline
+    }
+
     pub(crate) fn from_parts(channel: ChannelId, key: Option<u64>, relay: bool) -> Self {
         Self {
             envelope: Envelope { channel, key, header: AppHeader::default() },

@@ -16,6 +16,7 @@ mod publishing;
 pub(crate) mod reliable;
 pub(crate) mod rpc;
 pub(crate) mod sending;
+pub(crate) mod services;
 pub(crate) mod shared;
 pub(crate) mod start;
 pub(crate) mod status;

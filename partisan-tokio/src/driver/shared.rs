@@ -26,6 +26,7 @@ use crate::driver::names::Names;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
+use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
@@ -193,6 +194,7 @@ pub(crate) struct Shared {
     /// The serial number of the last process.
     pub(crate) serials: AtomicU64,
     pub(crate) functions: Arc<Functions>,
+    pub(crate) services: Services,
     /// The present tags of the node.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,

@@ -32,6 +32,7 @@ use crate::driver::names::Names;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
+use crate::driver::services::Services;
 use crate::driver::shared::{DriverCounters, Published, Shared, View};
 use crate::io::files::claim::Claim;
 use crate::io::files::store::{self, Loaded, Store};
@@ -249,6 +250,7 @@ fn share(
         own: Arc::new(ProcessState::new(own, 1, 1)),
         serials: AtomicU64::new(Serial::NODE.0),
         functions: Arc::new(Functions::new(limits.running_functions)),
+        services: Services::default(),
         tags: Mutex::new(Bounded::from_first(core.spec().tags().iter().cloned())),
         interception: Arc::new(Interception::new(limits.delayed_messages, started)),
         started,

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
-use partisan_proto::processes::groups::NAME_LOST;
+use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
 use partisan_tokio::{
-    Config, DriverConfig, ExitReason, GroupError, Input, LocalCluster, Node, NodeError, ProcessId,
-    Signal, SimulatedNetwork,
+    Config, DriverConfig, ExitReason, Group, GroupError, Input, LocalCluster, MemberChange, Node,
+    NodeError, Process, ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
 };
 use tokio::sync::mpsc;
 
-use crate::support::{DEADLINE, pair, pass, soon};
+use crate::support::{DEADLINE, eventually, pair, pass, soon};
 
 /// Spawns a process that reports the texts that it receives.
 async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
@@ -47,6 +47,92 @@ async fn all_nodes_know_the_processes_of_a_group() {
     b.shutdown().await;
     soon(followed.wait_for(Vec::is_empty)).await.unwrap();
     a.shutdown().await;
+}
+
+#[tokio::test]
+async fn followers_on_other_nodes_get_the_values_of_members() {
+    let (a, b) = pair().await;
+    let (here, there) = (a.group("room").await.unwrap(), b.group("room").await.unwrap());
+    let (mut changes, alice) = (there.changes().await.unwrap(), listener(&a).await.0);
+    let value = |text: &str| Value::new(text).unwrap();
+    here.join_with(alice, "here").await.unwrap();
+    assert_eq!(here.value(alice).await, Ok(Some("here".to_owned())));
+    assert_eq!(soon(changes.recv()).await, Some(MemberChange::Joined(alice, None)));
+    assert_eq!(soon(changes.recv()).await, Some(MemberChange::Changed(alice, value("here"))));
+    let too_long = here.join_with(alice, &"x".repeat(5_000)).await;
+    assert_eq!(too_long, Err(GroupError::Value(ValueError::TooLong(5_002))));
+    here.join_with(alice, "away").await.unwrap();
+    assert_eq!(soon(changes.recv()).await, Some(MemberChange::Changed(alice, value("away"))));
+    assert_eq!(there.values().await, Ok(vec![(alice, "away".to_owned())]));
+    assert_eq!((there.count().await, b.group_counts().followers), (Ok(1), 1));
+    a.exit(alice, ExitReason::Kill).await.unwrap();
+    assert_eq!(soon(changes.recv()).await, Some(MemberChange::Left(alice)));
+    assert_eq!(there.value::<String>(alice).await, Ok(None));
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+/// A member whose mailbox holds this many messages.
+async fn member(node: &Node, group: &Group, messages: usize) -> Process {
+    let process = node.attach(SpawnOptions::default().mailbox(messages, 1 << 20)).await.unwrap();
+    group.join(process.id()).await.unwrap();
+    process
+}
+
+#[tokio::test]
+async fn a_sender_can_pass_over_a_member_that_does_not_read() {
+    let (a, b) = pair().await;
+    let (here, there) = (a.group("all").await.unwrap(), b.group("all").await.unwrap());
+    let (stuck, mut reader) = (member(&b, &there, 1).await, member(&b, &there, 10).await);
+    eventually(|| a.group_counts().members == 2).await;
+    for (sent, passed_over) in [(2, vec![]), (1, vec![stuck.id()])] {
+        let outcome = here.offer(&sent, &SendOptions::default()).await.unwrap();
+        assert_eq!((outcome.sent, outcome.passed_over), (sent, passed_over));
+        assert!(outcome.unconfirmed.is_empty());
+        let Some(Input::Message(message)) = reader.try_receive() else { panic!() };
+        assert_eq!((message.from, message.decode()), (a.id(), Ok(sent)));
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_gets_one_copy_and_a_deadline_ends_the_wait_for_it() {
+    let network = Some(SimulatedNetwork::new(1));
+    let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let (a, b) = (cluster.node(0), cluster.node(1));
+    let (here, there) = (a.group("all").await.unwrap(), b.group("all").await.unwrap());
+    let mut members = Vec::new();
+    for _ in 0..3 {
+        members.push(member(b, &there, 4).await);
+    }
+    pass(Duration::from_secs(1)).await;
+    let options = SendOptions::default().deadline(Duration::from_secs(1));
+    let mut sent = 0_u32;
+    while here.send_with(&sent, &options).await.unwrap().sent == 3 {
+        sent += 1;
+        pass(Duration::from_millis(50)).await;
+    }
+    assert_eq!(here.send_with(&0, &options).await.unwrap().unconfirmed, [b.id()].into());
+    assert!(sent > 16, "the courier's mailbox has held {sent} for all members");
+    for number in 0..sent {
+        for member in &mut members {
+            let Some(Input::Message(message)) = soon(member.receive()).await else { panic!() };
+            assert_eq!((message.from, message.decode()), (a.id(), Ok(number)));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_work_with_a_server_that_the_application_has_started() {
+    let cluster = simulated(1, 1, Config::default()).await;
+    let node = cluster.node(0);
+    node.start_named_server(GROUP_SERVER.parse().unwrap(), GroupServer::default()).await.unwrap();
+    let (group, (one, mut heard)) = (node.group("all").await.unwrap(), listener(node).await);
+    group.join(one).await.unwrap();
+    assert_eq!((group.processes().await, group.pick().await), (Ok(vec![one]), Ok(Some(one))));
+    assert_eq!((group.send("hello").await, node.groups().await.unwrap().len()), (Ok(1), 1));
+    assert_eq!(soon(heard.recv()).await.unwrap(), "hello");
 }
 
 #[tokio::test]
@@ -107,7 +193,7 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
 }
 
 /// Starts nodes in a simulated network. They have not joined each other.
-async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
+pub(crate) async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
     let network = Some(SimulatedNetwork::new(seed));
     let driver = DriverConfig { network, ..DriverConfig::default() };
     LocalCluster::builder(count).config(config).driver(driver).start().await.unwrap()

@@ -33,4 +33,5 @@ mod streams;
 mod support;
 mod telemetry;
 mod tls;
+mod topics;
 mod upgrades;

@@ -1,0 +1,306 @@
+//! Topics: publish and subscribe across the cluster.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::mem;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt};
+use partisan_proto::interface::Lane;
+use partisan_proto::processes::topics::{
+    Stamp, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicReply, TopicServer,
+    WhenFull,
+};
+use partisan_proto::types::{CallError, Failure};
+use partisan_proto::wire::Destination;
+use partisan_proto::{ChannelId, CommandError, ProcessId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use crate::driver::services::{Buffers, Turn};
+use crate::types::sync::RwLock;
+use crate::{
+    Node, NodeError, Process, RequestError, SendError, SendOptions, ServerHandle, ServerStartError,
+    SpawnOptions,
+};
+
+/// How long a request waits for a node that stays connected and does not answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The capacity, in bytes, that the buffer of a topic keeps.
+const KEEP: usize = 4 << 10;
+
+/// A topic whose messages have the type `T`. What it promises is documented in
+/// [`partisan_proto::processes::topics`].
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # use partisan_tokio::{Node, NodeName, Settings, TopicEvent};
+/// # let node = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
+/// let prices = node.topic::<u32>("prices of tea").await?;
+/// let mut subscriber = prices.subscribe().await?;
+/// prices.publish(&42).await?;
+/// assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(42)));
+/// # node.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Topic<T> {
+    server: ServerHandle<TopicServer>,
+    turn: Arc<Turn>,
+    channel: ChannelId,
+    message: PhantomData<fn(T) -> T>,
+}
+
+/// The events of a topic, as a [`Stream`]. Dropping it ends the subscription.
+pub struct Subscriber<T> {
+    /// `None` once the subscription has ended.
+    process: Option<Process>,
+    message: PhantomData<fn() -> T>,
+}
+
+/// Why a request about a topic failed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TopicError {
+    /// A name, a message or a request is beyond a limit, or not valid.
+    #[error(transparent)]
+    Refused(#[from] TopicRefusal),
+    /// The node could not start a server for topics.
+    #[error("the topic server does not start: {0}")]
+    Start(#[from] ServerStartError),
+    /// The node could not create the process of a [`Subscriber`].
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The topic server did not answer, or a connected node did not confirm a subscription within 30 s.
+    #[error("the topic server does not answer: {0}")]
+    Request(#[from] RequestError),
+    /// The channel cannot carry topics, a node takes no message of this length, or this node has
+    /// stopped.
+    #[error(transparent)]
+    Send(#[from] SendError),
+}
+
+impl Node {
+    /// Returns a topic. Its name is any text of at most 255 bytes. The first use of topics on a node
+    /// starts its servers for topics and groups.
+    ///
+    /// # Errors
+    /// [`TopicError::Refused`] if the name is too long; [`TopicError::Start`].
+    pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
+        let (name, services) = (TopicName::new(name)?, &self.shared.services);
+        self.group_server().await?;
+        let server = self.service(TopicServer::on(self.id()), &services.topics).await?;
+        let (turn, channel) = (services.turn(&name), ChannelId::DEFAULT);
+        Ok(Topic { server, turn, channel, message: PhantomData })
+    }
+
+    /// The numbers of topics and subscribers; zero until the node uses topics. This takes no time.
+    #[must_use]
+    pub fn topic_counts(&self) -> TopicCounts {
+        self.shared.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()
+    }
+}
+
+impl<T> Topic<T> {
+    /// The name of the topic.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.turn.topic.as_str()
+    }
+
+    /// Returns the same topic, for publications on another channel. Subscribers get those of all
+    /// channels.
+    ///
+    /// # Errors
+    /// [`TopicError::Send`] if the channel does not exist, is reserved, or is monotonic.
+    pub fn on(self, channel: ChannelId) -> Result<Self, TopicError> {
+        self.server.node().check_fan_out(channel)?;
+        Ok(Self { channel, ..self })
+    }
+
+    /// Subscribes. Returns when every connected node with topics has confirmed it or is gone, so
+    /// their later publications arrive. A subscriber that lets its mailbox fill up misses
+    /// publications, and is told how many.
+    ///
+    /// # Errors
+    /// [`TopicError`].
+    pub async fn subscribe(&self) -> Result<Subscriber<T>, TopicError> {
+        self.subscribe_with(WhenFull::Miss, SpawnOptions::default()).await
+    }
+
+    /// As [`Topic::subscribe`]. A subscriber is a process, and `options` can bound its mailbox.
+    ///
+    /// # Errors
+    /// [`TopicError`].
+    pub async fn subscribe_with(
+        &self,
+        when_full: WhenFull,
+        options: SpawnOptions,
+    ) -> Result<Subscriber<T>, TopicError> {
+        let process = self.server.node().attach(options).await?;
+        self.feed(process.id(), when_full).await?;
+        Ok(Subscriber { process: Some(process), message: PhantomData })
+    }
+
+    /// Subscribes a process of this node, as [`Topic::subscribe`] does, until it ends. It gets
+    /// messages that [`TopicEvent::read`] decodes.
+    ///
+    /// # Errors
+    /// [`TopicError`]. After a timeout the process may still become a subscriber.
+    pub async fn feed(&self, process: ProcessId, when_full: WhenFull) -> Result<(), TopicError> {
+        self.ask(&TopicCall::Subscribe(self.turn.topic.clone(), process, when_full)).await
+    }
+
+    /// Ends the subscription of a process. Publications that have reached the node may still arrive.
+    ///
+    /// # Errors
+    /// [`TopicError`].
+    pub async fn unsubscribe(&self, process: ProcessId) -> Result<(), TopicError> {
+        self.ask(&TopicCall::Unsubscribe(self.turn.topic.clone(), process)).await
+    }
+
+    async fn ask(&self, call: &TopicCall) -> Result<(), TopicError> {
+        match self.server.call_with(call, PATIENCE).await? {
+            TopicReply::Done => Ok(()),
+            TopicReply::Refused(refusal) => Err(refusal.into()),
+            _ => Err(RequestError::from(CallError::Failed(Failure::NotUnderstood)).into()),
+        }
+    }
+
+    /// Sends one copy to each node that has a subscriber.
+    ///
+    /// This waits as [`Node::send`] does: for room on the connections, and for subscribers that chose
+    /// [`WhenFull::Wait`]. To bound the wait, cancel it; the subscribers that do not get the message
+    /// are told. A node that has just begun to use topics, or has been alone, first learns the
+    /// subscriptions of the connected nodes, for at most 3 s.
+    ///
+    /// # Errors
+    /// [`TopicError`]. A node that has gone is no error.
+    pub async fn publish(&self, message: &T) -> Result<(), TopicError>
+    where
+        T: Serialize + Sync,
+    {
+        let (node, topic) = (self.server.node(), &self.turn.topic);
+        let mut buffers = self.turn.buffers.lock().await;
+        let Buffers { event, copies } = &mut *buffers;
+        *event = topic.write(mem::take(event), message)?;
+        copies.clear();
+        let (lane, sending) = loop {
+            let Some(server) = node.shared.services.topics.get() else {
+                // The application runs the server itself, or it has ended.
+                let call = TopicCall::publish(topic, self.channel, message)?;
+                return Box::pin(self.ask(&call)).await;
+            };
+            let lane = server.write().begin_publication(topic, self.channel, copies);
+            match lane {
+                Some(lane) => break (lane, Sending { server, topic }),
+                None => Box::pin(self.ask(&TopicCall::AwaitReady)).await?,
+            }
+        };
+        copies.retain(|(courier, stamp)| {
+            node.try_send(courier.node, &stamp.on(event), &options(*courier, lane)).is_err()
+        });
+        if !copies.is_empty() {
+            // On the heap because it is rare, and would be copied with each publication.
+            Box::pin(send_when_possible(node, lane, event, copies)).await?;
+        }
+        drop(sending);
+        if event.capacity() > KEEP {
+            *event = Vec::new();
+        }
+        Ok(())
+    }
+}
+
+/// Tells the server when a publication is sent or given up.
+struct Sending<'a> {
+    server: Arc<RwLock<TopicServer>>,
+    topic: &'a TopicName,
+}
+
+impl Drop for Sending<'_> {
+    fn drop(&mut self) {
+        self.server.write().end_publication(self.topic);
+    }
+}
+
+/// Waits for all couriers at the same time, so that a slow one delays no other.
+async fn send_when_possible(
+    node: &Node,
+    lane: Lane,
+    event: &[u8],
+    copies: &[(ProcessId, Stamp)],
+) -> Result<(), SendError> {
+    let mut sends = Vec::new();
+    for (courier, stamp) in copies.iter().copied() {
+        sends.push(async move {
+            node.send(courier.node, &stamp.on(event), &options(courier, lane)).await
+        });
+    }
+    join_all(sends).await.into_iter().try_for_each(|result| match result {
+        Err(
+            SendError::Stopped
+            | SendError::Command(
+                CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_),
+            ),
+        ) => result,
+        _ => Ok(()),
+    })
+}
+
+#[inline]
+fn options(courier: ProcessId, lane: Lane) -> SendOptions {
+    let options = SendOptions::from_parts(lane.channel, lane.key, true);
+    options.with_destination(Destination::of(&courier.into()))
+}
+
+impl<T: DeserializeOwned> Subscriber<T> {
+    /// The next event. `None` once the subscription has ended with its node or its server. Cancel
+    /// safe: no event is lost.
+    pub async fn recv(&mut self) -> Option<TopicEvent<T>> {
+        self.next().await
+    }
+}
+
+impl<T: DeserializeOwned> Stream for Subscriber<T> {
+    type Item = TopicEvent<T>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Some(process) = &mut self.process {
+            let input = ready!(pin!(process.receive()).poll(cx));
+            match input.as_ref().map(|input| TopicEvent::read(input.payload()?)) {
+                None | Some(Some((_, TopicEvent::Ended))) => self.process = None,
+                Some(Some((_, event))) => return Poll::Ready(Some(event)),
+                Some(None) => {}
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+// Written by hand, because derives would require the same traits of `T`.
+
+impl<T> Clone for Topic<T> {
+    fn clone(&self) -> Self {
+        let (server, turn) = (self.server.clone(), Arc::clone(&self.turn));
+        Self { server, turn, channel: self.channel, message: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Topic<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Topic({:?})", self.name())
+    }
+}
+
+impl<T> fmt::Debug for Subscriber<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Subscriber({:?})", self.process.as_ref().map(Process::id))
+    }
+}

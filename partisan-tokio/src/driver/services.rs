@@ -1,0 +1,152 @@
+//! The servers of groups and topics, behind locks.
+//!
+//! Each runs as a process, and takes its lock for one input at a time. Handles take it between two
+//! inputs, so a read of a group and a publication pass no mailbox. The price: they wait while the
+//! server handles a long input, such as the loss of a node with many members.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+use partisan_proto::processes::ActorContext;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Info, Init, Next, Protocol,
+};
+use partisan_proto::processes::groups::GroupServer;
+use partisan_proto::processes::topics::{Stamp, TopicName, TopicServer};
+use partisan_proto::types::ReplyTo;
+use partisan_proto::{ExitReason, ProcessId};
+
+use crate::types::sync::{Mutex, RwLock};
+
+type Turns = Mutex<BTreeMap<TopicName, Weak<Turn>>>;
+
+/// The servers of one node.
+#[derive(Debug, Default)]
+pub(crate) struct Services {
+    pub(crate) groups: Slot<GroupServer>,
+    pub(crate) topics: Slot<TopicServer>,
+    turns: Arc<Turns>,
+}
+
+impl Services {
+    /// The turn that all handles of a topic share.
+    pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
+        let mut turns = self.turns.lock();
+        turns.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let (all, buffers) = (Arc::clone(&self.turns), tokio::sync::Mutex::default());
+            let turn = Arc::new(Turn { topic: topic.clone(), buffers, all });
+            turns.insert(topic.clone(), Arc::downgrade(&turn));
+            turn
+        })
+    }
+}
+
+/// The place of a server while it runs.
+#[derive(Debug, Default)]
+pub(crate) struct Slot<S>(Arc<RwLock<Weak<RwLock<S>>>>);
+
+impl<S: Default> Slot<S> {
+    /// `None` if no server runs, or one that the application has started itself.
+    #[inline]
+    pub(crate) fn get(&self) -> Option<Arc<RwLock<S>>> {
+        self.0.read().upgrade()
+    }
+
+    /// A new server, which takes this place when it starts.
+    pub(crate) fn server(&self) -> Locked<S> {
+        Locked { server: Arc::default(), slot: Self(Arc::clone(&self.0)) }
+    }
+}
+
+/// Lets the publishers of one topic send one after the other, in the order of their stamps.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    pub(crate) topic: TopicName,
+    pub(crate) buffers: tokio::sync::Mutex<Buffers>,
+    all: Arc<Turns>,
+}
+
+/// The memory of one publication, which the next one uses again.
+#[derive(Debug, Default)]
+pub(crate) struct Buffers {
+    pub(crate) event: Vec<u8>,
+    pub(crate) copies: Vec<(ProcessId, Stamp)>,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut all = self.all.lock();
+        if all.get(&self.topic).is_some_and(|turn| turn.strong_count() == 0) {
+            all.remove(&self.topic);
+        }
+    }
+}
+
+/// A server that others can reach by its lock.
+pub(crate) struct Locked<S> {
+    server: Arc<RwLock<S>>,
+    slot: Slot<S>,
+}
+
+impl<S: Protocol> Protocol for Locked<S> {
+    type Call = S::Call;
+    type Reply = S::Reply;
+    type Cast = S::Cast;
+}
+
+impl<S: GenServer + Sync> GenServer for Locked<S> {
+    type Continue = S::Continue;
+
+    fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
+        let init = self.server.write().init(cx);
+        *self.slot.0.write() = Arc::downgrade(&self.server);
+        match init {
+            Init::Run(next) => Init::Run(locked(next)),
+            Init::Ignore => Init::Ignore,
+        }
+    }
+
+    fn handle_call(
+        &mut self,
+        call: S::Call,
+        from: Caller<S::Reply>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        match self.server.write().handle_call(call, from, cx) {
+            CallResult::Reply(reply, next) => CallResult::Reply(reply, locked(next)),
+            CallResult::NoReply(next) => CallResult::NoReply(locked(next)),
+        }
+    }
+
+    fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        self.server.write().handle_other_call(call, from, cx)
+    }
+
+    fn handle_cast(&mut self, cast: S::Cast, cx: &mut ActorContext<'_>) -> Next<Self> {
+        locked(self.server.write().handle_cast(cast, cx))
+    }
+
+    fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
+        locked(self.server.write().handle_info(info, cx))
+    }
+
+    fn terminate(&mut self, reason: &ExitReason, cx: &mut ActorContext<'_>) {
+        self.server.write().terminate(reason, cx);
+    }
+}
+
+impl<S: fmt::Debug> fmt::Debug for Locked<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.server.read().fmt(f)
+    }
+}
+
+fn locked<S: GenServer + Sync>(next: Next<S>) -> Next<Locked<S>> {
+    match next {
+        Next::Wait => Next::Wait,
+        Next::Timeout(after) => Next::Timeout(after),
+        Next::Continue(then) => Next::Continue(then),
+        Next::Stop(reason) => Next::Stop(reason),
+    }
+}

@@ -1,0 +1,119 @@
+//! Topics, over loopback, and in virtual time where a test must wait.
+
+use std::time::Duration;
+
+use partisan_proto::processes::topics::TopicRefusal;
+use partisan_tokio::TopicEvent::{Message, Missed};
+use partisan_tokio::{
+    ChannelId, Config, DriverConfig, LocalCluster, SimulatedNetwork, SpawnOptions, TopicError,
+    TopicEvent, WhenFull,
+};
+use tokio::time::timeout;
+
+use crate::groups::simulated;
+use crate::support::{DEADLINE, eventually, pair, pass, soon};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[tokio::test]
+async fn publications_right_after_a_subscription_arrive_in_order() {
+    let (a, b) = pair().await;
+    let bulk = a.channel("bulk").unwrap();
+    for name in ["", "any text, even ünï\n", "_"] {
+        let there = a.topic::<u32>(name).await.unwrap().on(bulk).unwrap();
+        let here = b.topic::<u32>(name).await.unwrap();
+        let mut subscribers = [here.subscribe().await.unwrap(), there.subscribe().await.unwrap()];
+        for number in 0..200 {
+            there.publish(&number).await.unwrap();
+        }
+        for subscriber in &mut subscribers {
+            for number in 0..200 {
+                assert_eq!(soon(subscriber.recv()).await, Some(Message(number)));
+            }
+        }
+        assert_eq!((a.groups().await, b.topic_counts().nodes), (Ok(vec![]), 1));
+    }
+    eventually(|| a.topic_counts().topics == 0 && b.topic_counts().subscribers == 0).await;
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn a_process_is_fed_and_bad_input_harms_nothing() {
+    let (a, b) = pair().await;
+    let (there, here) = (a.topic("t").await.unwrap(), b.topic::<String>("t").await.unwrap());
+    let mut process = b.attach(SpawnOptions::default()).await.unwrap();
+    here.feed(process.id(), WhenFull::Miss).await.unwrap();
+    let refused = |refusal| Some(TopicError::Refused(refusal));
+    let far = there.feed(process.id(), WhenFull::Miss).await;
+    assert_eq!(far.err(), refused(TopicRefusal::NotHere(process.id())));
+    assert_eq!(
+        a.topic::<()>(&"x".repeat(256)).await.err(),
+        refused(TopicRefusal::NameTooLong(256))
+    );
+    let long = there.publish(&"x".repeat(1 << 20)).await;
+    assert_eq!(long.err(), refused(TopicRefusal::MessageTooLong((1 << 20) + 3)));
+    assert!(there.clone().on(ChannelId(99)).is_err());
+    there.publish(&"hello".to_owned()).await.unwrap();
+    let input = soon(process.receive()).await.unwrap();
+    let event = TopicEvent::read(input.payload().unwrap());
+    assert_eq!(event, Some(("t", Message("hello".to_owned()))));
+    here.unsubscribe(process.id()).await.unwrap();
+    eventually(|| a.topic_counts().topics == 0).await;
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_missed() {
+    let (a, b) = pair().await;
+    let (there, here) = (a.topic::<u32>("t").await.unwrap(), b.topic::<u32>("t").await.unwrap());
+    let small = SpawnOptions::default().mailbox(2, 1 << 20);
+    let mut stuck = here.subscribe_with(WhenFull::Miss, small).await.unwrap();
+    let mut reader = here.subscribe().await.unwrap();
+    for number in 0..100 {
+        there.publish(&number).await.unwrap();
+        assert_eq!(soon(reader.recv()).await, Some(Message(number)));
+    }
+    for event in [Message(0), Message(1), Missed(98)] {
+        assert_eq!(soon(stuck.recv()).await, Some(event));
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+    assert_eq!(soon(reader.recv()).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_can_make_the_publishers_of_its_topic_wait() {
+    let network = Some(SimulatedNetwork::new(1));
+    let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let topic = async |node, name| cluster.node(node).topic::<u32>(name).await.unwrap();
+    let (slow, other) = (topic(0, "slow").await, topic(0, "other").await);
+    let options = SpawnOptions::default();
+    let mut waiting = topic(1, "slow").await.subscribe_with(WhenFull::Wait, options).await.unwrap();
+    let mut reader = topic(1, "other").await.subscribe().await.unwrap();
+    let mut sent = 0;
+    while timeout(5 * SECOND, slow.publish(&sent)).await.is_ok() {
+        sent += 1;
+        assert!(sent < 1_000, "the publisher never waits");
+        pass(Duration::from_millis(50)).await;
+    }
+    other.publish(&7).await.unwrap();
+    assert_eq!(soon(reader.recv()).await, Some(Message(7)));
+    for number in 0..sent {
+        assert_eq!(soon(waiting.recv()).await, Some(Message(number)));
+    }
+    assert_eq!(soon(waiting.recv()).await, Some(Missed(1)), "the canceled one is told");
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_without_topics_and_nodes_that_stop_leave_no_gap() {
+    let cluster = simulated(1, 3, Config::default()).await;
+    cluster.join_all(DEADLINE).await.unwrap();
+    let mut subscriber =
+        cluster.node(0).topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    cluster.node(1).topic("t").await.unwrap().publish(&1_u32).await.unwrap();
+    cluster.node(1).shutdown().await;
+    assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
+    assert_eq!(timeout(30 * SECOND, subscriber.recv()).await.ok(), None);
+    assert_eq!(cluster.node(0).topic_counts().nodes, 0);
+}
