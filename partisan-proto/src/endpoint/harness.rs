@@ -97,7 +97,7 @@ pub enum HarnessError {
     NotConnected,
 }
 
-/// One step of a run. The boolean names a node, and a number one of its sockets or programs.
+/// One step of a run. Only one in five is a fault, so that most requests arrive.
 #[derive(Debug, Arbitrary)]
 enum Step {
     /// So many milliseconds pass.
@@ -108,6 +108,12 @@ enum Step {
     Send(Request),
     /// A client calls a program, with a timeout in milliseconds.
     Call(Request, u8),
+    Fault(Fault),
+}
+
+/// The boolean names a node, and the number behind it one of its sockets.
+#[derive(Debug, Arbitrary)]
+enum Fault {
     Exit(Request, ExitReason),
     /// The bytes for a socket wait, or go on.
     Clog(bool, u8, bool),
@@ -271,34 +277,43 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn step(&mut self, step: Step) -> Result<(), HarnessError> {
-        let (now, network) = (self.network.now(), &mut self.network);
-        let other = |node: bool| usize::from(!node);
         match step {
-            Step::Wait(span) => network.run_at_most(Duration::from_millis(span.into()), MAX_TURNS),
-            Step::Turn => _ = network.step(),
+            Step::Wait(span) => {
+                self.network.run_at_most(Duration::from_millis(span.into()), MAX_TURNS);
+            }
+            Step::Turn => _ = self.network.step(),
             Step::Send(request) => self.request(request, Verb::Send),
             Step::Call(request, timeout) => self.request(request, Verb::Call(timeout)),
-            Step::Exit(request, reason) => self.request(request, Verb::Exit(reason)),
-            Step::Clog(node, socket, on) => network.clog(node.into(), socket, on),
-            Step::Cut(node, socket) => network.cut(node.into(), socket),
-            Step::Damage(node, socket, at, byte) => network.damage(node.into(), socket, at, byte),
-            Step::Forge(node, socket, frame) => network.forge(node.into(), socket, &frame),
-            Step::ForgeCustom(node) => {
+            Step::Fault(fault) => self.strike(fault)?,
+        }
+        Ok(())
+    }
+
+    fn strike(&mut self, fault: Fault) -> Result<(), HarnessError> {
+        let (now, network) = (self.network.now(), &mut self.network);
+        let other = |node: bool| usize::from(!node);
+        match fault {
+            Fault::Exit(request, reason) => self.request(request, Verb::Exit(reason)),
+            Fault::Clog(node, socket, on) => network.clog(node.into(), socket, on),
+            Fault::Cut(node, socket) => network.cut(node.into(), socket),
+            Fault::Damage(node, socket, at, byte) => network.damage(node.into(), socket, at, byte),
+            Fault::Forge(node, socket, frame) => network.forge(node.into(), socket, &frame),
+            Fault::ForgeCustom(node) => {
                 if let Some(message) = self.harness.custom.and_then(|draw| draw(&mut self.data)) {
                     network.forge_control(node.into(), message);
                 }
             }
-            Step::Restart(node) => {
+            Fault::Restart(node) => {
                 let (node, harness) = (usize::from(node), self.harness);
                 network.restart(node, |options| harness.configure(node, options))?;
                 self.clients[node] = harness.spawn_all(network, node)?;
             }
-            Step::Join(node) => {
+            Fault::Join(node) => {
                 let contact = Contact::at(Network::address(other(node)));
                 network[node.into()].command(now, Command::Join(contact));
             }
-            Step::Leave(node) => _ = network[node.into()].command(now, Command::Leave),
-            Step::Remove(node) => {
+            Fault::Leave(node) => _ = network[node.into()].command(now, Command::Leave),
+            Fault::Remove(node) => {
                 let command = Command::Remove(network[other(node)].id());
                 network[node.into()].command(now, command);
             }
