@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The arguments are the name, the address to listen at, and the addresses of contacts. The node runs
-//! a counter under the name `counter`, and prints the messages of its inbox.
+//! a counter under the name `counter`, and prints how each message of its inbox begins. After the
+//! message `pause` it takes none for four seconds: the inbox fills, and its senders wait.
 
 use std::collections::HashMap;
 use std::io::ErrorKind::{ConnectionRefused, Interrupted, WouldBlock};
@@ -24,7 +25,7 @@ use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::supervisor::Strategy;
 use partisan_proto::processes::behaviour::*;
 use partisan_proto::wire::Destination;
-use partisan_proto::{Address, ConnectionId, Contact, Instant, OpenError, Snapshot};
+use partisan_proto::{Address, ConnectionId, Contact, Delivery, Instant, OpenError, Snapshot};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -41,8 +42,9 @@ fn main() -> Result<()> {
     for contact in contacts {
         driver.endpoint.join(driver.now(), Contact::at(contact.parse()?))?;
     }
+    let mut paused_until = None;
     loop {
-        driver.turn()?;
+        driver.turn(paused_until)?;
         while let Some(event) = driver.endpoint.poll_event() {
             match event {
                 EndpointEvent::Notification(news) => eprintln!("{news}"),
@@ -50,8 +52,13 @@ fn main() -> Result<()> {
                 _ => {}
             }
         }
-        while let Some(message) = driver.endpoint.recv(&Destination::Inbox) {
-            println!("{}: {}", message.from, message.payload.escape_ascii());
+        paused_until.take_if(|until| *until <= driver.now());
+        while paused_until.is_none()
+            && let Some(Delivery { from, payload, .. }) = driver.endpoint.recv(&Destination::Inbox)
+        {
+            println!("{from}: {}", payload[..payload.len().min(60)].escape_ascii());
+            let pauses = payload.ends_with(b"pause");
+            paused_until = pauses.then(|| driver.now() + Duration::from_secs(4));
         }
     }
 }
@@ -95,13 +102,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn start(
-        name: &str,
-        listen: SocketAddr,
-        secret: String,
-        file: &Path,
-    ) -> Result<Self> {
-        let (poll, mut listener) = (Poll::new()?, TcpListener::bind(listen)?);
+    pub(crate) fn start(name: &str, at: SocketAddr, secret: String, file: &Path) -> Result<Self> {
+        let (poll, mut listener) = (Poll::new()?, TcpListener::bind(at)?);
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let entropy = || {
             let mut seed = [0; 32];
@@ -128,11 +130,11 @@ impl Driver {
         Instant::ZERO + self.started.elapsed()
     }
 
-    /// Sleeps until there is something to do, and does it.
-    pub(crate) fn turn(&mut self) -> io::Result<()> {
+    /// Sleeps until there is something to do or until the `deadline`, and does what is due.
+    pub(crate) fn turn(&mut self, deadline: Option<Instant>) -> io::Result<()> {
         let mut ready = Events::with_capacity(256);
-        let sleep = self.endpoint.wake_at().map(|at| at.since(self.now()));
-        match self.poll.poll(&mut ready, sleep) {
+        let wake_at = self.endpoint.wake_at().into_iter().chain(deadline).min();
+        match self.poll.poll(&mut ready, wake_at.map(|at| at.since(self.now()))) {
             Err(error) if error.kind() != Interrupted => return Err(error),
             _ => {}
         }
@@ -148,9 +150,7 @@ impl Driver {
                 Io::Connect(id, address) => self.connect(id, &address),
                 Io::Read(id) => self.read(id),
                 Io::Write(id) => self.write(id),
-                Io::Shutdown(id) => {
-                    _ = self.sockets.get(&id).map(|to| to.shutdown(Shutdown::Write))
-                }
+                Io::Shutdown(id) => _ = self.sockets.get(&id).map(|s| s.shutdown(Shutdown::Write)),
                 Io::Close(id) => _ = self.sockets.remove(&id),
                 Io::Store(state) => {
                     let mut new = fs::File::create(self.file.with_extension("new"))?;
@@ -174,27 +174,19 @@ impl Driver {
     }
 
     fn add(&mut self, id: ConnectionId, mut socket: TcpStream) -> io::Result<()> {
-        let token = Token(id.as_u64() as usize);
-        self.poll.registry().register(
-            &mut socket,
-            token,
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
+        let both = Interest::READABLE | Interest::WRITABLE;
+        self.poll.registry().register(&mut socket, Token(id.as_u64() as usize), both)?;
         self.sockets.entry(id).or_insert(socket).set_nodelay(true)
     }
 
     fn on_ready(&mut self, id: ConnectionId) {
         let (now, Some(socket)) = (self.now(), self.sockets.get(&id)) else { return };
-        // The endpoint ignores both reports unless it dials this socket.
-        match socket.take_error() {
-            Ok(None) if socket.peer_addr().is_ok() => self.endpoint.on_connected(now, id),
-            Ok(Some(error)) if error.kind() == ConnectionRefused => {
-                self.endpoint.on_connect_failed(now, id, OpenError::Refused);
-            }
-            Ok(Some(_)) | Err(_) => {
-                self.endpoint.on_connect_failed(now, id, OpenError::Unreachable)
-            }
-            Ok(None) => {}
+        // The endpoint ignores these reports unless it dials this socket.
+        match socket.take_error().unwrap_or_else(Some).map(|error| error.kind()) {
+            Some(ConnectionRefused) => self.endpoint.on_connect_failed(now, id, OpenError::Refused),
+            Some(_) => self.endpoint.on_connect_failed(now, id, OpenError::Unreachable),
+            None if socket.peer_addr().is_ok() => self.endpoint.on_connected(now, id),
+            None => {}
         }
         self.read(id);
         self.write(id);
@@ -211,9 +203,8 @@ impl Driver {
 
     fn write(&mut self, id: ConnectionId) {
         let (now, Some(mut socket)) = (self.now(), self.sockets.get(&id)) else { return };
-        while let Some(Ok(count @ 1..)) =
-            self.endpoint.write_buffer(id).map(|all| socket.write(all))
-        {
+        while let Some(bytes) = self.endpoint.write_buffer(id) {
+            let Ok(count @ 1..) = socket.write(bytes) else { return };
             self.endpoint.on_written(now, id, count);
         }
     }

@@ -23,7 +23,7 @@ const MESSAGES: u32 = 2000;
 fn run(mut driver: Driver) {
     let mut count = 0_u32;
     while !driver.endpoint.is_stopped() {
-        driver.turn().unwrap();
+        driver.turn(None).unwrap();
         let (now, endpoint) = (driver.now(), &mut driver.endpoint);
         while endpoint.poll_event().is_some() {}
         while let Some(message) = endpoint.recv(&Destination::Inbox) {
