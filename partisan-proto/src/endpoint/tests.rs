@@ -340,6 +340,17 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
 }
 
 #[test]
+fn the_signals_of_a_process_wait_while_the_queue_is_full() {
+    let mut net = small_pair();
+    let (now, watcher, watched) = (net.now(), attach(&mut net, 0), attach(&mut net, 1));
+    while send(&mut net, vec![0; 1018]).is_ok() {}
+    net[0].act(now, watcher, |cx| cx.monitor(watched)).unwrap();
+    assert!(net[0].node().process(watcher.serial).unwrap().monitors.is_empty());
+    net.run_for(Duration::ZERO);
+    assert_eq!(net[1].node().process(watched.serial).unwrap().watched_by, 1);
+}
+
+#[test]
 fn a_channel_with_compression_writes_less() {
     let mut net = cluster(2, |_, options| {
         let lz4 = ChannelOptions { compression: Compression::Lz4, ..ChannelOptions::default() };
@@ -496,6 +507,37 @@ fn a_node_with_a_secret_says_that_it_does_not_encrypt() {
     assert_eq!(net[0].node().members().len(), 2);
     let without_secret = net.start(|options| options.encryption = EncryptionMode::Required);
     assert_eq!(without_secret, Err(StartError::CannotEncrypt));
+}
+
+#[test]
+fn a_changed_secret_admits_the_nodes_that_have_it() {
+    let new = Secret("another secret of the cluster".into());
+    let mut net = cluster(2, |index, options| {
+        with_secret(options, EncryptionMode::Off);
+        if index == 1 {
+            options.config.secret = Some(new.clone());
+        }
+    });
+    assert_eq!(net[0].node().members().len(), 1);
+    net[0].change_secret(new.clone(), None).unwrap();
+    net.run_for(10 * SECOND);
+    assert_eq!(net[0].node().members().len(), 2);
+    assert_eq!(cluster(1, |_, _| {})[0].change_secret(new, None), Err(SecretError::NoSecret));
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_damaged_record_ends_its_connection_and_the_peer_is_told() {
+    let mut net = cluster(2, |_, options| with_secret(options, EncryptionMode::Required));
+    let (now, lane) = (net.now(), net[1].node().connections()[1].connection);
+    let record = [&[23, 3, 3, 0, 20][..], &[0; 20]].concat();
+    net[1].read_buffer(lane).unwrap()[..25].copy_from_slice(&record);
+    net[1].on_read(now, lane, 25);
+    net.run_for(5 * SECOND);
+    assert_eq!([0, 1].map(|index| net[index].node().counters().tls_failures), [1, 1]);
+    send(&mut net, "on a new lane").unwrap();
+    net.run_for(Duration::ZERO);
+    assert_eq!(inbox(&mut net, 1), ["on a new lane"]);
 }
 
 #[cfg(feature = "tls")]
