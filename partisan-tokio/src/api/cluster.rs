@@ -8,7 +8,7 @@ use partisan_proto::{Address, Config, Contact, NodeId, NodeName};
 use crate::api::Node;
 use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
-use crate::driver::shared::View;
+use crate::driver::view::View;
 use crate::types::error::{NodeError, StartError};
 
 /// Several real nodes on this machine, each on a free port. Their names are `n1@127.0.0.1`,

@@ -21,7 +21,7 @@ impl Node {
     /// # }
     /// ```
     pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
-        Task::new(&self.shared, &self.requests, Box::new(provider)).spawn()
+        Task::new(&self.driver, Box::new(provider)).spawn()
     }
 
     /// As [`Node::discover`], for all providers that the settings name.
@@ -31,8 +31,7 @@ impl Node {
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
         // Readiness must know all discoveries before the first one answers.
         let providers = config.providers()?.into_iter();
-        let tasks: Vec<_> =
-            providers.map(|provider| Task::new(&self.shared, &self.requests, provider)).collect();
+        let tasks: Vec<_> = providers.map(|provider| Task::new(&self.driver, provider)).collect();
         Ok(tasks.into_iter().map(Task::spawn).collect())
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use partisan_proto::{ChannelId, NodeId, Notification};
 use tokio::task::AbortHandle;
 
+use crate::driver::Driver;
 pub use crate::driver::events::{EventStream, NodeEvent};
-use crate::driver::shared::Shared;
 
 /// Keeps a callback registered until it is dropped.
 #[derive(Debug)]
@@ -58,11 +58,11 @@ impl Watched {
 /// Calls `callback` with the node at each matching event. A panic of the callback is caught and
 /// logged.
 pub(crate) fn watch(
-    shared: &Arc<Shared>,
+    driver: &Arc<Driver>,
     watched: Watched,
     mut callback: impl FnMut(NodeId) + Send + 'static,
 ) -> Subscription {
-    let mut events = shared.subscribe();
+    let mut events = driver.subscribe();
     let task = tokio::spawn(async move {
         while let Some(event) = events.next().await {
             if let NodeEvent::Missed(count) = event {

@@ -124,7 +124,7 @@ impl Node {
     /// The numbers of groups and members; zero until the node uses groups. This takes no time.
     #[must_use]
     pub fn group_counts(&self) -> GroupCounts {
-        self.shared.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
+        self.driver.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
     }
 
     /// Registers a process of this node under a name for the whole cluster
@@ -186,7 +186,7 @@ impl Node {
 
     /// The group server of this node, started if necessary.
     pub(super) async fn group_server(&self) -> Result<ServerHandle<GroupServer>, ServerStartError> {
-        self.service(GroupServer::on(self.id()), &self.shared.services.groups).await
+        self.service(GroupServer::on(self.id()), &self.driver.services.groups).await
     }
 
     /// The server of this node that has a name, started behind a lock if none runs.
@@ -196,7 +196,7 @@ impl Node {
         slot: &Slot<S>,
     ) -> Result<ServerHandle<S>, ServerStartError> {
         if let Target::Name(_, name) = server.target()
-            && self.shared.mailboxes.of_process(server.target()).is_none()
+            && self.driver.mailboxes.of_process(server.target()).is_none()
         {
             // So that it can say goodbye when the node stops.
             let options = StartOptions::default().name(name.clone()).trap_exit();
@@ -212,7 +212,7 @@ impl Node {
     async fn read_groups<R>(&self, read: impl FnOnce(&GroupServer) -> R) -> Option<R> {
         // A task that reads in a loop lets the server run.
         coop::consume_budget().await;
-        self.shared.services.groups.get().map(|server| read(&server.read()))
+        self.driver.services.groups.get().map(|server| read(&server.read()))
     }
 
     /// Checks that a channel can carry messages for many receivers.

@@ -115,12 +115,12 @@ impl<P: Protocol> Keyed<P> {
     ) -> Result<P::Reply, KeyedError> {
         let server = self.locations.0.lock().get(key);
         if let Some(server) = server {
-            let began = self.node.shared.clock();
+            let began = self.node.driver.clock();
             match self.node.server::<P>(server).call_with(call, timeout).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => self.locations.0.lock().on_failure(key, server, of_call(error)?)?,
             }
-            timeout = timeout.saturating_sub(self.node.shared.clock().since(began));
+            timeout = timeout.saturating_sub(self.node.driver.clock().since(began));
         }
         // On the heap, so that direct calls do not copy it with their futures.
         Box::pin(self.call_router(key, call, timeout)).await

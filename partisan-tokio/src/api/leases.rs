@@ -35,7 +35,8 @@ pub struct Leases {
     server: ServerHandle<LeaseServer>,
     /// [`LeaseOptions::working_time`].
     working_time: Duration,
-    clocks: Arc<Mutex<Clocks>>,
+    /// `None` on a machine that is never suspended.
+    clocks: Option<Arc<Mutex<Clocks>>>,
 }
 
 /// A lease as its holder sees it: see [`Leases::hold`]. Dropping it does not give back the lease.
@@ -141,9 +142,11 @@ impl Node {
             Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        let clocks = Clocks { reading: read_clocks(), trusted_from: self.shared.clock() };
+        let clocks = self.driver.machine.read_clocks().map(|reading| {
+            Arc::new(Mutex::new(Clocks { reading, trusted_from: self.driver.clock() }))
+        });
         let (server, working_time) = (self.server((self.id(), name)), options.working_time());
-        let leases = Leases { server, working_time, clocks: Arc::new(Mutex::new(clocks)) };
+        let leases = Leases { server, working_time, clocks };
         match leases.call(&LeaseCall::Compare(options)).await? {
             LeaseReply::Done => Ok(leases),
             other => Err(refused(other, None)),
@@ -154,10 +157,10 @@ impl Node {
     async fn lease_server(&self, options: &LeaseOptions) -> Result<LeaseServer, LeaseError> {
         let server = LeaseServer::new(options.clone());
         let is_voter = options.voters().contains(&self.id());
-        let Some(directory) = self.shared.state_dir.as_ref().filter(|_| is_voter) else {
+        let Some(directory) = self.driver.state_dir.as_ref().filter(|_| is_voter) else {
             return Ok(server);
         };
-        let file = FenceFile::new(self.shared.machine.disk(), directory, self.id());
+        let file = FenceFile::new(self.driver.machine.disk(), directory, self.id());
         let stored = file.load().await;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         // This fails if an earlier call has registered the function, or if the node has stopped.
@@ -191,7 +194,7 @@ impl Leases {
     /// [`LeaseError`].
     pub async fn acquire(&self, name: &str, process: ProcessId) -> Result<Instant, LeaseError> {
         let until = self.ask(&ProcessName::new(name)?, process).await? + self.working_time;
-        Ok(Instant::now() + until.since(self.server.node().shared.clock()))
+        Ok(Instant::now() + until.since(self.server.node().driver.clock()))
     }
 
     /// Gives back the lease of a process of this node.
@@ -245,18 +248,17 @@ impl Leases {
     }
 
     fn lives(&self, process: ProcessId) -> bool {
-        let shared = &self.server.node().shared;
-        !shared.has_stopped() && shared.mailboxes.of_process(&process.into()).is_some()
+        let driver = &self.server.node().driver;
+        !driver.has_stopped() && driver.mailboxes.of_process(&process.into()).is_some()
     }
 
     /// The time since which the clock of the node has not stood still.
     fn trusted_from(&self) -> partisan_proto::Instant {
-        let shared = &self.server.node().shared;
-        // Virtual time goes on for a node that pauses, and a run must not depend on the real clocks.
-        if shared.is_simulated {
-            return partisan_proto::Instant::ZERO;
+        let driver = &self.server.node().driver;
+        match self.clocks.as_ref().zip(driver.machine.read_clocks()) {
+            Some((clocks, reading)) => clocks.lock().compare(reading, driver.clock()),
+            None => partisan_proto::Instant::ZERO,
         }
-        self.clocks.lock().compare(read_clocks(), shared.clock())
     }
 }
 
@@ -319,7 +321,7 @@ impl Lease {
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let Self { leases, holder, renewed, .. } = self;
-        let left = (*renewed + leases.working_time).since(leases.server.node().shared.clock());
+        let left = (*renewed + leases.working_time).since(leases.server.node().driver.clock());
         if leases.lives(*holder) && *renewed >= leases.trusted_from() {
             left
         } else {
@@ -350,13 +352,6 @@ impl Clocks {
         }
         self.trusted_from
     }
-}
-
-/// Reads both clocks. Tries again if the thread was interrupted between them.
-fn read_clocks() -> (Instant, SystemTime) {
-    let read = || (Instant::now(), SystemTime::now());
-    let is_close = |(steady, _): &(Instant, SystemTime)| steady.elapsed() < CLOCK_TOLERANCE / 4;
-    std::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read)
 }
 
 fn refused(reply: LeaseReply, process: Option<ProcessId>) -> LeaseError {
@@ -391,8 +386,8 @@ mod tests {
         };
         assert!(lease.is_valid());
         // The time of day has gone on for a minute more than the clock of the node.
-        leases.clocks.lock().reading.1 -= Duration::from_secs(60);
-        let resumed = node.shared.clock();
+        leases.clocks.as_ref().unwrap().lock().reading.1 -= Duration::from_secs(60);
+        let resumed = node.driver.clock();
         assert!(!lease.is_valid());
         lease.check().await.unwrap();
         assert!(lease.renewed >= resumed && lease.is_valid());

@@ -13,11 +13,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::api::events::{Edge, EventStream, NodeEvent, Subscription, Watched, watch};
 use crate::api::sending::Recipient;
-use crate::driver::connections::Driver;
-use crate::driver::event_loop::Request;
+use crate::driver::Driver;
+use crate::driver::event_loop::LoopRequest;
 use crate::driver::messaging::mailbox::Mailbox;
 use crate::driver::processes::Order;
-use crate::driver::shared::{NodeCounters, Shared, View};
+use crate::driver::shared::NodeCounters;
+use crate::driver::view::View;
 use crate::io::files::store::Recovered;
 use crate::types::error::NodeError;
 
@@ -31,13 +32,17 @@ use crate::types::error::NodeError;
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) requests: mpsc::Sender<Request>,
+    pub(crate) requests: mpsc::Sender<LoopRequest>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) order: Order,
 }
 
 impl Node {
+    /// A handle of a running node.
+    pub(super) fn new(driver: Arc<Driver>, requests: mpsc::Sender<LoopRequest>) -> Self {
+        Self { id: driver.me, requests, driver, order: Order::default() }
+    }
+
     /// The node's name.
     #[must_use]
     pub fn name(&self) -> NodeName {
@@ -54,20 +59,20 @@ impl Node {
     /// advertises.
     #[must_use]
     pub fn spec(&self) -> Arc<NodeSpec> {
-        Arc::clone(&self.shared.published.load().view.spec)
+        Arc::clone(&self.driver.published.load().view.spec)
     }
 
     /// The node and its current incarnation. A new incarnation begins when the node has left its
     /// cluster or was removed from it.
     #[must_use]
     pub fn instance(&self) -> Instance {
-        self.shared.published.load().view.instance
+        self.driver.published.load().view.instance
     }
 
     /// The configuration of the protocol.
     #[must_use]
     pub fn config(&self) -> &Arc<Config> {
-        &self.shared.config
+        &self.driver.config
     }
 
     /// The identifier of the channel with this name, if it is configured.
@@ -89,13 +94,13 @@ impl Node {
     /// The whole published state: members, connections, routes.
     #[must_use]
     pub fn view(&self) -> View {
-        self.shared.published.load().view.clone()
+        self.driver.published.load().view.clone()
     }
 
     /// All members, this node included, sorted by name.
     #[must_use]
     pub fn members(&self) -> Arc<[Member]> {
-        Arc::clone(&self.shared.published.load().view.members)
+        Arc::clone(&self.driver.published.load().view.members)
     }
 
     /// The name of a node that this node has met: itself, a member, a former member or a peer.
@@ -115,26 +120,26 @@ impl Node {
     /// ```
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> Option<NodeName> {
-        self.shared.name_of(node)
+        self.driver.name_of(node)
     }
 
     /// Every open connection, by peer, channel and lane.
     #[must_use]
     pub fn connections(&self) -> Arc<[ConnectionInfo]> {
-        Arc::clone(&self.shared.published.load().view.connections)
+        Arc::clone(&self.driver.published.load().view.connections)
     }
 
     /// Whether there is a session with `node`. Always true for this node itself.
     #[must_use]
     pub fn is_connected(&self, node: impl Into<Recipient>) -> bool {
-        let published = self.shared.published.load();
+        let published = self.driver.published.load();
         published.view.is_connected(node.into().id())
     }
 
     /// The nodes with which there is a session, sorted by identifier.
     #[must_use]
     pub fn peers(&self) -> Vec<NodeId> {
-        let published = self.shared.published.load();
+        let published = self.driver.published.load();
         let peers = published.view.routes().peers();
         peers.map(|peer| peer.instance.node).collect()
     }
@@ -146,20 +151,20 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Peer(node.into().id(), reply)).await?;
+        self.ask(LoopRequest::Peer(node.into().id(), reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
     /// How often each event has occurred since the start of the node.
     #[must_use]
     pub fn counters(&self) -> NodeCounters {
-        self.shared.counters()
+        self.driver.counters()
     }
 
     /// The stored membership that was unusable when the node started, if there was one.
     #[must_use]
     pub fn recovered(&self) -> Option<&Recovered> {
-        self.shared.recovered.as_ref()
+        self.driver.recovered.as_ref()
     }
 
     /// Joins the contact's cluster in the background: see [`Command::Join`].
@@ -245,7 +250,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Joins(reply)).await?;
+        self.ask(LoopRequest::Joins(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -256,7 +261,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn views(&self) -> Result<Views, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Views(reply)).await?;
+        self.ask(LoopRequest::Views(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -264,7 +269,7 @@ impl Node {
     /// travel through them.
     #[must_use]
     pub fn neighbors(&self) -> Arc<[Instance]> {
-        Arc::clone(&self.shared.published.load().view.neighbors)
+        Arc::clone(&self.driver.published.load().view.neighbors)
     }
 
     /// Makes this node and all nodes up to `ttl` hops away stop sending messages to their
@@ -292,7 +297,7 @@ impl Node {
     /// sends no messages because of it.
     #[must_use]
     pub fn partitions(&self) -> Arc<[(PartitionId, NodeId)]> {
-        Arc::clone(&self.shared.published.load().view.partitions)
+        Arc::clone(&self.driver.published.load().view.partitions)
     }
 
     /// Shows every message that this node sends or receives to `interposer`, which may drop, delay,
@@ -322,18 +327,18 @@ impl Node {
     /// # }
     /// ```
     pub fn interpose(&self, name: &str, interposer: impl Interposer + 'static) {
-        self.shared.interception.add(name, interposer);
+        self.driver.interception.add(name, interposer);
     }
 
     /// Removes the interposer with this name. Returns whether there was one.
     pub fn remove_interposer(&self, name: &str) -> bool {
-        self.shared.interception.remove(name)
+        self.driver.interception.remove(name)
     }
 
     /// The names of the interposers, in the order in which they are asked.
     #[must_use]
     pub fn interposers(&self) -> Vec<String> {
-        self.shared.interception.names()
+        self.driver.interception.names()
     }
 
     /// The mailbox for messages that name no destination. The application must read it: when it is
@@ -342,7 +347,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::InboxTaken`] while another inbox of this node exists.
     pub fn inbox(&self) -> Result<Mailbox, NodeError> {
-        self.shared.mailboxes.inbox()
+        self.driver.mailboxes.inbox()
     }
 
     /// Registers the destination `name`, and returns the mailbox for its messages.
@@ -350,7 +355,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`] `BadDestination`, `ReservedName`, `Registered` or `Stopped`.
     pub fn register(&self, name: &str) -> Result<Mailbox, NodeError> {
-        self.shared.mailboxes.register(name)
+        self.driver.mailboxes.register(name)
     }
 
     /// The events from now on. The first one is [`NodeEvent::Recovered`] when the stored membership
@@ -358,7 +363,7 @@ impl Node {
     #[must_use]
     pub fn events(&self) -> EventStream {
         let first = self.recovered().cloned().map(NodeEvent::Recovered);
-        self.shared.subscribe().starting_with(first)
+        self.driver.subscribe().starting_with(first)
     }
 
     /// Calls `callback` each time a session with `node` begins, or with any node for `None`
@@ -408,7 +413,7 @@ impl Node {
         callback: impl FnMut(NodeId) + Send + 'static,
     ) -> Subscription {
         let watched = Watched { edge, node, channel };
-        watch(&self.shared, watched, callback)
+        watch(&self.driver, watched, callback)
     }
 
     /// Waits until `condition` is true for the published state of the node.
@@ -422,12 +427,12 @@ impl Node {
         condition: impl Fn(&View) -> bool,
     ) -> Result<(), NodeError> {
         let until = async {
-            let mut version = self.shared.version.subscribe();
+            let mut version = self.driver.version.subscribe();
             loop {
-                if condition(&self.shared.published.load().view) {
+                if condition(&self.driver.published.load().view) {
                     return Ok(());
                 }
-                if self.shared.has_stopped() || version.changed().await.is_err() {
+                if self.driver.has_stopped() || version.changed().await.is_err() {
                     return Err(NodeError::Stopped);
                 }
             }
@@ -449,25 +454,25 @@ impl Node {
 
     /// Stops the node at once, as a crash would: peers are not told, and queues are not flushed.
     pub async fn abort(&self) {
-        let _ = self.ask(Request::Abort).await;
+        let _ = self.ask(LoopRequest::Abort).await;
         self.stopped().await;
     }
 
     /// Waits until the node has stopped for any reason.
     pub async fn stopped(&self) {
-        let mut stopped = self.shared.stopped.subscribe();
+        let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
-    pub(crate) async fn ask(&self, request: Request) -> Result<(), NodeError> {
+    pub(crate) async fn ask(&self, request: LoopRequest) -> Result<(), NodeError> {
         let sent = self.requests.send(request).await;
         sent.map_err(|_| NodeError::Stopped)
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Command(command, reply)).await?;
+        self.ask(LoopRequest::Command(command, reply)).await?;
         let answer = answer.await.map_err(|_| NodeError::Stopped)?;
         Ok(answer?)
     }

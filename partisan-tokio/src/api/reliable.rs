@@ -62,7 +62,7 @@ impl Node {
     /// [`SendError::Stopped`]. The handle tells all other errors, also that too many messages are on their
     /// way (`delivery.max_outstanding`, 65,536 by default).
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
-        Ok(self.shared.intake.reserve().await?.add(send))
+        Ok(self.driver.intake.reserve().await?.add(send))
     }
 
     /// The causal past of everything that this node sends with this label from now on. The

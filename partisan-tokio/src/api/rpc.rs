@@ -15,9 +15,10 @@ use serde::de::DeserializeOwned;
 
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle};
+use crate::api::process::spawn::run_to_exit;
 use crate::api::process::{IntoExitReason, Process, ProcessInfo, SpawnOptions};
 use crate::api::sending::Recipient;
-use crate::driver::rpc::functions::{spawnable, typed};
+use crate::driver::rpc::functions::{Factory, typed};
 use crate::types::error::NodeError;
 
 /// The place of a supervised child on another node, which has registered its code with
@@ -87,7 +88,7 @@ impl Node {
         F: Fn(T) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<R, E>> + Send + 'static,
     {
-        self.shared.functions.add(name, typed(run))
+        self.driver.functions.add(name, typed(run))
     }
 
     /// As [`Node::register_function`], for a function that takes and returns bytes.
@@ -99,13 +100,13 @@ impl Node {
         F: Fn(Bytes) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
     {
-        self.shared.functions.add(name, Arc::new(move |payload| Box::pin(run(payload))))
+        self.driver.functions.add(name, Arc::new(move |payload| Box::pin(run(payload))))
     }
 
     /// Removes a registered function. Calls in progress go on. Returns whether there was such a
     /// function.
     pub fn unregister_function(&self, name: &str) -> bool {
-        self.shared.functions.remove(name)
+        self.driver.functions.remove(name)
     }
 
     /// Calls a function on a node and waits for its result (`rpc:call/5`).
@@ -244,13 +245,13 @@ impl Node {
         F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output: IntoExitReason> + Send + 'static,
     {
-        self.shared.functions.add_factory(name, spawnable(run))
+        self.driver.functions.add_factory(name, spawnable(run))
     }
 
     /// Removes code registered with [`Node::register_spawnable`]. Its processes run on. Returns
     /// whether there was such a name.
     pub fn unregister_spawnable(&self, name: &str) -> bool {
-        self.shared.functions.remove_factory(name)
+        self.driver.functions.remove_factory(name)
     }
 
     /// Spawns a process on a node, by the name under which its code is registered there
@@ -322,4 +323,21 @@ impl Process {
     async fn release(&self, held: ProcessId) {
         self.act(ProcessAct::Exit { target: held.into(), reason: ExitReason::Normal }).await;
     }
+}
+
+/// Wraps the typed code of a process: decodes its argument.
+fn spawnable<T, F, Fut>(run: F) -> Factory
+where
+    T: DeserializeOwned + Send + 'static,
+    F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output: IntoExitReason> + Send + 'static,
+{
+    Arc::new(move |argument| {
+        let argument: T = partisan_proto::types::read_whole(argument)?;
+        let run = run.clone();
+        Ok(Box::new(move |driver, requests, state| {
+            let process = Process::new(Node::new(driver, requests), state);
+            run_to_exit(process, move |process| run(process, argument))
+        }))
+    })
 }

@@ -5,7 +5,7 @@ use partisan_proto::config::Secret;
 use tokio::sync::oneshot;
 
 use super::Node;
-use crate::driver::event_loop::Request;
+use crate::driver::event_loop::LoopRequest;
 use crate::io::tls::CertificateStatus;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::error::NodeError;
@@ -31,14 +31,14 @@ impl Node {
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Secrets(secrets, reply)).await?;
+        self.ask(LoopRequest::Secrets(secrets, reply)).await?;
         Ok(answer.await.map_err(|_| NodeError::Stopped)??)
     }
 
     /// Whether this node is connected to the peer, and all connections to it are encrypted.
     #[must_use]
     pub fn is_encrypted(&self, peer: NodeId) -> bool {
-        let published = self.shared.published.load();
+        let published = self.driver.published.load();
         let is_encrypted = |id| published.connections.get(&id).is_none_or(|it| it.is_encrypted());
         published.view.routes().peer(peer).is_some_and(|peer| peer.connections().all(is_encrypted))
     }

@@ -290,7 +290,7 @@ impl Node {
     ) -> Result<(), SendError> {
         loop {
             // Subscribed before the attempt, so that a change after the attempt is noticed.
-            let mut version = self.shared.version.subscribe();
+            let mut version = self.driver.version.subscribe();
             match self.attempt(to, Payload::Shared(&payload), options) {
                 Ok(()) => return Ok(()),
                 Err(blocked) if blocked.is_final(options) => return Err(refused(to, blocked)),
@@ -365,7 +365,7 @@ impl Node {
 
     /// Waits until the full queue to a neighbor has room.
     pub(crate) async fn relieved(&self, hop: NodeId, options: &SendOptions) {
-        let published = self.shared.published.load_full();
+        let published = self.driver.published.load_full();
         let id = published.view.routes().lane(
             hop,
             options.envelope.channel,
@@ -397,7 +397,7 @@ impl Node {
             return;
         }
         self.own_calls_passed().await;
-        let published = self.shared.published.load_full();
+        let published = self.driver.published.load_full();
         let routes = published.view.routes();
         if routes.orders_signals(node) {
             self.relieved(node, &SendOptions::default()).await;

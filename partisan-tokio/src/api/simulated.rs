@@ -1,52 +1,37 @@
 //! The methods of [`SimulatedNetwork`] that need a handle of a node.
 
 use std::any::Any;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use partisan_proto::processes::host::is_service;
 use partisan_proto::{NodeId, ProcessName};
-use tokio::sync::mpsc;
 
 use super::Node;
-use crate::driver::connections::Driver;
-use crate::driver::event_loop::Request;
-use crate::driver::processes::Order;
-use crate::driver::shared::Shared;
+use crate::driver::Driver;
+use crate::driver::event_loop::LoopRequest;
 use crate::io::simulated::{Program, SimulatedNetwork};
 
 /// Refers to a node without keeping it running.
 #[derive(Debug)]
-pub(super) struct WeakNode {
-    shared: Weak<Shared>,
-    requests: mpsc::WeakSender<Request>,
-    driver: Weak<Driver>,
-}
+pub(super) struct WeakNode(pub(super) Weak<Driver>);
 
 impl WeakNode {
-    pub(super) fn new(node: &Node) -> Self {
-        Self {
-            shared: Arc::downgrade(&node.shared),
-            requests: node.requests.downgrade(),
-            driver: Arc::downgrade(&node.driver),
-        }
-    }
-
     fn upgrade(&self) -> Option<Node> {
-        let shared = self.shared.upgrade().filter(|shared| !shared.has_stopped())?;
-        let (driver, requests) = (self.driver.upgrade()?, self.requests.upgrade()?);
-        Some(Node { id: driver.me, shared, requests, driver, order: Order::default() })
+        let driver = self.0.upgrade().filter(|driver| !driver.has_stopped())?;
+        let requests = driver.requests.upgrade()?;
+        Some(Node::new(driver, requests))
     }
 }
 
 impl Program for WeakNode {
     fn abort(&self) {
-        if let Some(requests) = self.requests.upgrade() {
-            tokio::spawn(async move { requests.send(Request::Abort).await });
+        if let Some(Node { requests, .. }) = self.upgrade() {
+            tokio::spawn(async move { requests.send(LoopRequest::Abort).await });
         }
     }
 
     fn has_ended(&self) -> bool {
-        self.shared.upgrade().is_none_or(|shared| shared.has_stopped())
+        self.0.upgrade().is_none_or(|driver| driver.has_stopped())
     }
 }
 

@@ -1,12 +1,13 @@
 //! The ways to start a node.
 
+use std::sync::Arc;
+
 use partisan_proto::{ConfigError, Manager, NodeOptions};
 
 use super::Node;
 use super::simulated::WeakNode;
 use crate::config::settings::Settings;
 use crate::driver::events::EventStream;
-use crate::driver::processes::Order;
 use crate::driver::start::{Started, start};
 use crate::types::error::StartError;
 
@@ -65,10 +66,9 @@ impl Node {
         manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
     ) -> Result<(Self, EventStream), StartError> {
         let discovery = settings.driver.discovery.clone();
-        let Started { shared, driver, requests, events } =
-            start(settings, built_in, manager).await?;
-        let node = Self { id: driver.me, shared, requests, driver, order: Order::default() };
-        node.shared.machine.on_start(WeakNode::new(&node));
+        let Started { driver, requests, events } = start(settings, built_in, manager).await?;
+        let node = Self::new(driver, requests);
+        node.driver.machine.on_start(WeakNode(Arc::downgrade(&node.driver)));
         for discovery in node.discover_all(&discovery)? {
             discovery.detach();
         }

@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use partisan_proto::types::{Bounded, MAX_TAGS, SpecError};
+use partisan_proto::built_in::{self, TAGS, Tags};
+use partisan_proto::types::SpecError;
 use partisan_proto::{NodeId, Tag};
 
 use crate::api::Node;
-use crate::driver::rpc::built_in::TAGS;
-use crate::driver::shared::Tags;
 
 impl Node {
     /// The tags of this node, sorted: those of its settings, or those of [`Node::set_tags`].
     #[must_use]
     pub fn tags(&self) -> Vec<Tag> {
-        self.shared.tags.lock().to_vec()
+        self.driver.tags.lock().to_vec()
     }
 
     /// Changes the tags of this node for as long as it runs. Other nodes see them by
@@ -27,13 +26,8 @@ impl Node {
     /// # Errors
     /// [`SpecError::TooManyTags`].
     pub fn set_tags(&self, tags: impl IntoIterator<Item = Tag>) -> Result<(), SpecError> {
-        let mut tags: Vec<Tag> = tags.into_iter().collect();
-        tags.sort_unstable();
-        tags.dedup();
-        if tags.len() > MAX_TAGS {
-            return Err(SpecError::TooManyTags { limit: MAX_TAGS });
-        }
-        *self.shared.tags.lock() = Bounded::from_first(tags);
+        let tags = built_in::tags(tags)?;
+        *self.driver.tags.lock() = tags;
         Ok(())
     }
 

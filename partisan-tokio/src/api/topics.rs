@@ -93,7 +93,7 @@ impl Node {
     /// # Errors
     /// [`TopicError::Refused`] if the name is too long; [`TopicError::Start`].
     pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
-        let (name, services) = (TopicName::new(name)?, &self.shared.services);
+        let (name, services) = (TopicName::new(name)?, &self.driver.services);
         self.group_server().await?;
         let server = self.service(TopicServer::on(self.id()), &services.topics).await?;
         let (turn, channel) = (services.turn(&name), ChannelId::DEFAULT);
@@ -103,7 +103,7 @@ impl Node {
     /// The numbers of topics and subscribers; zero until the node uses topics. This takes no time.
     #[must_use]
     pub fn topic_counts(&self) -> TopicCounts {
-        self.shared.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()
+        self.driver.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()
     }
 }
 
@@ -192,7 +192,7 @@ impl<T> Topic<T> {
         *event = topic.write(mem::take(event), message)?;
         copies.clear();
         let (lane, sending) = loop {
-            let Some(server) = node.shared.services.topics.get() else {
+            let Some(server) = node.driver.services.topics.get() else {
                 // The application runs the server itself, or it has ended.
                 let call = TopicCall::publish(topic, self.channel, message)?;
                 return Box::pin(self.ask(&call)).await;

@@ -12,14 +12,15 @@ use futures_util::future::{BoxFuture, Fuse};
 use partisan_proto::membership::discovery::{Discovery as Policy, JoinId, NodeState, Step};
 use partisan_proto::readiness::{DiscoveryId, Finding};
 use partisan_proto::{Answer, Command, CommandError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Discover, DiscoveryError, Found};
-use crate::driver::event_loop::Request;
+use crate::driver::Driver;
+use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::{EventStream, NodeEvent};
-use crate::driver::shared::{Shared, View};
+use crate::driver::view::View;
 
 /// Keeps the discovery of nodes running until it is dropped.
 #[derive(Debug)]
@@ -55,21 +56,16 @@ pub(crate) struct Task {
     lookup: Lookup,
     replies: Vec<(JoinId, oneshot::Receiver<Reply>)>,
     events: EventStream,
-    shared: Arc<Shared>,
-    requests: mpsc::WeakSender<Request>,
+    driver: Arc<Driver>,
 }
 
 impl Task {
-    pub(crate) fn new(
-        shared: &Arc<Shared>,
-        requests: &mpsc::Sender<Request>,
-        provider: Box<dyn Discover>,
-    ) -> Self {
-        let shared = Arc::clone(shared);
+    pub(crate) fn new(driver: &Arc<Driver>, provider: Box<dyn Discover>) -> Self {
+        let driver = Arc::clone(driver);
         // The subscription comes first, so that the policy misses no change of the view.
-        let events = shared.subscribe();
-        let policy = Policy::new(&shared.config.manager, &state_of(&shared.published.load().view));
-        let id = shared.readiness.lock().begin_discovery();
+        let events = driver.subscribe();
+        let policy = Policy::new(&driver.config.manager, &state_of(&driver.published.load().view));
+        let id = driver.readiness.lock().begin_discovery();
         Self {
             policy,
             id,
@@ -78,8 +74,7 @@ impl Task {
             lookup: Fuse::terminated(),
             replies: Vec::new(),
             events,
-            shared,
-            requests: requests.downgrade(),
+            driver,
         }
     }
 
@@ -105,15 +100,15 @@ impl Task {
                 }
                 (id, reply) = poll_fn(|cx| poll_replies(&mut self.replies, cx)) => {
                     tracing::debug!(?id, ?reply, "the join of a found contact has ended");
-                    self.policy.on_reply(self.shared.clock(), id, &reply);
+                    self.policy.on_reply(self.driver.clock(), id, &reply);
                 }
-                () = sleep(wake_at.since(self.shared.clock())) => self.poll().await,
+                () = sleep(wake_at.since(self.driver.clock())) => self.poll().await,
             }
         }
     }
 
     fn on_lookup(&mut self, result: Result<Found, DiscoveryError>) {
-        let (now, had_failed) = (self.shared.clock(), self.policy.has_failed());
+        let (now, had_failed) = (self.driver.clock(), self.policy.has_failed());
         match result {
             Ok(Found { contacts, again }) => self.policy.on_found(now, contacts, again),
             Err(error) => self.policy.on_failure(now, error.to_string()),
@@ -124,8 +119,8 @@ impl Task {
     }
 
     async fn poll(&mut self) {
-        let published = self.shared.published.load_full();
-        for step in self.policy.poll(self.shared.clock(), &state_of(&published.view)) {
+        let published = self.driver.published.load_full();
+        for step in self.policy.poll(self.driver.clock(), &state_of(&published.view)) {
             match step {
                 Step::LookUp { timeout } => {
                     if let Some(provider) = self.provider.take() {
@@ -146,8 +141,8 @@ impl Task {
     async fn join(&mut self, id: JoinId, command: Command) {
         tracing::debug!(?id, ?command, "joining a found contact");
         let (sender, reply) = oneshot::channel();
-        if let Some(requests) = self.requests.upgrade()
-            && requests.send(Request::Command(command, sender)).await.is_ok()
+        if let Some(requests) = self.driver.requests.upgrade()
+            && requests.send(LoopRequest::Command(command, sender)).await.is_ok()
         {
             self.replies.push((id, reply));
         }
@@ -155,19 +150,19 @@ impl Task {
 
     fn report(&mut self, finding: Finding) {
         let Finding::Failed(error) = finding else {
-            return self.shared.readiness.lock().on_finding(self.id, finding);
+            return self.driver.readiness.lock().on_finding(self.id, finding);
         };
         let provider = self.name.clone();
         tracing::warn!(provider, error, "discovery failed; trying again");
         let finding = Finding::Failed(format!("{provider}: {error}"));
-        self.shared.readiness.lock().on_finding(self.id, finding);
-        self.shared.tell(NodeEvent::DiscoveryFailed { provider, error });
+        self.driver.readiness.lock().on_finding(self.id, finding);
+        self.driver.emit(NodeEvent::DiscoveryFailed { provider, error });
     }
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        self.shared.readiness.lock().end_discovery(self.id);
+        self.driver.readiness.lock().end_discovery(self.id);
     }
 }
 

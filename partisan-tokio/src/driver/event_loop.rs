@@ -17,14 +17,13 @@ use partisan_proto::{
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::api::Node;
+use crate::driver::Driver;
 use crate::driver::calls::{Ended, is_call_event};
-use crate::driver::connections::{Connection, Driver};
+use crate::driver::connections::Connection;
 use crate::driver::loop_events::Handled;
 use crate::driver::message_tickets::{Asker, MessageTickets};
-use crate::driver::processes::{Held, Order, Processes, QueuedOperation};
+use crate::driver::processes::{Held, Processes, QueuedOperation};
 use crate::driver::reliable::Begun;
-use crate::driver::shared::Shared;
 use crate::driver::status::Status;
 use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
@@ -83,7 +82,7 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 
 /// The requests that handles send to the event loop.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum LoopRequest {
     Command(Command, Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),
@@ -98,6 +97,13 @@ pub(crate) enum Request {
     Abort,
 }
 
+/// The queues from which the event loop takes its work.
+pub(crate) struct LoopQueues {
+    pub(crate) events: mpsc::Receiver<LoopEvent>,
+    pub(crate) requests: mpsc::Receiver<LoopRequest>,
+    pub(crate) operations: mpsc::UnboundedReceiver<QueuedOperation>,
+}
+
 /// What the event loop handles in one turn, in this order.
 #[derive(Default)]
 struct Work {
@@ -105,7 +111,7 @@ struct Work {
     operations: Vec<QueuedOperation>,
     events: Vec<LoopEvent>,
     messages: Vec<Begun>,
-    requests: Vec<Request>,
+    requests: Vec<LoopRequest>,
 }
 
 /// The event loop of a node.
@@ -115,7 +121,6 @@ pub(crate) struct EventLoop {
     /// The time for everything that happens in one turn. Reading the clock for each event would take a
     /// noticeable part of its time.
     pub(crate) now: Instant,
-    pub(crate) shared: Arc<Shared>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) connections: BTreeMap<ConnectionId, Arc<Connection>>,
     /// Connections that the core has not established yet.
@@ -134,8 +139,6 @@ pub(crate) struct EventLoop {
     pub(crate) processes: Processes,
     /// Flow control messages of mailboxes to peers.
     flow: mpsc::UnboundedReceiver<Event>,
-    /// Used to create new handles while at least one handle exists.
-    requests: mpsc::WeakSender<Request>,
     pub(crate) store: Option<Store>,
     /// The incarnation and the version of the routes that were last published.
     pub(crate) instance: Instance,
@@ -155,19 +158,16 @@ impl EventLoop {
     pub(crate) fn new(
         core: partisan_proto::Node,
         out: Outbox,
-        shared: Arc<Shared>,
         driver: Arc<Driver>,
         helpers: JoinSet<()>,
         store: Option<Store>,
-        requests: mpsc::WeakSender<Request>,
     ) -> Self {
-        let flow = shared.mailboxes.flow().listen();
+        let flow = driver.mailboxes.flow().listen();
         Self {
             instance: core.instance(),
             core,
             out,
             flow,
-            shared,
             driver,
             connections: BTreeMap::new(),
             handshaking: BTreeSet::new(),
@@ -180,7 +180,6 @@ impl EventLoop {
             tasks: JoinSet::new(),
             helpers,
             processes: Processes::default(),
-            requests,
             store,
             routes_version: 0,
             gates_moved: false,
@@ -191,15 +190,11 @@ impl EventLoop {
         }
     }
 
-    pub(crate) async fn run(
-        mut self,
-        mut events: mpsc::Receiver<LoopEvent>,
-        mut requests: mpsc::Receiver<Request>,
-        mut operations: mpsc::UnboundedReceiver<QueuedOperation>,
-    ) {
+    pub(crate) async fn run(mut self, queues: LoopQueues) {
+        let LoopQueues { mut events, mut requests, mut operations } = queues;
         let mut work = Work::default();
         let mut handles = true;
-        self.now = self.shared.clock();
+        self.now = self.driver.clock();
         self.spawn_own();
         self.watch_mailboxes();
         self.settle();
@@ -221,9 +216,9 @@ impl EventLoop {
                 count = requests.recv_many(&mut work.requests, REQUESTS_A_TURN), if handles => if count == 0 {
                     // The last handle is gone, so no caller could stop the node any more.
                     handles = false;
-                    work.requests.push(Request::Command(Command::Stop, oneshot::channel().0));
+                    work.requests.push(LoopRequest::Command(Command::Stop, oneshot::channel().0));
                 },
-                count = poll_fn(|cx| self.shared.intake.poll_waiting(cx)) => {
+                count = poll_fn(|cx| self.driver.intake.poll_waiting(cx)) => {
                     if count == 1 && !self.message_tickets.is_empty() {
                         // There may be many senders.
                         pass().await;
@@ -235,20 +230,20 @@ impl EventLoop {
             top_up(&mut events, &mut work.events, EVENTS_A_TURN);
             top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
             // Taken after the requests and handled before them, which keeps the order of each task.
-            self.shared.intake.take(&mut work.messages);
+            self.driver.intake.take(&mut work.messages);
             // Taken last and handled first, without a limit: what a process did before it sent a
             // message must be done before anything that may follow from that message.
             while let Ok(next) = operations.try_recv() {
                 work.operations.push(next);
             }
-            self.now = self.shared.clock();
+            self.now = self.driver.clock();
             if self.turn(&mut work) {
                 drop(operations);
                 return self.end_at_once(events).await;
             }
             if self.core.is_stopping() {
                 requests.close();
-                self.shared.intake.close();
+                self.driver.intake.close();
                 // Processes may wait for the result of what they sent to this loop, which does not
                 // receive any more.
                 drop(operations);
@@ -259,22 +254,11 @@ impl EventLoop {
 
     /// Ends the wait of senders for an inbox that the application never opens.
     fn watch_mailboxes(&mut self) {
-        let mailboxes = Arc::clone(&self.shared.mailboxes);
+        let mailboxes = Arc::clone(&self.driver.mailboxes);
         self.helpers.spawn(async move {
             tokio::time::sleep(INBOX_GRACE).await;
             mailboxes.abandon_inbox();
         });
-    }
-
-    /// A new handle of this node, or `None` when there is no other handle left.
-    pub(crate) fn handle(&self) -> Option<Node> {
-        Some(Node {
-            id: self.driver.me,
-            shared: Arc::clone(&self.shared),
-            requests: self.requests.upgrade()?,
-            driver: Arc::clone(&self.driver),
-            order: Order::default(),
-        })
     }
 
     fn wake_at(&self) -> Option<tokio::time::Instant> {
@@ -282,9 +266,9 @@ impl EventLoop {
         let at = core
             .into_iter()
             .chain(self.processes.stops_at())
-            .chain(self.shared.calls.wake_at())
+            .chain(self.driver.calls.wake_at())
             .min()?;
-        self.shared.started.checked_add(at.since(Instant::ZERO))
+        self.driver.started.checked_add(at.since(Instant::ZERO))
     }
 
     /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.
@@ -321,22 +305,22 @@ impl EventLoop {
 
     /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
     /// fail, since the caller may have given up waiting.
-    fn take_request(&mut self, request: Request) -> bool {
+    fn take_request(&mut self, request: LoopRequest) -> bool {
         match request {
-            Request::Abort => return true,
-            Request::Command(Command::Stop, reply) => self.stop(reply),
-            Request::Command(command, reply) => self.command(command, reply),
-            Request::Calls(reply) => drop(reply.send(self.shared.calls.counts())),
-            Request::Status(peers, reply) => {
-                let (calls, readiness) = (self.shared.calls.counts(), self.shared.readiness.lock());
+            LoopRequest::Abort => return true,
+            LoopRequest::Command(Command::Stop, reply) => self.stop(reply),
+            LoopRequest::Command(command, reply) => self.command(command, reply),
+            LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
+            LoopRequest::Status(peers, reply) => {
+                let (calls, readiness) = (self.driver.calls.counts(), self.driver.readiness.lock());
                 drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
-            Request::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
-            Request::Views(reply) => drop(reply.send(self.core.views())),
-            Request::Joins(reply) => drop(reply.send(self.core.joins())),
-            Request::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),
-            Request::Exchanges(reply) => drop(reply.send(self.core.exchanges())),
-            Request::Secrets(new, reply) => {
+            LoopRequest::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
+            LoopRequest::Views(reply) => drop(reply.send(self.core.views())),
+            LoopRequest::Joins(reply) => drop(reply.send(self.core.joins())),
+            LoopRequest::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),
+            LoopRequest::Exchanges(reply) => drop(reply.send(self.core.exchanges())),
+            LoopRequest::Secrets(new, reply) => {
                 drop(reply.send(new.apply(&mut self.core, self.driver.tls.as_deref())));
             }
         }
@@ -346,8 +330,8 @@ impl EventLoop {
     /// Performs all actions, and publishes the counters.
     pub(crate) fn settle(&mut self) {
         self.perform_all();
-        self.shared.mailboxes.on_promises_kept();
-        *self.shared.protocol_counters.lock() = self.core.counters();
+        self.driver.mailboxes.on_promises_kept();
+        *self.driver.protocol_counters.lock() = self.core.counters();
     }
 
     /// Performs all actions, and those that follow from performing them.
@@ -376,7 +360,7 @@ impl EventLoop {
             let Some(for_core) = self.on_call_event(event) else { return };
             event = for_core;
         }
-        self.core.handle_with(self.now, event, &*self.shared.mailboxes, &mut self.out);
+        self.core.handle_with(self.now, event, &*self.driver.mailboxes, &mut self.out);
     }
 
     pub(crate) fn ticket(&mut self) -> Ticket {
@@ -411,15 +395,15 @@ impl EventLoop {
         for connection in self.connections.values() {
             connection.end(true);
         }
-        self.shared.calls.clear();
+        self.driver.calls.clear();
         let tasks = &mut self.tasks;
         let all = async { while tasks.join_next().await.is_some() {} };
-        let grace = self.driver.config.shutdown_grace;
+        let grace = self.driver.limits.shutdown_grace;
         if tokio::time::timeout(grace, all).await.is_err() {
             tracing::warn!("connections were dropped: not flushed within the shutdown grace");
         }
         self.tasks.shutdown().await;
-        tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
+        tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
         if let Some(store) = self.store.take() {
             report_panic(store.finish().await);
         }
@@ -433,9 +417,9 @@ impl EventLoop {
         self.helpers.shutdown().await;
         self.tasks.shutdown().await;
         self.processes.close();
-        self.shared.calls.clear();
-        let grace = self.driver.config.shutdown_grace;
-        tokio::join!(self.processes.end_tasks(grace), self.shared.functions.end_tasks(grace));
+        self.driver.calls.clear();
+        let grace = self.driver.limits.shutdown_grace;
+        tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
     }
 }
 
@@ -448,16 +432,16 @@ impl Drop for EventLoop {
         }
         self.publish_disconnected();
         self.processes.close();
-        self.shared.calls.clear();
-        self.shared.intake.close();
-        self.shared.functions.close();
-        self.shared.interception.close();
-        self.shared.mailboxes.close();
-        self.shared.subscriptions.close();
-        self.shared.events.lock().take();
-        self.shared.is_over.store(true, Ordering::Release);
-        self.shared.stopped.send_replace(true);
-        self.shared.version.send_modify(|version| *version += 1);
+        self.driver.calls.clear();
+        self.driver.intake.close();
+        self.driver.functions.close();
+        self.driver.interception.close();
+        self.driver.mailboxes.close();
+        self.driver.subscriptions.close();
+        self.driver.subscribers.lock().take();
+        self.driver.is_over.store(true, Ordering::Release);
+        self.driver.stopped.send_replace(true);
+        self.driver.version.send_modify(|version| *version += 1);
         self.message_tickets.clear();
         self.tickets.clear();
     }

@@ -5,24 +5,18 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::connections::Driver;
+use super::Driver;
 use super::event_loop::LoopEvent;
-use super::shared::Shared;
 use crate::io::network::protocols::speaks_erlang;
 use crate::io::network::stream::{Listener, Stream};
 
 /// Accepts connections until the node stops. Each takes a permit of `backlog` until its handshake
 /// ends.
-pub(super) async fn accept(
-    mut listener: Listener,
-    backlog: Arc<Semaphore>,
-    driver: Arc<Driver>,
-    shared: Arc<Shared>,
-) {
+pub(super) async fn accept(mut listener: Listener, backlog: Arc<Semaphore>, driver: Arc<Driver>) {
     while let Ok(place) = Arc::clone(&backlog).acquire_owned().await {
-        let errors = &shared.counters.accept_errors;
-        let stream = listener.accept(driver.config.tcp_timeout, errors).await;
-        if let Some(erlang) = shared.erlang.receiver() {
+        let errors = &driver.counters.accept_errors;
+        let stream = listener.accept(driver.limits.tcp_timeout, errors).await;
+        if let Some(erlang) = driver.erlang.receiver() {
             tokio::spawn(sort(stream, place, driver.events.clone(), erlang));
         } else if driver.events.send(LoopEvent::Accepted { stream, place }).await.is_err() {
             return;

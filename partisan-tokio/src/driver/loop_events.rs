@@ -63,7 +63,7 @@ impl EventLoop {
             LoopEvent::Drained(connection) => {
                 self.feed(Event::Drained { connection });
                 // Broadcasts wait for room on any lane.
-                self.shared.version.send_modify(|version| *version += 1);
+                self.driver.version.send_modify(|version| *version += 1);
             }
         }
     }
@@ -72,14 +72,14 @@ impl EventLoop {
     /// restored from a snapshot would otherwise repeat its random numbers. The restore breaks its
     /// connections, so it always opens new ones.
     fn reseed(&mut self) {
-        match self.shared.machine.seed() {
+        match self.driver.machine.seed() {
             Ok(seed) => self.feed(Event::Reseeded { seed }),
             Err(error) => tracing::error!(%error, "the operating system gave no random numbers"),
         }
     }
 
     fn open(&mut self, id: ConnectionId, stream: Stream, place: Option<OwnedSemaphorePermit>) {
-        let connection = Arc::new(Connection::new(id, &self.driver.config, place));
+        let connection = Arc::new(Connection::new(id, &self.driver.limits, place));
         self.connections.insert(id, Arc::clone(&connection));
         self.handshaking.insert(id);
         let task = serve(connection, stream, Arc::clone(&self.driver));

@@ -21,3 +21,6 @@ pub(crate) mod shared;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod traffic;
+pub(crate) mod view;
+
+pub(crate) use shared::Driver;

@@ -7,13 +7,13 @@ use partisan_proto::wire::{BroadcastMessage, Frame};
 use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
 use tracing::Instrument;
 
+use crate::driver::Driver;
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Congestion, EnqueueError, Lane, Outgoing, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::Asker;
 use crate::driver::messaging::mailboxes::Arrived;
-use crate::driver::shared::Shared;
 
 /// The target of log events about the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -32,8 +32,8 @@ impl EventLoop {
         match action {
             Action::Open { connection, addresses, timeout } => {
                 let events = self.driver.events.clone();
-                let tcp_timeout = self.driver.config.tcp_timeout;
-                let machine = self.shared.machine.clone();
+                let tcp_timeout = self.driver.limits.tcp_timeout;
+                let machine = self.driver.machine.clone();
                 let dialing = async move {
                     let result = machine.dial(&addresses, timeout, tcp_timeout).await;
                     // This fails when the event loop has ended; then no task needs the result.
@@ -61,15 +61,15 @@ impl EventLoop {
                 }
             }
             Action::Ask { id, question } => {
-                self.feedback.extend(self.shared.answerers.ask(id, question));
+                self.feedback.extend(self.driver.answerers.ask(id, question));
             }
             Action::Notify(notification) => {
                 self.log(&notification);
-                self.shared.readiness.lock().on_notification(&self.core, &notification);
+                self.driver.readiness.lock().on_notification(&self.core, &notification);
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
-                    self.shared.answerers.exchange_over(handler, exchange);
+                    self.driver.answerers.exchange_over(handler, exchange);
                 }
-                self.shared.tell(NodeEvent::Notification(notification));
+                self.driver.emit(NodeEvent::Notification(notification));
             }
         }
     }
@@ -84,7 +84,7 @@ impl EventLoop {
             Ok(Congestion::Congested) => self.feedback.push(Event::Congested { connection: id }),
             Err(EnqueueError::Full) => {
                 let reason = CloseReason::Stalled;
-                self.shared.counters.stalled.fetch_add(1, Ordering::Relaxed);
+                self.driver.counters.stalled.fetch_add(1, Ordering::Relaxed);
                 self.close(id, reason, false);
                 let connection = id;
                 self.feedback.push(Event::Closed { connection, reason });
@@ -109,13 +109,13 @@ impl EventLoop {
         let Delivery { from, channel, relayed, destination, payload } = delivery;
         let lane = Lane::local(from, channel);
         let arrived = Arrived { destination, payload };
-        self.shared.mailboxes.deliver_waited(lane, relayed, arrived);
+        self.driver.mailboxes.deliver_waited(lane, relayed, arrived);
     }
 
     /// Gives a broadcast to the streams and processes that subscribed to it. It waits for none of
     /// them: a process whose mailbox is full misses it.
     fn deliver_broadcast(&self, message: &Arc<BroadcastMessage>) {
-        let Shared { subscriptions, mailboxes, .. } = &*self.shared;
+        let Driver { subscriptions, mailboxes, .. } = &*self.driver;
         let mut nobody = !subscriptions.deliver(message);
         let mut missed = 0;
         for delivery in self.core.broadcast_deliveries(message) {
@@ -133,9 +133,9 @@ impl EventLoop {
         if let Notification::MemberJoined { spec, .. } | Notification::NodeUp { spec, .. } =
             notification
         {
-            self.shared.names.learn(spec.name());
+            self.driver.names.learn(spec.name());
         }
-        let told = self.shared.describe(notification);
+        let told = self.driver.describe(notification);
         match notification {
             Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
                 tracing::error!(target: CLUSTER, "{told}")

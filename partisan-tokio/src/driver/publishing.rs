@@ -6,7 +6,7 @@ use std::sync::Arc;
 use partisan_proto::{Action, ChannelId, ConnectionId, Notification};
 
 use super::event_loop::EventLoop;
-use super::shared::{Published, View};
+use super::view::{Published, View};
 use crate::driver::connections::{Lane, Terms};
 
 impl EventLoop {
@@ -37,7 +37,7 @@ impl EventLoop {
         if !routes_moved && !self.members_moved && !stale {
             return;
         }
-        let before = self.shared.published.load();
+        let before = self.driver.published.load();
         self.instance = self.core.instance();
         self.routes_version = routes.version();
         self.gates_moved |= routes_moved;
@@ -54,8 +54,8 @@ impl EventLoop {
         let find = |id| Some((id, Arc::clone(self.connections.get(&id)?)));
         let connections = lanes.filter_map(find).collect();
         self.members_moved = false;
-        self.shared.published.store(Arc::new(Published::new(view, connections)));
-        self.shared.version.send_modify(|version| *version += 1);
+        self.driver.published.store(Arc::new(Published::new(view, connections)));
+        self.driver.version.send_modify(|version| *version += 1);
     }
 
     /// Tells every connection whether an injected partition separates this node from the peer.
@@ -69,8 +69,8 @@ impl EventLoop {
 
     /// Publishes that no peer is connected, even if the core never reported it.
     pub(super) fn publish_disconnected(&self) {
-        let view = self.shared.published.load().view.alone();
-        self.shared.published.store(Arc::new(Published::new(view, HashMap::default())));
+        let view = self.driver.published.load().view.alone();
+        self.driver.published.store(Arc::new(Published::new(view, HashMap::default())));
     }
 
     /// Tells every connection that has become a lane its peer and channel. From now on the core may
@@ -79,7 +79,7 @@ impl EventLoop {
         if self.handshaking.is_empty() {
             return;
         }
-        let channels = &self.shared.config.channels;
+        let channels = &self.driver.config.channels;
         let routes = self.core.routes();
         for peer in routes.peers() {
             let (node, max_frame) = (peer.instance.node, peer.max_frame);

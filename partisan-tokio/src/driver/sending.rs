@@ -10,10 +10,11 @@ use partisan_proto::messaging::fast_path::{LanePicker, SendPath};
 use partisan_proto::wire::{AppHeader, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, NodeId};
 
-use super::connections::{Congestion, Connection, Driver, EnqueueError, Lane, Outgoing, Payload};
+use super::Driver;
+use super::connections::{Congestion, Connection, EnqueueError, Lane, Outgoing, Payload};
 use super::event_loop::LoopEvent;
 use super::messaging::mailbox::MailboxQueue;
-use super::shared::Published;
+use super::view::Published;
 use crate::types::error::SendError;
 
 thread_local! {
@@ -73,12 +74,11 @@ impl Driver {
         envelope: &Envelope,
         payload: Payload<'_>,
     ) -> Result<(), SendBlocked> {
-        let shared = &*self.shared;
-        if shared.has_stopped() {
+        if self.has_stopped() {
             return Err(SendBlocked::Failed(SendError::Stopped));
         }
-        match SendPath::of(self.me, to, envelope.channel, &shared.config.channels)? {
-            SendPath::Lane => self.send_on_lane(&shared.published.load(), to, envelope, payload),
+        match SendPath::of(self.me, to, envelope.channel, &self.config.channels)? {
+            SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
             SendPath::Local => {
                 let (lane, destination) =
                     (Lane::local(to, envelope.channel), &envelope.header.destination);
@@ -196,7 +196,7 @@ mod tests {
         // Nothing is awaited from here on, so all messages stay in their queues.
         let (payload, options) = (Bytes::from(vec![0; 100]), SendOptions::default().channel(wide));
         while from.try_send_bytes(to, &payload, &options).is_ok() {}
-        let published = from.shared.published.load();
+        let published = from.driver.published.load();
         let lanes = &published.view.routes().peer(to).unwrap().channels[usize::from(wide.0)];
         let loads = lanes.iter().flatten().map(|lane| published.connections[lane].queue.load());
         assert_eq!(loads.filter(|load| *load >= QUEUE - (4 << 10)).count(), 4);

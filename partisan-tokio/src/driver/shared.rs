@@ -1,24 +1,25 @@
-//! The state that the event loop and all handles of a node share.
+//! The state that the event loop, the tasks of connections and all handles of a node share.
 
 use std::collections::HashMap;
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use partisan_proto::built_in::Tags;
 use partisan_proto::readiness::Readiness;
-use partisan_proto::types::{Bounded, MAX_TAGS};
-use partisan_proto::wire::PartitionId;
 use partisan_proto::{
-    Config, ConnectionId, ConnectionInfo, Counters, Instance, Instant, Member, NodeId, NodeName,
-    NodeSpec, Notification, ProcessId, Routes, Serial, Tag,
+    CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
+    Serial,
 };
-use tokio::sync::broadcast;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
+use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Answerers, Subscriptions};
 use crate::driver::calls::CallTables;
-use crate::driver::connections::Connection;
+use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
@@ -28,102 +29,18 @@ use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
 use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
+use crate::driver::view::{Published, View};
 use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
-use crate::types::id_hasher::BuildIdHasher;
+use crate::io::tls::Tls;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
-/// The tags of one node, sorted.
-pub(crate) type Tags = Bounded<Tag, MAX_TAGS>;
-
-/// The state of a node at one moment.
-#[derive(Clone, Debug)]
-pub struct View {
-    /// The node and its current incarnation.
-    pub instance: Instance,
-    /// The node's description of itself: its name, addresses, channels and tags.
-    pub spec: Arc<NodeSpec>,
-    /// All members, the node itself included, sorted by name.
-    pub members: Arc<[Member]>,
-    /// Every open connection, by peer, channel and lane.
-    pub connections: Arc<[ConnectionInfo]>,
-    /// The node's neighbors in the overlay, sorted by identifier.
-    pub neighbors: Arc<[Instance]>,
-    /// The injected partitions that the node is in. Each comes with a neighbor to which the node
-    /// sends no messages because of it.
-    pub partitions: Arc<[(PartitionId, NodeId)]>,
-    routes: Routes,
-}
-
-impl View {
-    pub(crate) fn new(node: &partisan_proto::Node, members: Option<Arc<[Member]>>) -> Self {
-        Self {
-            instance: node.instance(),
-            spec: Arc::clone(node.spec()),
-            members: members.unwrap_or_else(|| node.members().into()),
-            connections: node.connections().into(),
-            neighbors: node.neighbors().iter().collect(),
-            partitions: node.partitions().into(),
-            routes: node.routes().clone(),
-        }
-    }
-
-    /// The same view for a node that has no connections.
-    pub(crate) fn alone(&self) -> Self {
-        Self {
-            connections: Arc::default(),
-            neighbors: Arc::default(),
-            partitions: Arc::default(),
-            routes: Routes::default(),
-            ..self.clone()
-        }
-    }
-
-    /// The connected peers, and the connections to each.
-    #[must_use]
-    pub const fn routes(&self) -> &Routes {
-        &self.routes
-    }
-
-    /// Whether there is a session with this node. Always true for the node itself.
-    #[must_use]
-    pub fn is_connected(&self, node: NodeId) -> bool {
-        node == self.instance.node || self.routes.peer(node).is_some()
-    }
-
-    /// Whether every negotiated lane to this node is open.
-    #[must_use]
-    pub fn is_fully_connected(&self, node: NodeId) -> bool {
-        self.routes.peer(node).is_some_and(|peer| peer.is_full())
-    }
-
-    /// Whether this node is a member.
-    #[must_use]
-    pub fn is_member(&self, node: NodeId) -> bool {
-        self.members.iter().any(|member| member.spec.id() == node)
-    }
-}
-
-/// A view, and the connections that its routes refer to.
-#[derive(Debug)]
-pub(crate) struct Published {
-    pub(crate) view: View,
-    pub(crate) connections: Connections,
-    /// No two views of this program have the same number.
-    pub(super) number: u64,
-}
-
-/// The connections that are lanes, by their identifiers.
-pub(crate) type Connections = HashMap<ConnectionId, Arc<Connection>, BuildIdHasher>;
-
-impl Published {
-    pub(super) fn new(view: View, connections: Connections) -> Self {
-        static PUBLISHED: AtomicU64 = AtomicU64::new(0);
-        Self { view, connections, number: PUBLISHED.fetch_add(1, Ordering::Relaxed) }
-    }
-}
+/// How many events of tasks may wait for the event loop.
+const EVENT_QUEUE: usize = 1024;
+/// How many requests of handles may wait for the event loop.
+const REQUEST_QUEUE: usize = 256;
 
 /// How often each event has occurred since the start of the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,11 +86,25 @@ pub(crate) struct DriverCounters {
     pub(crate) recorded: Mutex<partisan_proto::RoundTrips>,
 }
 
-/// The state that the event loop and all handles of a node share.
+/// The state that the event loop, the tasks of connections and all handles of a node share.
+///
+/// The alignment keeps the reference count, which calls change, off the cache lines of the fields.
 #[derive(Debug)]
-pub(crate) struct Shared {
+#[repr(align(64))]
+pub(crate) struct Driver {
+    /// The identifier of this node.
+    pub(crate) me: NodeId,
     pub(crate) config: Arc<Config>,
+    pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
+    /// Turns connections to TLS. `None` if this node does not encrypt.
+    pub(crate) tls: Option<Arc<Tls>>,
+    /// Takes the events of tasks to the event loop.
+    pub(crate) events: mpsc::Sender<LoopEvent>,
+    /// Takes the requests of handles to the event loop. The node stops when the last handle is gone.
+    pub(crate) requests: mpsc::WeakSender<LoopRequest>,
+    /// One permit for each byte of payload that may wait for the event loop.
+    loop_room: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
     pub(crate) published: ArcSwap<Published>,
     /// Incremented with every publication, and once more when the node stops.
@@ -193,15 +124,13 @@ pub(crate) struct Shared {
     pub(crate) own: Arc<ProcessState>,
     /// The serial number of the last process.
     pub(crate) serials: AtomicU64,
-    pub(crate) functions: Arc<Functions>,
+    pub(crate) functions: Functions,
     pub(crate) services: Services,
     /// The present tags of the node.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,
     /// The zero point of the protocol's clock.
     pub(crate) started: tokio::time::Instant,
-    /// Whether the node runs in a simulated network, where every run must repeat exactly.
-    pub(crate) is_simulated: bool,
     pub(crate) counters: DriverCounters,
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
@@ -212,17 +141,103 @@ pub(crate) struct Shared {
     pub(crate) names: Names,
     pub(crate) erlang: ErlangConnections,
     /// `None` once the node has stopped, so that event streams end.
-    pub(crate) events: Mutex<Option<broadcast::Sender<NodeEvent>>>,
+    pub(crate) subscribers: Mutex<Option<broadcast::Sender<NodeEvent>>>,
 }
 
-impl Shared {
+/// What the start of a node has prepared for its driver, beside the core.
+pub(super) struct Prepared {
+    pub(super) limits: DriverConfig,
+    pub(super) machine: Machine,
+    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) readiness: Readiness,
+    pub(super) recovered: Option<Recovered>,
+    pub(super) state_dir: Option<PathBuf>,
+}
+
+/// A panic of the application leaves nothing here half changed: see [`sync`](crate::types::sync).
+impl RefUnwindSafe for Driver {}
+
+impl Driver {
+    /// Returns the driver of a core, the sender for its first handle, and the queues of its event loop.
+    pub(super) fn new(
+        core: &partisan_proto::Node,
+        prepared: Prepared,
+    ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
+        let Prepared { limits, machine, tls, readiness, recovered, state_dir } = prepared;
+        let (events, event_queue) = mpsc::channel(EVENT_QUEUE);
+        let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
+        let (operations, operation_queue) = mpsc::unbounded_channel();
+        let loop_room = Arc::new(Semaphore::new(limits.loop_bytes));
+        let Instance { node, incarnation: birth } = core.instance();
+        let own = ProcessId { node, birth, serial: Serial::NODE };
+        let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
+        let driver = Self {
+            published: ArcSwap::from_pointee(Published::new(
+                View::new(core, None),
+                HashMap::default(),
+            )),
+            version: watch::Sender::new(0),
+            stopped: watch::Sender::new(false),
+            is_over: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            calls: CallTables::new(config.calls.clone()),
+            intake: Intake::new(),
+            mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
+            subscriptions: Arc::new(Subscriptions::new(&limits)),
+            answerers: Arc::new(Answerers::new(limits.answer_deadline)),
+            operations: OperationSender::new(operations, Arc::clone(&loop_room), limits.loop_bytes),
+            own: Arc::new(ProcessState::new(own, 1, 1)),
+            serials: AtomicU64::new(Serial::NODE.0),
+            functions: Functions::new(limits.running_functions),
+            services: Services::default(),
+            tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
+            interception: Arc::new(Interception::new(limits.delayed_messages, started)),
+            started,
+            counters: DriverCounters::default(),
+            protocol_counters: Mutex::new(Counters::default()),
+            traffic: Arc::default(),
+            readiness: Mutex::new(readiness),
+            ready_guards: Arc::default(),
+            recovered,
+            names: Names::of(&core.members()),
+            erlang: ErlangConnections::default(),
+            machine,
+            state_dir,
+            subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
+            config,
+            limits,
+            tls,
+            me: node,
+            events,
+            requests: requests.downgrade(),
+            loop_room,
+        };
+        let queues = LoopQueues {
+            events: event_queue,
+            requests: request_queue,
+            operations: operation_queue,
+        };
+        (Arc::new(driver), requests, queues)
+    }
+
+    /// Waits until the event loop has room for this many bytes of payloads.
+    pub(crate) async fn room_in_loop(
+        &self,
+        bytes: usize,
+    ) -> Result<OwnedSemaphorePermit, CloseReason> {
+        let bytes = u32::try_from(bytes.min(self.limits.loop_bytes)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.loop_room).acquire_many_owned(bytes).await;
+        permit.map_err(|_| CloseReason::Stopped)
+    }
+
     pub(crate) fn subscribe(&self) -> EventStream {
-        let events = self.events.lock();
+        let events = self.subscribers.lock();
         EventStream::new(events.as_ref().map(broadcast::Sender::subscribe))
     }
 
-    pub(crate) fn tell(&self, event: NodeEvent) {
-        if let Some(events) = self.events.lock().as_ref() {
+    /// Gives an event to all subscribers.
+    pub(crate) fn emit(&self, event: NodeEvent) {
+        if let Some(events) = self.subscribers.lock().as_ref() {
             // This fails when there is no subscriber, which is fine.
             let _ = events.send(event);
         }
@@ -247,12 +262,11 @@ impl Shared {
 
     pub(crate) fn new_process(
         &self,
-        node: NodeId,
         serial: Serial,
         mailbox: Option<(usize, usize)>,
     ) -> Arc<ProcessState> {
         let (messages, bytes) = mailbox.unwrap_or_else(|| self.mailboxes.limits());
-        let id = ProcessId { node, birth: self.mailboxes.birth(), serial };
+        let id = ProcessId { node: self.me, birth: self.mailboxes.birth(), serial };
         let flow = Arc::clone(self.mailboxes.flow());
         Arc::new(ProcessState::controlled(id, (messages, bytes), flow))
     }
@@ -294,5 +308,24 @@ impl Shared {
             reported_errors: read(&self.counters.errors),
             reported_warnings: read(&self.counters.warnings),
         }
+    }
+}
+
+#[cfg(test)]
+impl Driver {
+    /// A driver whose event loop the test plays.
+    pub(crate) fn without_loop(limits: DriverConfig) -> (Arc<Self>, mpsc::Receiver<LoopEvent>) {
+        use partisan_proto::{Incarnation, Node, NodeOptions, NodeSpec, Outbox};
+
+        let config = Arc::new(Config::default());
+        let spec = NodeSpec::new("a".parse().unwrap(), vec![], &config.channels, vec![]).unwrap();
+        let (incarnation, seed) = (Incarnation(1), [0; 32]);
+        let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
+        let (machine, readiness) = (Machine::default(), Readiness::new(&options));
+        let core = Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap();
+        let prepared =
+            Prepared { limits, machine, tls: None, readiness, recovered: None, state_dir: None };
+        let (driver, _, queues) = Self::new(&core, prepared);
+        (driver, queues.events)
     }
 }

@@ -65,16 +65,16 @@ impl Node {
         native: &crate::Node,
         settings: Settings,
     ) -> Result<Self, StartError> {
-        if native.shared.has_stopped() {
+        if native.driver.has_stopped() {
             return Err(StartError::NativeStopped);
         }
-        let accepted = native.shared.erlang.claim().ok_or(StartError::PortShared)?;
+        let accepted = native.driver.erlang.claim().ok_or(StartError::PortShared)?;
         let spec = native.spec();
         let addresses = spec.addresses().iter().filter_map(|address| match address.host {
             Host::Ip(ip) => Some(SocketAddr::new(ip, address.port)),
             Host::Name(_) => None,
         });
-        let machine = native.shared.machine.clone();
+        let machine = native.driver.machine.clone();
         Self::run(settings, machine, addresses.collect(), |inputs| accept_shared(accepted, inputs))
     }
 

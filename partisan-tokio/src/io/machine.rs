@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::Either;
 use partisan_proto::types::Seed;
@@ -14,6 +14,9 @@ use super::network::stream::{Listener, Stream};
 use super::network::{dialler, listener};
 use super::simulated::{Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
+
+/// How long the reading of both clocks may take.
+const READING_MAX: Duration = Duration::from_millis(5);
 
 /// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. The floors above
 /// cannot tell whether it is simulated. The default is the real machine.
@@ -82,6 +85,16 @@ impl Machine {
             return Duration::from_millis(network.millis(node.id()));
         }
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
+    /// is suspended. `None` for a machine whose steady clock never stands still, as virtual time.
+    pub(crate) fn read_clocks(&self) -> Option<(Instant, SystemTime)> {
+        let read = || (Instant::now(), SystemTime::now());
+        // The thread may be interrupted between the two.
+        let is_close = |(steady, _): &(Instant, SystemTime)| steady.elapsed() < READING_MAX;
+        let together = || std::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read);
+        self.0.is_none().then(together)
     }
 
     /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte

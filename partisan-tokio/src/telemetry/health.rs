@@ -105,7 +105,7 @@ impl Node {
     /// and no discovery yet is a cluster of one, and ready. So take a guard before probes can reach the
     /// node, and drop it after [`Node::join`] or [`Node::discover`].
     pub fn delay_ready(&self) -> ReadyGuard {
-        ReadyGuard { _count: Arc::clone(&self.shared.ready_guards) }
+        ReadyGuard { _count: Arc::clone(&self.driver.ready_guards) }
     }
 }
 

@@ -49,7 +49,7 @@ impl Node {
         describe_histogram!(name, help);
         let all = histogram!(name, "node" => node);
         let now = sample.counters.protocol.round_trips;
-        let before = mem::replace(&mut *self.shared.counters.recorded.lock(), now);
+        let before = mem::replace(&mut *self.driver.counters.recorded.lock(), now);
         let [.., last] = RoundTrips::BOUNDS;
         let counts = now.counts().iter().zip(before.counts());
         for (bound, (now, before)) in RoundTrips::BOUNDS.into_iter().chain([last]).zip(counts) {

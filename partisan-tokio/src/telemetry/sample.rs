@@ -9,11 +9,12 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::api::Node;
-use crate::driver::event_loop::Request;
+use crate::driver::event_loop::LoopRequest;
 use crate::driver::messaging::mailboxes::Waiting;
-use crate::driver::shared::{NodeCounters, View};
+use crate::driver::shared::NodeCounters;
 use crate::driver::status::Status;
 use crate::driver::traffic::ChannelTraffic;
+use crate::driver::view::View;
 use crate::io::tls::CertificateStatus;
 use crate::types::error::NodeError;
 
@@ -68,11 +69,11 @@ pub(crate) struct Peer {
 
 impl Sample {
     pub(crate) async fn take(node: &Node) -> Self {
-        let shared = &node.shared;
+        let driver = &node.driver;
         // Before the status: the guard is dropped after the joins have begun.
-        let is_starting = Arc::strong_count(&shared.ready_guards) > 1;
+        let is_starting = Arc::strong_count(&driver.ready_guards) > 1;
         let view = node.view();
-        let config = Arc::clone(&shared.config);
+        let config = Arc::clone(&driver.config);
         let connected = view.routes().peers().map(|peer| peer.instance.node);
         let members = view.members.iter().map(|member| member.spec.id());
         let mut others: Vec<NodeId> = members.chain(connected).collect();
@@ -84,20 +85,20 @@ impl Sample {
             Ok(Err(_)) => (None, true),
             Err(_) => (None, false),
         };
-        let (mut traffic, queued) = shared.traffic.read();
+        let (mut traffic, queued) = driver.traffic.read();
         let channel = |(id, name): (ChannelId, &ChannelName)| {
             (name.to_string(), traffic.remove(&id).unwrap_or_default())
         };
         Self {
             channels: config.channels.iter().map(|(id, name, _)| (id, name)).map(channel).collect(),
             peers: peers(node, &view, others, status.as_ref(), &queued),
-            counters: shared.counters(),
-            uptime: shared.started.elapsed(),
-            mailboxes: shared.mailboxes.waiting(),
+            counters: driver.counters(),
+            uptime: driver.started.elapsed(),
+            mailboxes: driver.mailboxes.waiting(),
             status,
             stopped,
-            is_stopping: shared.is_stopping(),
-            not_stored: shared.counters.persist_failures.last.lock().clone(),
+            is_stopping: driver.is_stopping(),
+            not_stored: driver.counters.persist_failures.last.lock().clone(),
             is_starting,
             certificate: node.certificate(),
             view,
@@ -115,7 +116,7 @@ impl Node {
     /// Asks the event loop about the node and these peers.
     pub(crate) async fn status(&self, peers: Vec<NodeId>) -> Result<Status, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Status(peers, reply)).await?;
+        self.ask(LoopRequest::Status(peers, reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 }

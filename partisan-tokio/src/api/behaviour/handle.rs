@@ -54,7 +54,7 @@ impl<P: Protocol> ServerHandle<P> {
         if target.node() != self.node.id {
             return None;
         }
-        let mailbox = self.node.shared.mailboxes.of_process(target)?;
+        let mailbox = self.node.driver.mailboxes.of_process(target)?;
         Some(match target {
             Target::Process(_) => Cow::Borrowed(self.mailbox.get_or_init(|| mailbox)),
             Target::Name(..) => Cow::Owned(mailbox),
@@ -106,7 +106,7 @@ impl<P: Protocol> ServerHandle<P> {
     ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let options = options.into();
-        let own = &self.node.shared.own;
+        let own = &self.node.driver.own;
         if let Some(mailbox) = self.mailbox()
             && let Some(server) = mailbox.owner
             && !self.node.is_behind()
@@ -140,7 +140,7 @@ impl<P: Protocol> ServerHandle<P> {
         payload: Bytes,
         options: CallOptions,
     ) -> Result<RequestHandle<R>, RequestError> {
-        let (mailbox, from) = (self.mailbox(), (&self.node, &self.node.shared.own));
+        let (mailbox, from) = (self.mailbox(), (&self.node, &self.node.driver.own));
         let to = (|| self.server.target().clone().into(), mailbox.as_deref());
         RequestHandle::ask_known(from, to, payload, options, decoded).await
     }

@@ -150,7 +150,7 @@ impl Node {
         options: StartOptions,
         behaviour: Behaviour<E>,
     ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
-        start((self, &self.shared.own), options, behaviour).await
+        start((self, &self.driver.own), options, behaviour).await
     }
 
     /// A handle of a server on any node, by its identifier or its name. Nothing checks that the
@@ -200,7 +200,7 @@ async fn start<E: Engine + 'static>(
     let spawned = node.spawn_actor_with(spawn, behaviour.awaiting_start()).await;
     let process = spawned.map_err(|error| refused(node, error))?;
     // Until the server has started.
-    let mut guard = KillOnDrop::new(node, process);
+    let mut guard = KillOnDrop::new(&node.driver, process);
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
     let options = CallOptions { timeout, lane: Lane::default() };
     let asked = RequestHandle::ask((node, asker), process.into(), request, options, decoded);

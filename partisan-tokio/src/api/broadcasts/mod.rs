@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::api::Node;
 use crate::api::sending::Recipient;
-use crate::driver::event_loop::Request;
+use crate::driver::event_loop::LoopRequest;
 use crate::types::error::{NodeError, SendError};
 
 impl Node {
@@ -93,7 +93,7 @@ impl Node {
     ) -> Result<MessageId, SendError> {
         loop {
             // Subscribed before the attempt, so that a change after the attempt is noticed.
-            let mut version = self.shared.version.subscribe();
+            let mut version = self.driver.version.subscribe();
             match self.command(Command::Broadcast(broadcast.clone())).await {
                 Ok(Answer::Broadcast(id)) => return Ok(id),
                 Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
@@ -113,8 +113,8 @@ impl Node {
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stopped`].
     pub fn broadcasts(&self, handler: &str, overflow: Overflow) -> Result<Broadcasts, NodeError> {
         let handler = self.configured(handler)?;
-        let flow = self.shared.mailboxes.flow();
-        let subscribed = self.shared.subscriptions.subscribe(handler, overflow, flow);
+        let flow = self.driver.mailboxes.flow();
+        let subscribed = self.driver.subscriptions.subscribe(handler, overflow, flow);
         subscribed.ok_or(NodeError::Stopped)
     }
 
@@ -135,7 +135,7 @@ impl Node {
             return Err(NodeError::NotAStore(handler.to_owned()));
         }
         let events = self.driver.events.clone();
-        let registered = self.shared.answerers.add_store(id, handler, store, events);
+        let registered = self.driver.answerers.add_store(id, handler, store, events);
         registered.ok_or_else(|| NodeError::Registered(handler.to_owned()))
     }
 
@@ -145,7 +145,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Registered`] while another oracle is registered.
     pub fn tell_costs(&self, oracle: impl CostOracle) -> Result<Registration, NodeError> {
-        let registered = self.shared.answerers.add_oracle(oracle, self.driver.events.clone());
+        let registered = self.driver.answerers.add_oracle(oracle, self.driver.events.clone());
         registered.ok_or_else(|| NodeError::Registered("the cost oracle".to_owned()))
     }
 
@@ -158,7 +158,7 @@ impl Node {
         root: impl Into<Recipient>,
     ) -> Result<BroadcastTree, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Tree(root.into().id(), reply)).await?;
+        self.ask(LoopRequest::Tree(root.into().id(), reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -168,7 +168,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(Request::Exchanges(reply)).await?;
+        self.ask(LoopRequest::Exchanges(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 

@@ -128,7 +128,7 @@ impl Node {
         request: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
-        RequestHandle::ask_typed((self, &self.shared.own), server, request, options).await
+        RequestHandle::ask_typed((self, &self.driver.own), server, request, options).await
     }
 
     /// As [`Node::send_request`], with bytes that are not serialized.
@@ -141,7 +141,7 @@ impl Node {
         request: Bytes,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
-        let from = (self, &self.shared.own);
+        let from = (self, &self.driver.own);
         RequestHandle::ask(from, server.into(), request, options.into(), as_bytes).await
     }
 
@@ -176,7 +176,7 @@ impl Node {
         let payload = write_whole(request);
         let mut pending = Vec::with_capacity(servers.len());
         for server in servers {
-            let (node, from) = (server.node(), (self, &self.shared.own));
+            let (node, from) = (server.node(), (self, &self.driver.own));
             let handle = match &payload {
                 Ok(payload) => {
                     RequestHandle::ask(from, server, payload.clone(), options, decoded).await

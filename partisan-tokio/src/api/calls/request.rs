@@ -52,7 +52,7 @@ impl<R> RequestHandle<R> {
     ) -> Result<Self, RequestError> {
         let mailbox = match &server {
             Server::Process(target) if target.node() == node.id => {
-                node.shared.mailboxes.of_process(target)
+                node.driver.mailboxes.of_process(target)
             }
             _ => None,
         };

@@ -20,10 +20,11 @@ use tokio::time::Instant;
 use super::{ExpectedSignal, Input, Request};
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle, as_bytes};
+use crate::api::process::spawn::{IntoExitReason, SpawnOptions};
 use crate::api::sending::SendOptions;
 use crate::driver::messaging::mailbox::{Entry, Load};
 use crate::driver::processes::operations::{Operation, OperationSender};
-use crate::driver::processes::spawn::{ExitNotifier, IntoExitReason, SpawnOptions};
+use crate::driver::processes::spawn::ExitNotifier;
 use crate::driver::processes::state::ProcessState;
 use crate::types::error::{NodeError, SendError};
 
@@ -57,15 +58,14 @@ impl Process {
     }
 
     /// Makes the process end when this handle is dropped.
-    pub(crate) fn ending_with_its_handle(mut self) -> Self {
-        let operations = self.operations().clone();
-        let notifier = ExitNotifier::new(operations, self.state.id.serial, ExitReason::Normal);
+    /// Lets the process end when this handle is dropped.
+    pub(super) fn ending_with(mut self, notifier: ExitNotifier) -> Self {
         self.exit_notifier = Some(Box::new(notifier));
         self
     }
 
     pub(crate) fn operations(&self) -> &OperationSender {
-        &self.node.shared.operations
+        &self.node.driver.operations
     }
 
     pub(crate) const fn state(&self) -> &Arc<ProcessState> {
@@ -134,7 +134,7 @@ impl Process {
 
     /// The time on the protocol's clock.
     pub(crate) fn now(&self) -> partisan_proto::Instant {
-        self.node.shared.clock()
+        self.node.driver.clock()
     }
 
     /// `None` for a call whose caller knows already that this process has ended.
@@ -420,7 +420,7 @@ impl Process {
     ) -> Result<u64, SendError> {
         let (target, payload) = (target.into(), write_whole(message));
         let payload = payload.map_err(SendError::Encode)?;
-        let at = self.node.shared.clock_at(at.into()).ok_or(SendError::TooFar)?;
+        let at = self.node.driver.clock_at(at.into()).ok_or(SendError::TooFar)?;
         let later = |number| ProcessAct::SendAt { number, at, target, payload };
         Ok(self.numbered(0, later).await)
     }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::Node;
 use crate::api::calls::RequestError;
-use crate::driver::connections::Driver;
+use crate::driver::Driver;
 use crate::driver::messaging::mailbox::Message;
 use crate::driver::processes::order::Sender;
 

@@ -57,19 +57,23 @@
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 
+mod actor;
+mod effects;
 pub(crate) mod handle;
 pub(crate) mod info;
 pub(crate) mod input;
+pub(crate) mod spawn;
 pub(crate) mod watch;
 
-pub use crate::driver::processes::spawn::{IntoExitReason, SpawnOptions};
 pub use handle::Process;
 pub use info::ProcessInfo;
 pub use input::{Input, Request};
+pub use spawn::{IntoExitReason, SpawnOptions};
 pub use watch::{Down, Monitor, NodeChange, NodeMonitor};
 
-use crate::driver::processes::spawn::Task;
-use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start, run_to_exit};
+use self::spawn::run_to_exit;
+use crate::driver::processes::spawn::{ExitNotifier, Task};
+use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start};
 
 use std::sync::Arc;
 
@@ -80,7 +84,7 @@ use tokio::sync::oneshot;
 
 use crate::api::Node;
 use crate::api::calls::RequestError;
-use crate::driver::event_loop::Request as LoopRequest;
+use crate::driver::event_loop::LoopRequest;
 use crate::types::error::NodeError;
 
 impl Node {
@@ -118,7 +122,7 @@ impl Node {
         options: SpawnOptions,
         task_of: impl FnOnce(Process) -> Task,
     ) -> Result<ProcessId, NodeError> {
-        let state = self.new_process(self.shared.serial(), &options);
+        let state = self.new_process(self.driver.serial(), &options);
         let task = task_of(Process::new(self.clone(), Arc::clone(&state)));
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
@@ -133,48 +137,50 @@ impl Node {
     /// # Errors
     /// As [`Node::spawn_with`].
     pub async fn attach(&self, options: SpawnOptions) -> Result<Process, NodeError> {
-        let state = self.new_process(self.shared.serial(), &options);
-        let process = Process::new(self.clone(), Arc::clone(&state)).ending_with_its_handle();
+        let state = self.new_process(self.driver.serial(), &options);
+        let notifier =
+            ExitNotifier::new(self.driver.operations.clone(), state.id.serial, ExitReason::Normal);
         let (reply, attached) = oneshot::channel();
-        let start = Start::Hand(Box::new(process), reply);
-        self.tell_spawn(Spawn::new(state, options.begin, start)).await?;
-        attached.await.map_err(|_| NodeError::Stopped)?
+        let start = Start::Attach(notifier, reply);
+        self.tell_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
+        let notifier = attached.await.map_err(|_| NodeError::Stopped)??;
+        Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
     /// Whether a message or a call that goes straight to a process could overtake something that the event
     /// loop has not performed yet.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
-        self.order.is_behind() || self.shared.operations.has_signals()
+        self.order.is_behind() || self.driver.operations.has_signals()
     }
 
     /// Waits until nothing can be overtaken.
     pub(crate) async fn in_order(&self) {
         if self.is_behind() {
             // This fails when the node has stopped; then there is no order to keep.
-            let _ = self.shared.operations.ask(Operation::Barrier).await;
+            let _ = self.driver.operations.ask(Operation::Barrier).await;
         }
     }
 
     pub(crate) fn new_process(&self, serial: Serial, options: &SpawnOptions) -> Arc<ProcessState> {
-        self.shared.new_process(self.id, serial, options.mailbox)
+        self.driver.new_process(serial, options.mailbox)
     }
 
     pub(crate) async fn tell_spawn(&self, spawn: Spawn) -> Result<(), NodeError> {
-        Ok(self.shared.operations.room(0).await.tell(Operation::Spawn(Box::new(spawn)))?)
+        Ok(self.driver.operations.room(0).await.tell(Operation::Spawn(Box::new(spawn)))?)
     }
 
     /// The process that is registered under a name on this node (`whereis/1`). [`Node::whereis_on`]
     /// asks another node.
     #[must_use]
     pub fn whereis(&self, name: &str) -> Option<ProcessId> {
-        self.shared.mailboxes.whereis(name).map(|serial| self.process_id(serial))
+        self.driver.mailboxes.whereis(name).map(|serial| self.process_id(serial))
     }
 
     /// All names that are registered for processes on this node, sorted (`registered/0`).
     #[must_use]
     pub fn registered(&self) -> Vec<(ProcessName, ProcessId)> {
-        let directory = self.shared.mailboxes.directory.read();
+        let directory = self.driver.mailboxes.directory.read();
         let known = directory.registered().filter_map(|(name, serial)| {
             Some((ProcessName::new(name).ok()?, self.process_id(serial)))
         });
@@ -184,12 +190,12 @@ impl Node {
     /// All processes that run on this node (`processes/0`).
     #[must_use]
     pub fn processes(&self) -> Vec<ProcessId> {
-        let directory = self.shared.mailboxes.directory.read();
+        let directory = self.driver.mailboxes.directory.read();
         directory.processes().map(|(serial, _)| self.process_id(serial)).collect()
     }
 
     pub(crate) fn process_id(&self, serial: Serial) -> ProcessId {
-        ProcessId { node: self.id, birth: self.shared.mailboxes.birth(), serial }
+        ProcessId { node: self.id, birth: self.driver.mailboxes.birth(), serial }
     }
 
     /// The number of calls from this node that wait for an answer, and the number of requests that
@@ -216,7 +222,7 @@ impl Node {
         if process != self.process_id(serial) {
             return Err(crate::CommandError::NoSuchProcess(serial).into());
         }
-        self.shared.operations.ask(|reply| Operation::Register(serial, name, reply)).await?
+        self.driver.operations.ask(|reply| Operation::Register(serial, name, reply)).await?
     }
 
     /// Removes the name of a process (`unregister/1`).
@@ -224,7 +230,7 @@ impl Node {
     /// # Errors
     /// [`CommandError::NameUnknown`](crate::CommandError::NameUnknown).
     pub async fn unregister(&self, name: ProcessName) -> Result<(), NodeError> {
-        self.shared.operations.ask(|reply| Operation::Unregister(name, reply)).await?
+        self.driver.operations.ask(|reply| Operation::Unregister(name, reply)).await?
     }
 
     /// Sends an exit signal to a process (`exit/2`). It is not an error when the process does not
@@ -240,7 +246,7 @@ impl Node {
         let target = target.into();
         self.signal_room(target.node()).await;
         let act = ProcessAct::Exit { target, reason };
-        Ok(self.shared.operations.act(self.order.sender(), Serial::NODE, act).await?)
+        Ok(self.driver.operations.act(self.order.sender(), Serial::NODE, act).await?)
     }
 
     /// Answers a request that was sent to another process (`gen:reply/2`). Only the first answer

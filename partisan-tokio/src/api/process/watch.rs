@@ -50,9 +50,9 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        let shared = &self.node.shared;
-        if shared.own.forget(self.number) {
-            shared.operations.end(Serial::NODE, ProcessAct::Demonitor { number: self.number });
+        let driver = &self.node.driver;
+        if driver.own.forget(self.number) {
+            driver.operations.end(Serial::NODE, ProcessAct::Demonitor { number: self.number });
         }
     }
 }
@@ -105,9 +105,9 @@ impl Node {
     pub async fn monitor(&self, target: impl Into<Target>) -> Result<Monitor, NodeError> {
         let target = target.into();
         self.signal_room(target.node()).await;
-        let room = self.shared.operations.room(0).await;
-        let number = self.shared.own.number();
-        let told = self.shared.own.expect_here(number)?;
+        let room = self.driver.operations.room(0).await;
+        let number = self.driver.own.number();
+        let told = self.driver.own.expect_here(number)?;
         let (watched, lane) = (target.clone(), Lane::default());
         let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
         // From here on, dropping `monitor` ends the monitor.

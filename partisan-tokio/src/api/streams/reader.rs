@@ -101,7 +101,7 @@ async fn receive(node: Node, opening: ReplyTo, header: Bytes) -> Option<StreamRe
     let Ok(process) = node.spawn_actor_with(options, receiver).await else {
         return refuse(node, opening, Failure::Overloaded).await;
     };
-    let process = KillOnDrop::new(&node, process);
+    let process = KillOnDrop::new(&node.driver, process);
     Some(StreamReader {
         pieces,
         header,

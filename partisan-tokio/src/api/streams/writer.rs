@@ -103,7 +103,7 @@ impl Node {
             has_ended: false,
             tell: Some(tell),
         };
-        let process = KillOnDrop::new(self, self.spawn_actor(sender).await?);
+        let process = KillOnDrop::new(&self.driver, self.spawn_actor(sender).await?);
         if is_open.await.is_err() {
             return Err(failure(&mut told));
         }

@@ -61,7 +61,7 @@ impl EventLoop {
             match ended {
                 Ended::Process(process, reason) => {
                     Calls(port()).on_process_ended(process, &reason);
-                    let shard = self.shared.calls.of_server(process);
+                    let shard = self.driver.calls.of_server(process);
                     Calls(port().on(shard)).on_process_ended(process, &reason);
                 }
                 Ended::Connection(id) => Calls(port()).on_closed(|route| route.connection == id),
@@ -71,14 +71,14 @@ impl EventLoop {
 
     /// Ends the calls that have timed out, and sends the frames that wait for room.
     pub(crate) fn continue_calls(&mut self) {
-        let tables = &self.shared.calls;
+        let tables = &self.driver.calls;
         if tables.wake_at().is_some_and(|at| at <= self.now) {
             tables.forget_deadlines();
             for shard in tables.all() {
                 Calls(Port::new(&self.driver).on(shard)).on_timer();
                 let mut table = shard.table.lock();
                 // The clock is read under the lock, so no deadline counts from before its call.
-                if let Some((at, _)) = table.next_deadline(self.shared.clock()) {
+                if let Some((at, _)) = table.next_deadline(self.driver.clock()) {
                     tables.note(Deadline::At(at), || self.now);
                 }
             }
@@ -91,13 +91,13 @@ impl EventLoop {
 
     /// Lets the senders go on where no frame of a call waits any more.
     fn release_lanes(&self) {
-        let mut blocked = self.shared.calls.blocked.lock();
-        let still: Vec<CallRoute> = self.shared.calls.main.table.lock().blocked_routes().collect();
+        let mut blocked = self.driver.calls.blocked.lock();
+        let still: Vec<CallRoute> = self.driver.calls.main.table.lock().blocked_routes().collect();
         for route in blocked.extract_if(.., |route| !still.contains(route)) {
             if let Some(connection) = self.connections.get(&route.connection) {
                 connection.queue.set_calls_waiting(false);
             }
-            self.shared.version.send_modify(|version| *version += 1);
+            self.driver.version.send_modify(|version| *version += 1);
         }
     }
 

@@ -24,7 +24,8 @@ pub(crate) use self::pending::{Outcome, PendingCall};
 pub(crate) use self::port::Caller;
 use self::port::Port;
 pub(crate) use self::tables::CallTables;
-use super::connections::{Connection, Driver};
+use super::Driver;
+use super::connections::Connection;
 use super::processes::{Sender, Stopped};
 
 impl Driver {
@@ -53,7 +54,7 @@ impl Driver {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) -> Result<(), Stopped> {
-        if self.shared.has_stopped() {
+        if self.has_stopped() {
             return Err(Stopped);
         }
         if !sender.is_behind() && !self.operations.has_signals() {

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{Caller, Port};
-use crate::driver::connections::Driver;
+use crate::driver::Driver;
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::{Operation, Order, Stopped};
 
@@ -47,11 +47,11 @@ impl<'a> PendingCall<'a> {
         payload: Bytes,
         timeout: Option<Duration>,
     ) -> Self {
-        let shard = driver.shared.calls.of_server(server);
+        let shard = driver.calls.of_server(server);
         let request = RequestId { owner, number: shard.number() };
         let deadline = timeout.map(|timeout| match timeout >= LONG {
             true => Deadline::After(timeout),
-            false => Deadline::At(driver.shared.clock() + timeout),
+            false => Deadline::At(driver.clock() + timeout),
         });
         let (caller, outcome) = oneshot::channel();
         let mut port = Port::new(&driver).on(shard);

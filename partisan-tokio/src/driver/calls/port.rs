@@ -15,7 +15,8 @@ use partisan_proto::{
 use tokio::sync::oneshot;
 
 use super::tables::Shard;
-use crate::driver::connections::{Driver, Outgoing, QueuePermit};
+use crate::driver::Driver;
+use crate::driver::connections::{Outgoing, QueuePermit};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
 
@@ -42,7 +43,7 @@ impl<'a> Port<'a> {
     /// For the main table.
     #[inline]
     pub(super) fn new(driver: &'a Arc<Driver>) -> Self {
-        Self { driver, shard: &driver.shared.calls.main, mailbox: None, actions: None }
+        Self { driver, shard: &driver.calls.main, mailbox: None, actions: None }
     }
 
     /// For this table.
@@ -54,7 +55,7 @@ impl<'a> Port<'a> {
     /// For the table of a call that this node has made.
     #[inline]
     pub(super) fn of(self, request: RequestId) -> Self {
-        let shard = self.driver.shared.calls.of_request(request);
+        let shard = self.driver.calls.of_request(request);
         self.on(shard)
     }
 
@@ -74,7 +75,7 @@ impl CallDriver for Port<'_> {
     }
 
     fn now(&self) -> Instant {
-        self.driver.shared.clock()
+        self.driver.clock()
     }
 
     #[inline]
@@ -119,12 +120,12 @@ impl CallDriver for Port<'_> {
     }
 
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
-        Ok(self.driver.shared.published.load().lane(to, lane.channel, lane.key, bytes)?.id)
+        Ok(self.driver.published.load().lane(to, lane.channel, lane.key, bytes)?.id)
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
         let closed = || CommandError::NoSuchConnection(route.connection);
-        let published = self.driver.shared.published.load();
+        let published = self.driver.published.load();
         let connection = published.connections.get(&route.connection).ok_or_else(closed)?;
         let (bytes, most) = (frame.payload_frame_len(), connection.max_frame());
         if connection.is_cut() {
@@ -141,11 +142,11 @@ impl CallDriver for Port<'_> {
     }
 
     fn on_blocked(&mut self, route: CallRoute) {
-        let shared = &self.driver.shared;
-        let mut blocked = shared.calls.blocked.lock();
+        let driver = &self.driver;
+        let mut blocked = driver.calls.blocked.lock();
         if !blocked.contains(&route) {
             blocked.push(route);
-            if let Some(connection) = shared.published.load().connections.get(&route.connection) {
+            if let Some(connection) = driver.published.load().connections.get(&route.connection) {
                 connection.queue.set_calls_waiting(true);
             }
         }
@@ -156,7 +157,7 @@ impl CallDriver for Port<'_> {
 
     #[inline]
     fn on_deadline(&mut self, deadline: Deadline) {
-        if self.driver.shared.calls.note(deadline, || self.now()) {
+        if self.driver.calls.note(deadline, || self.now()) {
             self.driver.operations.wake();
         }
     }

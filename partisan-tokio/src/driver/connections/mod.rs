@@ -11,7 +11,7 @@ mod writer;
 
 pub(crate) use batch::Payload;
 pub(crate) use queue::{Congestion, EnqueueError, Outgoing, QueuePermit};
-pub(crate) use serve::{Driver, serve};
+pub(crate) use serve::serve;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,6 +22,7 @@ use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::config::driver::DriverConfig;
+use crate::driver::Driver;
 use crate::driver::traffic::Amount;
 use crate::types::sync::Mutex;
 use crate::types::watch;

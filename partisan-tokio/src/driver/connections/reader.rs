@@ -113,7 +113,7 @@ impl Reader {
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
             }
-            self.buffer.make_room(missing, driver.config.read_chunk, established);
+            self.buffer.make_room(missing, driver.limits.read_chunk, established);
             let within_frame = !self.buffer.bytes.is_empty();
             match self.read(from).await {
                 Ok(0) => return Err(CloseReason::ClosedByPeer),
@@ -188,9 +188,10 @@ impl Reader {
         let mut frames = 0;
         let missing = loop {
             if self.frames.is_empty() && self.shaken {
-                self.frames = Frames::take(&mut self.buffer.bytes, driver.max_frame);
+                self.frames =
+                    Frames::take(&mut self.buffer.bytes, driver.config.connections.max_frame);
             }
-            match self.next_frame(driver.max_frame) {
+            match self.next_frame(driver.config.connections.max_frame) {
                 Ok(Decoded::Frame(Frame::Hello(hello))) if driver.tls.is_some() && !self.shaken => {
                     let waits = connection.id.is_dialled() && hello.begins_tls();
                     connection.received.add(0, 1);
@@ -283,12 +284,12 @@ impl Reader {
                 }
             }
             Some((passage, Some(delay))) => {
-                let (connection, shared) = (Arc::clone(connection), Arc::clone(driver));
+                let (connection, own) = (Arc::clone(connection), Arc::clone(driver));
                 driver.interception.spawn(async move {
                     if delay.passes(&connection).await {
                         for frame in passage.into_frames() {
                             // This fails when the node has stopped.
-                            _ = send_to_loop(&connection, frame, 0, &shared).await;
+                            _ = send_to_loop(&connection, frame, 0, &own).await;
                         }
                     }
                 });

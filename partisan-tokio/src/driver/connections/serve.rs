@@ -2,70 +2,23 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::panic::RefUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use partisan_proto::CloseReason;
 use partisan_proto::connections::tls::Greeting;
 use partisan_proto::types::TlsError;
-use partisan_proto::{CloseReason, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::reader::Reader;
 use super::writer::Writer;
-use super::{Connection, Phase, certified};
-use crate::config::driver::DriverConfig;
-use crate::driver::broadcasts::Subscriptions;
+use super::{Connection, Driver, Phase, certified};
 use crate::driver::event_loop::LoopEvent;
-use crate::driver::messaging::interception::Interception;
-use crate::driver::messaging::mailboxes::Mailboxes;
-use crate::driver::processes::OperationSender;
-use crate::driver::rpc::Functions;
-use crate::driver::shared::Shared;
-use crate::driver::traffic::Traffic;
 use crate::io::network::stream::Stream;
-use crate::io::tls::{Encrypted, Tls, close_reason};
-
-/// What the tasks of all connections of a node share.
-#[derive(Debug)]
-pub(crate) struct Driver {
-    pub(crate) config: DriverConfig,
-    pub(crate) shared: Arc<Shared>,
-    /// The longest frame that this node accepts, in bytes without the length prefix.
-    pub(crate) max_frame: u32,
-    pub(crate) mailboxes: Arc<Mailboxes>,
-    pub(crate) subscriptions: Arc<Subscriptions>,
-    pub(crate) events: mpsc::Sender<LoopEvent>,
-    pub(crate) interception: Arc<Interception>,
-    /// The identifier of this node.
-    pub(crate) me: NodeId,
-    /// One permit for each byte of payload that the event loop may be given.
-    pub(crate) loop_room: Arc<Semaphore>,
-    pub(crate) traffic: Arc<Traffic>,
-    pub(crate) operations: OperationSender,
-    pub(crate) functions: Arc<Functions>,
-    /// Turns connections to TLS; `None` if this node does not encrypt.
-    pub(crate) tls: Option<Arc<Tls>>,
-}
-
-impl Driver {
-    /// Waits until the event loop has room for this many bytes of payloads.
-    pub(super) async fn room_in_loop(
-        &self,
-        bytes: usize,
-    ) -> Result<OwnedSemaphorePermit, CloseReason> {
-        let bytes = u32::try_from(bytes.min(self.config.loop_bytes)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.loop_room).acquire_many_owned(bytes).await;
-        room.map_err(|_| CloseReason::Stopped)
-    }
-}
-
-/// A panic of the application leaves nothing here half changed: see [`sync`](crate::types::sync).
-impl RefUnwindSafe for Driver {}
+use crate::io::tls::{Encrypted, close_reason};
 
 /// Why a connection stopped running.
 enum End {
@@ -160,12 +113,12 @@ async fn run(
                 }
             };
             let linger = async {
-                if connection.can_linger(driver.config.accept_backlog) {
+                if connection.can_linger(driver.limits.accept_backlog) {
                     reader.discard(&mut from).await;
                 }
             };
             let both = async { tokio::join!(flush, linger) };
-            let _ = timeout(driver.config.flush_deadline, both).await;
+            let _ = timeout(driver.limits.flush_deadline, both).await;
             Ended::AsAsked
         }
         End::Asked(_) => Ended::AsAsked,
@@ -174,7 +127,7 @@ async fn run(
         End::WriteFailed => {
             // What the peer sent before the connection broke may contain the reason.
             let rest = reader.run(connection, &mut from, driver);
-            let deadline = driver.config.flush_deadline;
+            let deadline = driver.limits.flush_deadline;
             tokio::select! {
                 biased;
                 _ = closing(connection) => Ended::AsAsked,
@@ -252,12 +205,15 @@ impl Drop for FinishOnDrop {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::driver::DriverConfig;
     use crate::driver::connections::{Lane, Outgoing, QueuePermit, Terms};
+    use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
     use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
-    use partisan_proto::{ChannelId, ConnectionId, Epoch, Incarnation, NodeId};
+    use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
+    use tokio::sync::mpsc;
 
     struct Served {
         connection: Arc<Connection>,
@@ -273,31 +229,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-        let (events, told) = mpsc::channel(16);
-        let mailboxes = Arc::new(Mailboxes::new(&config, Incarnation(1)));
         let id = ConnectionId::accepted(1);
         let connection = Arc::new(Connection::new(id, &config, None));
-        let subscriptions = Arc::new(Subscriptions::new(&config));
-        let settings = crate::Settings::new(crate::NodeName::new("a@host").unwrap()).listen([]);
-        let driver = Arc::new(Driver {
-            shared: Arc::clone(&crate::Node::start(settings).await.unwrap().shared),
-            subscriptions,
-            config,
-            max_frame: 1 << 20,
-            mailboxes: Arc::clone(&mailboxes),
-            events,
-            me: NodeId::from_u64(2),
-            loop_room: Arc::new(Semaphore::new(1 << 20)),
-            traffic: Arc::default(),
-            operations: OperationSender::new(
-                mpsc::unbounded_channel().0,
-                Arc::new(Semaphore::new(1)),
-                1,
-            ),
-            functions: Arc::new(Functions::new(1)),
-            interception: Arc::new(Interception::new(1, tokio::time::Instant::now())),
-            tls: None,
-        });
+        let (driver, told) = Driver::without_loop(config);
+        let mailboxes = Arc::clone(&driver.mailboxes);
         let accepted = Stream::Tcp(accepted.unwrap().0);
         let interception = Arc::clone(&driver.interception);
         let task = serve(Arc::clone(&connection), accepted, driver);

@@ -1,7 +1,5 @@
-//! The tasks of processes and actors, and what the event loop does for them.
+//! The tasks of processes, and what the event loop does for them.
 
-pub(crate) mod actor;
-pub(crate) mod effects;
 pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod registry;
@@ -12,5 +10,5 @@ pub(crate) mod stopping;
 pub(crate) use operations::{Held, Operation, OperationSender, QueuedOperation, Stopped};
 pub(crate) use order::{Order, Sender};
 pub(crate) use registry::{Processes, end_tasks};
-pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic, run_to_exit};
+pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic};
 pub(crate) use state::{Gone, ProcessState};

@@ -106,7 +106,7 @@ pub(crate) async fn end_tasks(mut tasks: JoinSet<()>, grace: Duration) {
 impl EventLoop {
     /// Creates the process on whose behalf handles make calls and set monitors.
     pub(crate) fn spawn_own(&mut self) {
-        let state = Arc::clone(&self.shared.own);
+        let state = Arc::clone(&self.driver.own);
         let begin = partisan_proto::interface::SpawnOptions::default();
         self.spawn(Box::new(Spawn::new(state, begin, Start::Nothing)));
     }
@@ -126,7 +126,7 @@ impl EventLoop {
                     self.on_process_ended(process, reason);
                 }
                 let event = Event::Process { process, act };
-                let alias = self.shared.mailboxes.directory.read().changed_by(&event);
+                let alias = self.driver.mailboxes.directory.read().changed_by(&event);
                 self.feed(event);
                 alias.inspect(|alias| self.update_name(alias));
             }
@@ -156,14 +156,14 @@ impl EventLoop {
     }
 
     fn spawning(&mut self, spawn: Box<Spawn>) -> Option<Event> {
-        if self.shared.is_stopping() {
+        if self.driver.is_stopping() {
             self.refuse(spawn.start, CommandError::Stopping.into());
             return None;
         }
         let (process, options) = (spawn.state.id.serial, spawn.begin.clone());
         if process != Serial::NODE {
             let (mailbox, name) = (Arc::clone(&spawn.state.mailbox), options.name.as_ref());
-            let added = self.shared.mailboxes.directory.write().add(
+            let added = self.driver.mailboxes.directory.write().add(
                 process,
                 mailbox,
                 name,
@@ -186,7 +186,7 @@ impl EventLoop {
         match start {
             Start::Nothing => tracing::error!(%error, "the node has no process of its own"),
             Start::Task(_, reply) => drop(reply.send(Err(error))),
-            Start::Hand(_, reply) => drop(reply.send(Err(error))),
+            Start::Attach(_, reply) => drop(reply.send(Err(error))),
             Start::For(_, spawn) => self.feedback.push(spawn.on_refused(&error)),
         }
     }
@@ -197,7 +197,7 @@ impl EventLoop {
         name: ProcessName,
         reply: oneshot::Sender<Result<(), NodeError>>,
     ) {
-        let claimed = self.shared.mailboxes.directory.write().claim(&name, process);
+        let claimed = self.driver.mailboxes.directory.write().claim(&name, process);
         match claimed {
             Ok(()) => {
                 let command = Command::Register { name: name.clone(), process };
@@ -225,7 +225,7 @@ impl EventLoop {
     /// Copies to the directory which process has a name or an alias.
     fn update_name(&self, name: &ProcessName) {
         let holder = self.core.whereis(name).map(|process| process.serial);
-        self.shared.mailboxes.directory.write().update(name, holder);
+        self.driver.mailboxes.directory.write().update(name, holder);
     }
 
     fn spawned(&mut self, Spawn { state, start, .. }: Spawn, done: Result<(), NodeError>) {
@@ -256,14 +256,14 @@ impl EventLoop {
                 self.run_process(process, task);
                 let _ = reply.send(Ok(()));
             }
-            // If the caller has stopped waiting, the handle is dropped, which ends the process.
-            Start::Hand(handle, reply) => drop(reply.send(Ok(*handle))),
+            // If the caller has stopped waiting, the notifier is dropped, which ends the process.
+            Start::Attach(notifier, reply) => drop(reply.send(Ok(notifier))),
             Start::For(task, _) => self.run_process(process, task),
         }
     }
 
     fn run_process(&mut self, serial: Serial, task: Task) {
-        let task = self.shared.machine.task(TaskKind::Process(serial), task.in_current_span());
+        let task = self.driver.machine.task(TaskKind::Process(serial), task.in_current_span());
         let task = self.processes.tasks.spawn(task);
         if let Some(entry) = self.processes.entries.get_mut(&serial) {
             entry.task = Some(task);
@@ -278,7 +278,7 @@ impl EventLoop {
             stopping.stop.on_ended(process);
         }
         let ProcessEntry { state, task, .. } = entry;
-        self.shared.mailboxes.directory.write().remove(process);
+        self.driver.mailboxes.directory.write().remove(process);
         state.end();
         self.ended.push(Ended::Process(process, reason.clone()));
         if let Some(task) = task {
@@ -287,7 +287,7 @@ impl EventLoop {
     }
 
     pub(crate) fn signal(&mut self, process: Serial, signal: Signal) {
-        let alias = self.shared.mailboxes.directory.read().ended_by(process, &signal);
+        let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
         alias.inspect(|alias| self.update_name(alias));
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
         let Some(Start::For(_, spawn)) = entry.held.as_deref() else {

@@ -9,83 +9,13 @@ use std::task::{Context, Poll, ready};
 
 use partisan_proto::built_in::RemoteSpawn;
 use partisan_proto::processes::host::panic_text;
-use partisan_proto::{ExitReason, ProcessAct, ProcessId, ProcessName, Serial, interface};
+use partisan_proto::{ExitReason, ProcessAct, ProcessId, Serial, interface};
 use tokio::sync::oneshot;
 
 use super::operations::OperationSender;
 use super::state::ProcessState;
-use crate::api::Node;
-use crate::api::process::Process;
+use crate::driver::Driver;
 use crate::types::error::NodeError;
-
-/// How a process starts. By default it has no name and no link, and its mailbox is as large as
-/// those of [`Node::register`](crate::Node::register).
-#[derive(Clone, Debug, Default)]
-pub struct SpawnOptions {
-    pub(crate) begin: interface::SpawnOptions,
-    pub(crate) mailbox: Option<(usize, usize)>,
-}
-
-impl SpawnOptions {
-    /// Registers the process under this name from its start.
-    #[must_use]
-    pub fn name(mut self, name: ProcessName) -> Self {
-        self.begin.name = Some(name);
-        self
-    }
-
-    /// Delivers exit signals as [`Signal::Exit`](partisan_proto::Signal::Exit) from the start.
-    #[must_use]
-    pub const fn trap_exit(mut self) -> Self {
-        self.begin.trap_exit = true;
-        self
-    }
-
-    /// Links the process to `parent` from its start (`spawn_link`).
-    #[must_use]
-    pub fn linked_to(mut self, parent: &Process) -> Self {
-        self.begin.link = Some(parent.id().serial);
-        self
-    }
-
-    /// Limits the mailbox to this many messages and bytes, each at least 1. The default limits are
-    /// [`DriverConfig::mailbox_messages`](crate::DriverConfig) and `mailbox_bytes`.
-    #[must_use]
-    pub fn mailbox(mut self, messages: usize, bytes: usize) -> Self {
-        self.mailbox = Some((messages.max(1), bytes.max(1)));
-        self
-    }
-}
-
-/// A value with which the code of a process may return.
-///
-/// `()` becomes [`ExitReason::Normal`]. An error becomes [`ExitReason::Other`] with its text, cut
-/// to [`MAX_REASON`](partisan_proto::types::MAX_REASON) bytes.
-pub trait IntoExitReason {
-    /// The exit reason of the process.
-    fn into_exit_reason(self) -> ExitReason;
-}
-
-impl IntoExitReason for () {
-    fn into_exit_reason(self) -> ExitReason {
-        ExitReason::Normal
-    }
-}
-
-impl IntoExitReason for ExitReason {
-    fn into_exit_reason(self) -> ExitReason {
-        self
-    }
-}
-
-impl<T: IntoExitReason, E: fmt::Display> IntoExitReason for Result<T, E> {
-    fn into_exit_reason(self) -> ExitReason {
-        match self {
-            Ok(end) => end.into_exit_reason(),
-            Err(error) => ExitReason::from_text(&error.to_string()),
-        }
-    }
-}
 
 /// A process that is being created.
 #[derive(Debug)]
@@ -113,8 +43,8 @@ pub(crate) enum Start {
     Nothing,
     /// Run this task.
     Task(Task, oneshot::Sender<Result<(), NodeError>>),
-    /// Return the handle to the caller.
-    Hand(Box<Process>, oneshot::Sender<Result<Process, NodeError>>),
+    /// Return the notifier to the caller, which is the process.
+    Attach(ExitNotifier, oneshot::Sender<Result<ExitNotifier, NodeError>>),
     /// Run this task for another node, when that node permits it.
     For(Task, RemoteSpawn),
 }
@@ -124,7 +54,7 @@ impl fmt::Debug for Start {
         f.write_str(match self {
             Self::Nothing => "Nothing",
             Self::Task(..) => "Task",
-            Self::Hand(..) => "Hand",
+            Self::Attach(..) => "Attach",
             Self::For(..) => "For",
         })
     }
@@ -167,8 +97,8 @@ pub(crate) struct KillOnDrop {
 }
 
 impl KillOnDrop {
-    pub(crate) fn new(node: &Node, process: ProcessId) -> Self {
-        Self { operations: node.shared.operations.clone(), process: Some(process) }
+    pub(crate) fn new(driver: &Driver, process: ProcessId) -> Self {
+        Self { operations: driver.operations.clone(), process: Some(process) }
     }
 
     /// Lets the process go on.
@@ -189,18 +119,7 @@ impl Drop for KillOnDrop {
 /// The code of a process, which returns the reason of its end.
 pub(crate) type CodeOfProcess = Pin<Box<dyn Future<Output = ExitReason> + Send>>;
 
-/// The task that runs the code of a process. A panic ends only this process.
-pub(crate) fn run_to_exit<F, Fut>(process: Process, run: F) -> Task
-where
-    F: FnOnce(Process) -> Fut + Send + 'static,
-    Fut: Future<Output: IntoExitReason> + Send + 'static,
-{
-    let (id, operations) = (process.id(), process.operations().clone());
-    let code = async move { run(process).await.into_exit_reason() };
-    task((id, operations), Box::pin(code))
-}
-
-/// The task that runs this code.
+/// The task that runs this code. A panic ends only this process.
 pub(crate) fn task((id, operations): (ProcessId, OperationSender), code: CodeOfProcess) -> Task {
     // The reason if this is dropped before the code returns: then the task was aborted.
     let exit_notifier = ExitNotifier::new(operations, id.serial, ExitReason::Killed);

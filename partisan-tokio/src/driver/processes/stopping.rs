@@ -20,16 +20,16 @@ impl EventLoop {
         if let Some(stopping) = &mut self.processes.stopping {
             return stopping.replies.push(reply);
         }
-        self.shared.is_stopping.store(true, Ordering::Release);
-        let (now, grace) = (self.shared.clock(), self.driver.config.process_grace);
-        let stop = Stop::of_all(now, grace, &self.shared.mailboxes.directory.read());
+        self.driver.is_stopping.store(true, Ordering::Release);
+        let (now, grace) = (self.driver.clock(), self.driver.limits.process_grace);
+        let stop = Stop::of_all(now, grace, &self.driver.mailboxes.directory.read());
         self.processes.stopping = Some(Stopping { stop, replies: vec![reply] });
     }
 
     /// Performs the steps of the stop that are due.
     pub(crate) fn continue_stop(&mut self) {
         while let Some(Stopping { stop, replies }) = &mut self.processes.stopping
-            && let Some(step) = stop.poll(self.shared.clock(), self.shared.calls.has_unsent())
+            && let Some(step) = stop.poll(self.driver.clock(), self.driver.calls.has_unsent())
         {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),

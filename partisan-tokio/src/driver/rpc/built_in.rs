@@ -1,15 +1,14 @@
 //! Performs the requests for the core's [`built_in`] functions.
 
+use std::sync::Arc;
+
 use partisan_proto::CommandError;
 use partisan_proto::built_in::{self, RemoteSpawn, Served, SpawnRequest};
 use partisan_proto::interface::{Request, Servant};
 use partisan_proto::types::{Failure, ReplyTo};
 
-pub(crate) use partisan_proto::built_in::TAGS;
-
-use crate::api::process::Process;
 use crate::driver::event_loop::EventLoop;
-use crate::driver::processes::{Spawn, Start, run_to_exit};
+use crate::driver::processes::{Spawn, Start};
 
 impl EventLoop {
     /// Runs a built-in function. Requests for all other servers do not come this way.
@@ -17,7 +16,7 @@ impl EventLoop {
         let Servant::Function(name) = servant else { return };
         let waiting = |process| self.processes.state(process).map_or(0, |it| it.mailbox.len());
         let served =
-            built_in::serve(&self.core, &name, &payload, &self.shared.tags.lock(), waiting);
+            built_in::serve(&self.core, &name, &payload, &self.driver.tags.lock(), waiting);
         let result = match served {
             Ok(Served::Answer(answer)) => Ok(answer),
             Ok(Served::Spawn(request)) => match self.spawn_for(reply_to, &request) {
@@ -31,15 +30,15 @@ impl EventLoop {
 
     /// Spawns a process for another node. Unless this fails, the answer follows later.
     fn spawn_for(&mut self, reply_to: ReplyTo, request: &SpawnRequest) -> Result<(), Failure> {
-        let code = self.shared.functions.code(&request.spawnable, &request.argument)?;
+        let code = self.driver.functions.code(&request.spawnable, &request.argument)?;
         let spawn = RemoteSpawn::new(reply_to, request);
-        let Some(node) = self.handle() else {
+        let Some(requests) = self.driver.requests.upgrade() else {
             self.feedback.push(spawn.on_refused(&CommandError::Stopping));
             return Ok(());
         };
         let limit = request.limit().map(|limit| (limit.messages, limit.bytes));
-        let state = self.shared.new_process(node.id, self.shared.serial(), limit);
-        let task = run_to_exit(Process::new(node, state.clone()), code);
+        let state = self.driver.new_process(self.driver.serial(), limit);
+        let task = code(Arc::clone(&self.driver), requests, Arc::clone(&state));
         self.spawn_later(Spawn::new(state, request.options(), Start::For(task, spawn)));
         Ok(())
     }

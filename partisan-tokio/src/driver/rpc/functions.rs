@@ -12,11 +12,13 @@ use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyT
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::runners::{Job, Runners};
-use crate::api::process::{IntoExitReason, Process};
-use crate::driver::connections::Driver;
+use crate::driver::Driver;
+use crate::driver::event_loop::LoopRequest;
+use crate::driver::processes::ProcessState;
+use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
 
@@ -26,10 +28,10 @@ type ByName<T> = HashMap<ProcessName, T, RandomState>;
 pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
 pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
 
-/// The code of a process that other nodes may spawn.
+/// Makes the task of a process that another node spawns, from the parts of its handle.
 pub(crate) type Code =
-    Box<dyn FnOnce(Process) -> Pin<Box<dyn Future<Output = ExitReason> + Send>> + Send>;
-type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + Send + Sync>;
+    Box<dyn FnOnce(Arc<Driver>, mpsc::Sender<LoopRequest>, Arc<ProcessState>) -> Task + Send>;
+pub(crate) type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + Send + Sync>;
 
 /// What a node offers to other nodes by name.
 pub(crate) struct Functions {
@@ -158,22 +160,6 @@ where
                 }
             })
         }
-    })
-}
-
-/// Wraps the typed code of a process: decodes its argument.
-pub(crate) fn spawnable<T, F, Fut>(run: F) -> Factory
-where
-    T: DeserializeOwned + Send + 'static,
-    F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
-    Fut: Future<Output: IntoExitReason> + Send + 'static,
-{
-    Arc::new(move |argument| {
-        let argument: T = partisan_proto::types::read_whole(argument)?;
-        let run = run.clone();
-        Ok(Box::new(move |process| {
-            Box::pin(async move { run(process, argument).await.into_exit_reason() })
-        }))
     })
 }
 

@@ -5,5 +5,3 @@ pub(crate) mod functions;
 pub(crate) mod runners;
 
 pub(crate) use functions::Functions;
-#[cfg(feature = "http")]
-pub(crate) use partisan_proto::built_in::{BROADCAST_TREE, TreePart};

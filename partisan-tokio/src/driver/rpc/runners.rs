@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
 
 use super::functions::Function;
-use crate::driver::connections::Driver;
+use crate::driver::Driver;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
 use crate::types::sync::Mutex;
@@ -64,7 +64,7 @@ impl Runners {
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
-            let machine = job.driver.shared.machine.clone();
+            let machine = job.driver.machine.clone();
             let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.0.clone());
             let _entered = self.runtime.enter();
             tasks.spawn(machine.task(TaskKind::Node, task));

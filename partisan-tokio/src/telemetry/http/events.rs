@@ -77,7 +77,7 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
             | Notification::NodeDown { reason: CloseReason::NotWanted, .. },
         ) if node.config().manager.has_partial_view() => return None,
         NodeEvent::Notification(notification) if notification.is_repetition() => return None,
-        NodeEvent::Notification(notification) => node.shared.describe(notification).to_string(),
+        NodeEvent::Notification(notification) => node.driver.describe(notification).to_string(),
         NodeEvent::Recovered(recovered) => format!(
             "the stored membership is unusable ({}); it is kept as {}: join again",
             recovered.error,

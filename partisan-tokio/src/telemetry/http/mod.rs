@@ -175,7 +175,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             continue;
         };
         number += 1;
-        let (now, source) = (site.node.shared.clock(), from.ip());
+        let (now, source) = (site.node.driver.clock(), from.ip());
         let overflow = pending.lock().admit(now, number, Some(source), MAX_CONNECTIONS, PATIENCE);
         let (here, heard) = (Arc::clone(&site), Arc::clone(&pending));
         let task = tasks.spawn(async move {
@@ -197,7 +197,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
 fn warn_of_overflow(node: &Node, source: IpAddr) {
     let text = "the HTTP port has too many connections; idle ones are closed";
     tracing::warn!(target: "partisan::cluster", %source, "{text}");
-    node.shared.tell(NodeEvent::TooManyHttpConnections { source });
+    node.driver.emit(NodeEvent::TooManyHttpConnections { source });
 }
 
 /// Answers one request. Calls `on_request` when it has arrived.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use partisan_proto::built_in::{BROADCAST_TREE, TreePart};
 use partisan_proto::{NodeId, NodeName};
 use serde::Serialize;
 use tokio::sync::Mutex;
@@ -9,7 +10,6 @@ use tokio::time::Instant;
 
 use super::state::MAX_PEERS;
 use crate::api::Node;
-use crate::driver::rpc::{BROADCAST_TREE, TreePart};
 
 /// How long peers may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! The rules of this repository that a test can check. Each complaint names the place and the
 //! remedy.
 
+mod floors;
 mod layers;
 mod repeatable;
 mod source;

@@ -16,10 +16,10 @@ use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::time::Sleep;
 
 use super::effects::{Performer, log_report, wait_for_room};
-use super::spawn::{Task, task};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::messaging::mailbox::Entry;
+use crate::driver::processes::spawn::{Task, task};
 use crate::types::error::{NodeError, SendError};
 
 impl Node {
@@ -244,14 +244,14 @@ impl ActorTask {
     /// Runs a step of the actor, and logs its panics.
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
-        let (process, shared) = (&self.process, &self.process.node().shared);
+        let (process, driver) = (&self.process, &self.process.node().driver);
         let catch = &|code: &mut dyn FnMut()| {
             catch_panic(code).inspect_err(|text| {
                 tracing::error!(process = %process.id(), panic = text, "an actor panicked");
             })
         };
-        let (now, serials) = (shared.clock(), &mut || shared.serial());
-        let mailboxes = &mut |offer| shared.mailboxes.offer(offer);
+        let (now, serials) = (driver.clock(), &mut || driver.serial());
+        let mailboxes = &mut |offer| driver.mailboxes.offer(offer);
         let effects = &mut self.effects;
         run(&mut self.runner, Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
     }

@@ -17,12 +17,12 @@ use partisan_proto::{Command, CommandError, ExitReason, NodeId, ProcessAct, Seri
 use tokio::sync::oneshot;
 
 use super::actor::actor_task;
-use super::operations::LoopPermit;
-use super::{Spawn, Start};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::api::sending::SendOptions;
 use crate::driver::connections::Lane;
+use crate::driver::processes::operations::LoopPermit;
+use crate::driver::processes::{Spawn, Start};
 use crate::types::error::{NodeError, SendError};
 
 /// The `tracing` target of the events for reports.
@@ -83,7 +83,7 @@ impl<'a> Performer<'a> {
     #[inline]
     fn try_perform(&mut self, effect: Effect) -> ControlFlow<ExitReason, Option<Effect>> {
         let process = &*self.process;
-        let whereis = |name: &str| process.node().shared.mailboxes.whereis(name);
+        let whereis = |name: &str| process.node().driver.mailboxes.whereis(name);
         let Some(effect) = self.output.admit(|| process.now(), effect, whereis) else {
             return ControlFlow::Continue(None);
         };
@@ -146,7 +146,7 @@ impl<'a> Performer<'a> {
 
     /// Leaves an effect that found no room to the output.
     fn block(&mut self, effect: Effect) {
-        let whereis = |name: &str| self.process.node().shared.mailboxes.whereis(name);
+        let whereis = |name: &str| self.process.node().driver.mailboxes.whereis(name);
         if let Some(send) = self.output.on_blocked(self.process.now(), effect, whereis) {
             let lane = Lane::local(send.to, send.channel);
             self.process.state().mailbox.push_waited(lane, false, send.payload);
@@ -220,7 +220,7 @@ fn signaled_peer(process: &Process, act: &ProcessAct) -> Option<NodeId> {
 
 /// Logs a report and counts errors and warnings.
 pub(crate) fn log_report(process: &Process, report: &Report) {
-    let counters = &process.node().shared.counters;
+    let counters = &process.node().driver.counters;
     let process = process.id();
     let (name, about) = (report.name(), report.about());
     let reason = report.reason().map(tracing::field::display);
