@@ -151,7 +151,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Peer(node.into().id(), reply)).await?;
+        self.send_to_loop(LoopRequest::Peer(node.into().id(), reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -250,7 +250,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Joins(reply)).await?;
+        self.send_to_loop(LoopRequest::Joins(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -261,7 +261,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn views(&self) -> Result<Views, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Views(reply)).await?;
+        self.send_to_loop(LoopRequest::Views(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -454,7 +454,7 @@ impl Node {
 
     /// Stops the node at once, as a crash would: peers are not told, and queues are not flushed.
     pub async fn abort(&self) {
-        let _ = self.ask(LoopRequest::Abort).await;
+        let _ = self.send_to_loop(LoopRequest::Abort).await;
         self.stopped().await;
     }
 
@@ -465,14 +465,14 @@ impl Node {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
-    pub(crate) async fn ask(&self, request: LoopRequest) -> Result<(), NodeError> {
+    pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
         let sent = self.requests.send(request).await;
         sent.map_err(|_| NodeError::Stopped)
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Command(command, reply)).await?;
+        self.send_to_loop(LoopRequest::Command(command, reply)).await?;
         let answer = answer.await.map_err(|_| NodeError::Stopped)?;
         Ok(answer?)
     }

@@ -31,7 +31,7 @@ impl Node {
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Secrets(secrets, reply)).await?;
+        self.send_to_loop(LoopRequest::Secrets(secrets, reply)).await?;
         Ok(answer.await.map_err(|_| NodeError::Stopped)??)
     }
 

@@ -21,8 +21,8 @@ use crate::driver::Driver;
 use crate::driver::calls::{Ended, is_call_event};
 use crate::driver::connections::Connection;
 use crate::driver::loop_events::Handled;
-use crate::driver::message_tickets::{Asker, MessageTickets};
-use crate::driver::processes::{Held, Processes, QueuedOperation};
+use crate::driver::message_tickets::{MessageTickets, ReplySink};
+use crate::driver::processes::{Processes, QueuedOperation, Reservation};
 use crate::driver::reliable::Begun;
 use crate::driver::status::Status;
 use crate::io::files::store::Store;
@@ -128,7 +128,7 @@ pub(crate) struct EventLoop {
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
     /// The open commands that send a message. They do not change the members.
-    pub(crate) message_tickets: MessageTickets<Asker>,
+    pub(crate) message_tickets: MessageTickets<ReplySink>,
     /// The other open commands of handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
@@ -149,7 +149,7 @@ pub(crate) struct EventLoop {
     /// Events that resulted from performing actions.
     pub(crate) feedback: Vec<Event>,
     /// What the operations and the payloads of this turn hold until it ends.
-    pub(crate) held: Vec<Held>,
+    pub(crate) reservations: Vec<Reservation>,
     /// What has ended and may still have calls.
     pub(crate) ended: Vec<Ended>,
 }
@@ -185,7 +185,7 @@ impl EventLoop {
             gates_moved: false,
             members_moved: true,
             feedback: Vec::new(),
-            held: Vec::new(),
+            reservations: Vec::new(),
             ended: Vec::new(),
         }
     }
@@ -281,13 +281,13 @@ impl EventLoop {
             self.on_operation(operation);
         }
         for event in work.events.drain(..) {
-            self.take_event(event, &mut handled);
+            self.on_event(event, &mut handled);
         }
         for (send, outcome) in work.messages.drain(..) {
-            self.send_message(Command::SendReliable(Box::new(send)), Asker::Delivery(outcome));
+            self.send_message(Command::SendReliable(Box::new(send)), ReplySink::Delivery(outcome));
         }
         for request in work.requests.drain(..) {
-            if self.take_request(request) {
+            if self.on_request(request) {
                 return true;
             }
         }
@@ -298,14 +298,14 @@ impl EventLoop {
         self.continue_calls();
         self.continue_stop();
         self.processes.pass_barriers();
-        self.held.clear();
-        handled.tell();
+        self.reservations.clear();
+        handled.notify();
         false
     }
 
     /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
     /// fail, since the caller may have given up waiting.
-    fn take_request(&mut self, request: LoopRequest) -> bool {
+    fn on_request(&mut self, request: LoopRequest) -> bool {
         match request {
             LoopRequest::Abort => return true,
             LoopRequest::Command(Command::Stop, reply) => self.stop(reply),
@@ -370,15 +370,15 @@ impl EventLoop {
 
     pub(crate) fn command(&mut self, command: Command, reply: Reply) {
         if let Command::Send(_) | Command::SendReliable(_) | Command::Broadcast(_) = command {
-            return self.send_message(command, Asker::Command(reply));
+            return self.send_message(command, ReplySink::Command(reply));
         }
         let ticket = self.ticket();
         self.tickets.insert(ticket, reply);
         self.feed(Event::Command { ticket, command });
     }
 
-    fn send_message(&mut self, command: Command, asker: Asker) {
-        let ticket = self.message_tickets.insert(asker);
+    fn send_message(&mut self, command: Command, sink: ReplySink) {
+        let ticket = self.message_tickets.insert(sink);
         self.feed(Event::Command { ticket, command });
         // The core learns of a full lane before the next message, whose frame gets the memory of this
         // one.
@@ -447,8 +447,8 @@ impl Drop for EventLoop {
     }
 }
 
-fn top_up<T>(from: &mut mpsc::Receiver<T>, into: &mut Vec<T>, most: usize) {
-    while into.len() < most
+fn top_up<T>(from: &mut mpsc::Receiver<T>, into: &mut Vec<T>, max: usize) {
+    while into.len() < max
         && let Ok(next) = from.try_recv()
     {
         into.push(next);

@@ -9,11 +9,11 @@ use tracing::Instrument;
 use super::event_loop::{EventLoop, LoopEvent};
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Connection, serve};
-use crate::driver::processes::Held;
+use crate::driver::processes::Reservation;
 use crate::io::network::stream::Stream;
 
 impl EventLoop {
-    pub(super) fn take_event(&mut self, event: LoopEvent, handled: &mut Handled) {
+    pub(super) fn on_event(&mut self, event: LoopEvent, handled: &mut Handled) {
         match event {
             LoopEvent::Accepted { stream, place } => {
                 let connection = ConnectionId::accepted(self.accepted);
@@ -44,7 +44,7 @@ impl EventLoop {
                 self.feed(Event::Secured { connection, binding });
             }
             LoopEvent::Frame { connection, frame, number, room } => {
-                self.held.extend(room.map(Held::room));
+                self.reservations.extend(room.map(Reservation::room));
                 let id = connection.id;
                 handled.add(connection, number);
                 if self.connections.contains_key(&id) {
@@ -105,7 +105,7 @@ impl Handled {
     }
 
     /// Tells the connections, once all actions of the turn are performed.
-    pub(super) fn tell(self) {
+    pub(super) fn notify(self) {
         for (connection, number) in self.0 {
             connection.on_handled(number);
         }

@@ -42,12 +42,12 @@ impl<T> MessageTickets<T> {
 
 /// Where the answer to a command goes.
 #[derive(Debug)]
-pub(crate) enum Asker {
+pub(crate) enum ReplySink {
     Command(Reply),
     Delivery(OutcomeSender),
 }
 
-impl Asker {
+impl ReplySink {
     pub(crate) fn answer(self, result: Result<Answer, CommandError>) {
         match self {
             // The caller may have given up waiting.

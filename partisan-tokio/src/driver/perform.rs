@@ -9,10 +9,10 @@ use tracing::Instrument;
 
 use crate::driver::Driver;
 use crate::driver::calls::Ended;
-use crate::driver::connections::{Congestion, EnqueueError, Lane, Outgoing, QueuePermit};
+use crate::driver::connections::{Congestion, EnqueueError, Outgoing, PeerLane, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
-use crate::driver::message_tickets::Asker;
+use crate::driver::message_tickets::ReplySink;
 use crate::driver::messaging::mailboxes::Arrived;
 
 /// The target of log events about the cluster.
@@ -47,9 +47,9 @@ impl EventLoop {
             Action::DeliverBroadcast(message) => self.deliver_broadcast(&message),
             Action::Reply { ticket, result } => {
                 let of_message = self.message_tickets.remove(ticket);
-                match of_message.or_else(|| self.tickets.remove(&ticket).map(Asker::Command)) {
-                    Some(asker) => asker.answer(result),
-                    None => self.answered(ticket, result),
+                match of_message.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {
+                    Some(sink) => sink.answer(result),
+                    None => self.on_reply(ticket, result),
                 }
             }
             Action::Signal { process, signal } => self.signal(process, signal),
@@ -107,7 +107,7 @@ impl EventLoop {
     /// not wait for room in the mailbox: the connection that brought the message has waited for it.
     fn deliver(&self, delivery: Delivery) {
         let Delivery { from, channel, relayed, destination, payload } = delivery;
-        let lane = Lane::local(from, channel);
+        let lane = PeerLane::local(from, channel);
         let arrived = Arrived { destination, payload };
         self.driver.mailboxes.deliver_waited(lane, relayed, arrived);
     }
@@ -120,7 +120,7 @@ impl EventLoop {
         let mut missed = 0;
         for delivery in self.core.broadcast_deliveries(message) {
             let Delivery { from, channel, destination, payload, .. } = delivery;
-            let lane = Lane::local(from, channel);
+            let lane = PeerLane::local(from, channel);
             nobody = false;
             missed += u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
         }
@@ -135,26 +135,26 @@ impl EventLoop {
         {
             self.driver.names.learn(spec.name());
         }
-        let told = self.driver.describe(notification);
+        let text = self.driver.describe(notification);
         match notification {
             Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
-                tracing::error!(target: CLUSTER, "{told}")
+                tracing::error!(target: CLUSTER, "{text}")
             }
             Notification::ContactDialFailed { .. } if !notification.is_repetition() => {
-                tracing::warn!(target: CLUSTER, "{told}");
+                tracing::warn!(target: CLUSTER, "{text}");
             }
             Notification::Removed { .. }
             | Notification::BroadcastsMissed { .. }
             | Notification::EncryptionFailed { .. }
             | Notification::TooManyPending { .. }
-            | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{told}"),
+            | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{text}"),
             Notification::MemberJoined { .. }
             | Notification::MemberLeft { .. }
             | Notification::MemberForgotten { .. }
             | Notification::NodeUp { .. }
             | Notification::NodeDown { .. }
-            | Notification::PeerTrusted { .. } => tracing::info!(target: CLUSTER, "{told}"),
-            _ => tracing::debug!(target: CLUSTER, "{told}"),
+            | Notification::PeerTrusted { .. } => tracing::info!(target: CLUSTER, "{text}"),
+            _ => tracing::debug!(target: CLUSTER, "{text}"),
         }
     }
 }

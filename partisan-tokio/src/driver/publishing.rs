@@ -7,7 +7,7 @@ use partisan_proto::{Action, ChannelId, ConnectionId, Notification};
 
 use super::event_loop::EventLoop;
 use super::view::{Published, View};
-use crate::driver::connections::{Lane, Terms};
+use crate::driver::connections::{PeerLane, Terms};
 
 impl EventLoop {
     /// Whether an action can mean that the members have changed.
@@ -89,7 +89,7 @@ impl EventLoop {
                 let terms = Terms { max_frame, compressed };
                 let mine = lanes.iter().flatten().filter(|id| self.handshaking.contains(id));
                 for connection in mine.filter_map(|id| self.connections.get(id)) {
-                    connection.assign(Lane { peer: node, channel, session }, terms);
+                    connection.assign(PeerLane { peer: node, channel, session }, terms);
                 }
             }
         }

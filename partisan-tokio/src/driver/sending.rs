@@ -11,7 +11,7 @@ use partisan_proto::wire::{AppHeader, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, NodeId};
 
 use super::Driver;
-use super::connections::{Congestion, Connection, EnqueueError, Lane, Outgoing, Payload};
+use super::connections::{Congestion, Connection, EnqueueError, Outgoing, Payload, PeerLane};
 use super::event_loop::LoopEvent;
 use super::messaging::mailbox::MailboxQueue;
 use super::view::Published;
@@ -81,7 +81,7 @@ impl Driver {
             SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
             SendPath::Local => {
                 let (lane, destination) =
-                    (Lane::local(to, envelope.channel), &envelope.header.destination);
+                    (PeerLane::local(to, envelope.channel), &envelope.header.destination);
                 let delivered = self.mailboxes.deliver_local(lane, destination, payload.to_bytes());
                 delivered.map_err(SendBlocked::MailboxFull)
             }

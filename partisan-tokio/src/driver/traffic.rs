@@ -111,7 +111,7 @@ impl Drop for Counted {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::driver::connections::{Lane, Terms};
+    use crate::driver::connections::{PeerLane, Terms};
 
     #[test]
     fn what_a_connection_carried_stays_counted_when_it_ends() {
@@ -121,7 +121,7 @@ mod tests {
         connection.sent.add(100, 2);
         assert!(traffic.read().0.is_empty(), "it has no channel yet");
 
-        let lane = Lane::local(NodeId::from_u64(7), ChannelId::DEFAULT);
+        let lane = PeerLane::local(NodeId::from_u64(7), ChannelId::DEFAULT);
         connection.assign(lane, Terms { max_frame: 1024, compressed: false });
         connection.received.add(30, 1);
         let open = traffic.read().0[&ChannelId::DEFAULT];

@@ -187,9 +187,9 @@ async fn pass_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: &mu
     };
     // The caller has a timeout of its own.
     match server.send_request(&request, server.options().no_timeout()).await {
-        Ok(asked) => {
+        Ok(pending) => {
             calls.spawn(async move {
-                match asked.answer().await.map(|reply| to_term(&reply)) {
+                match pending.answer().await.map(|reply| to_term(&reply)) {
                     Ok(Ok(reply)) => {
                         if let Err(error) = call.reply(&reply).await {
                             tracing::debug!(%error, "an answer to an Erlang node was not sent");

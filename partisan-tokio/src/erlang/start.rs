@@ -88,9 +88,9 @@ impl Node {
         let config = settings.tls.as_ref().map(TlsFiles::config);
         let tls = config.map_or(Ok(None), |config| tls::prepare_unnamed(&machine, &config));
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
-        let told =
+        let advertised =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
-        let spec = NodeSpec::new(&settings.name, told)?.with_channels(&settings.channels)?;
+        let spec = NodeSpec::new(&settings.name, advertised)?.with_channels(&settings.channels)?;
         let seed = machine.seed().map_err(StartError::Random)?;
         let mut outbox = Outbox::default();
         let config = settings.config.clone();

@@ -116,7 +116,7 @@ impl Node {
     /// Asks the event loop about the node and these peers.
     pub(crate) async fn status(&self, peers: Vec<NodeId>) -> Result<Status, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Status(peers, reply)).await?;
+        self.send_to_loop(LoopRequest::Status(peers, reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 }

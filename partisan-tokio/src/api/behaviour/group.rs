@@ -44,12 +44,12 @@ impl<P: Protocol> ServerGroup<P> {
         options: impl Into<CallOptions>,
     ) -> MultiReply<P::Reply> {
         let options = options.into();
-        let mut asked = Vec::with_capacity(self.nodes.len());
+        let mut pending = Vec::with_capacity(self.nodes.len());
         for server in self.each() {
-            asked.push(server.send_request(call, options).await);
+            pending.push(server.send_request(call, options).await);
         }
         let mut outcome = MultiReply { replies: Vec::new(), bad_nodes: Vec::new() };
-        for (node, request) in self.nodes.iter().zip(asked) {
+        for (node, request) in self.nodes.iter().zip(pending) {
             let answer: Result<_, RequestError> = match request {
                 Ok(request) => request.answer().await,
                 Err(error) => Err(error),

@@ -163,7 +163,7 @@ impl<P: Protocol> ServerHandle<P> {
             && !self.node.is_behind()
             && let Some(mailbox) = self.mailbox()
         {
-            match mailbox.push_local(connections::Lane::local(self.node.id, channel), payload) {
+            match mailbox.push_local(connections::PeerLane::local(self.node.id, channel), payload) {
                 Ok(()) => return Ok(()),
                 Err(unsent) => payload = unsent,
             }

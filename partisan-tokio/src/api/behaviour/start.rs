@@ -193,7 +193,7 @@ impl Process {
 }
 
 async fn start<E: Engine + 'static>(
-    (node, asker): (&Node, &Arc<ProcessState>),
+    (node, caller): (&Node, &Arc<ProcessState>),
     StartOptions { spawn, timeout, lane }: StartOptions,
     behaviour: Behaviour<E>,
 ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
@@ -203,8 +203,8 @@ async fn start<E: Engine + 'static>(
     let mut guard = KillOnDrop::new(&node.driver, process);
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
     let options = CallOptions { timeout, lane: Lane::default() };
-    let asked = RequestHandle::ask((node, asker), process.into(), request, options, decoded);
-    let started = match asked.await {
+    let pending = RequestHandle::ask((node, caller), process.into(), request, options, decoded);
+    let started = match pending.await {
         Ok(handle) => handle.answer().await,
         Err(error) => Err(error),
     };

@@ -158,7 +158,7 @@ impl Node {
         root: impl Into<Recipient>,
     ) -> Result<BroadcastTree, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Tree(root.into().id(), reply)).await?;
+        self.send_to_loop(LoopRequest::Tree(root.into().id(), reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 
@@ -168,7 +168,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Exchanges(reply)).await?;
+        self.send_to_loop(LoopRequest::Exchanges(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 

@@ -20,7 +20,7 @@ use super::actor::actor_task;
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::api::sending::SendOptions;
-use crate::driver::connections::Lane;
+use crate::driver::connections::PeerLane;
 use crate::driver::processes::operations::LoopPermit;
 use crate::driver::processes::{Spawn, Start};
 use crate::types::error::{NodeError, SendError};
@@ -148,7 +148,7 @@ impl<'a> Performer<'a> {
     fn block(&mut self, effect: Effect) {
         let whereis = |name: &str| self.process.node().driver.mailboxes.whereis(name);
         if let Some(send) = self.output.on_blocked(self.process.now(), effect, whereis) {
-            let lane = Lane::local(send.to, send.channel);
+            let lane = PeerLane::local(send.to, send.channel);
             self.process.state().mailbox.push_waited(lane, false, send.payload);
         }
     }
@@ -169,7 +169,10 @@ impl<'a> Performer<'a> {
         }
         let (reply, spawned) = oneshot::channel();
         let (start, id, options) = (Start::Task(task, reply), state.id, begin.clone());
-        if node.tell_spawn(Spawn { state, begin, start, supervisor: self.supervisor }).await.is_ok()
+        if node
+            .submit_spawn(Spawn { state, begin, start, supervisor: self.supervisor })
+            .await
+            .is_ok()
             && let Ok(Err(error)) = spawned.await
         {
             tracing::warn!(parent = %process.id(), %error, "an actor was not spawned");

@@ -126,7 +126,7 @@ impl Node {
         let task = task_of(Process::new(self.clone(), Arc::clone(&state)));
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
-        self.tell_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
+        self.submit_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
         spawned.await.map_err(|_| NodeError::Stopped)??;
         Ok(id)
     }
@@ -142,7 +142,7 @@ impl Node {
             ExitNotifier::new(self.driver.operations.clone(), state.id.serial, ExitReason::Normal);
         let (reply, attached) = oneshot::channel();
         let start = Start::Attach(notifier, reply);
-        self.tell_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
+        self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
         let notifier = attached.await.map_err(|_| NodeError::Stopped)??;
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
@@ -166,8 +166,8 @@ impl Node {
         self.driver.new_process(serial, options.mailbox)
     }
 
-    pub(crate) async fn tell_spawn(&self, spawn: Spawn) -> Result<(), NodeError> {
-        Ok(self.driver.operations.room(0).await.tell(Operation::Spawn(Box::new(spawn)))?)
+    pub(crate) async fn submit_spawn(&self, spawn: Spawn) -> Result<(), NodeError> {
+        Ok(self.driver.operations.room(0).await.submit(Operation::Spawn(Box::new(spawn)))?)
     }
 
     /// The process that is registered under a name on this node (`whereis/1`). [`Node::whereis_on`]
@@ -205,7 +205,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
         let (reply, answer) = oneshot::channel();
-        self.ask(LoopRequest::Calls(reply)).await?;
+        self.send_to_loop(LoopRequest::Calls(reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
 

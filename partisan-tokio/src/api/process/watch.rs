@@ -29,7 +29,7 @@ pub struct Monitor {
     node: Node,
     target: Target,
     number: u64,
-    told: oneshot::Receiver<Signal>,
+    receiver: oneshot::Receiver<Signal>,
     down: Option<Down>,
 }
 
@@ -37,7 +37,7 @@ impl Monitor {
     /// Waits until the process has ended. Later calls return the same result at once. Cancel safe.
     pub async fn down(&mut self) -> Down {
         if self.down.is_none() {
-            let reason = match (&mut self.told).await {
+            let reason = match (&mut self.receiver).await {
                 Ok(Signal::Down { reason, .. }) => reason,
                 _ => ExitReason::NoConnection,
             };
@@ -107,11 +107,11 @@ impl Node {
         self.signal_room(target.node()).await;
         let room = self.driver.operations.room(0).await;
         let number = self.driver.own.number();
-        let told = self.driver.own.expect_here(number)?;
+        let receiver = self.driver.own.expect_here(number)?;
         let (watched, lane) = (target.clone(), Lane::default());
         let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
         // From here on, dropping `monitor` ends the monitor.
-        let monitor = Monitor { node: self.clone(), target, number, told, down: None };
+        let monitor = Monitor { node: self.clone(), target, number, receiver, down: None };
         room.act(self.order.sender(), Serial::NODE, act)?;
         Ok(monitor)
     }

@@ -36,7 +36,7 @@ pub struct StreamWriter {
     piece: Piece,
     /// The last piece was sent.
     has_ended: bool,
-    told: oneshot::Receiver<Outcome>,
+    outcome_receiver: oneshot::Receiver<Outcome>,
     /// How the stream ended, once that is known.
     outcome: Option<Outcome>,
     /// A stream without a writer is over.
@@ -93,7 +93,7 @@ impl Node {
         let CallOptions { timeout, lane } = options.into();
         let (pieces, source) = mpsc::channel(1);
         let (opened, is_open) = oneshot::channel();
-        let (tell, mut told) = oneshot::channel();
+        let (outcome_sender, mut outcome_receiver) = oneshot::channel();
         let opening = Opening { to: to.into(), header, lane, timeout, opened };
         let sender = Sender {
             opening: Some(opening),
@@ -101,17 +101,17 @@ impl Node {
             stream: None,
             source,
             has_ended: false,
-            tell: Some(tell),
+            outcome_sender: Some(outcome_sender),
         };
         let process = KillOnDrop::new(&self.driver, self.spawn_actor(sender).await?);
         if is_open.await.is_err() {
-            return Err(failure(&mut told));
+            return Err(failure(&mut outcome_receiver));
         }
         Ok(StreamWriter {
             pieces: PollSender::new(pieces),
             piece: Piece::default(),
             has_ended: false,
-            told,
+            outcome_receiver,
             outcome: None,
             _process: process,
         })
@@ -119,8 +119,8 @@ impl Node {
 }
 
 /// Why a process that sends has ended.
-fn failure(told: &mut oneshot::Receiver<Outcome>) -> StreamError {
-    match told.try_recv() {
+fn failure(outcome_receiver: &mut oneshot::Receiver<Outcome>) -> StreamError {
+    match outcome_receiver.try_recv() {
         Ok(Err(error)) => error,
         Ok(Ok(())) | Err(_) => StreamError::Node(NodeError::Stopped),
     }
@@ -144,8 +144,9 @@ impl StreamWriter {
             self.has_ended = true;
         }
         if self.outcome.is_none() {
-            let told = ready!(Pin::new(&mut self.told).poll(cx));
-            self.outcome = Some(told.unwrap_or(Err(StreamError::Node(NodeError::Stopped))));
+            let outcome_receiver = ready!(Pin::new(&mut self.outcome_receiver).poll(cx));
+            self.outcome =
+                Some(outcome_receiver.unwrap_or(Err(StreamError::Node(NodeError::Stopped))));
         }
         Poll::Ready(self.outcome.clone().unwrap_or(Ok(())))
     }
@@ -162,7 +163,7 @@ impl StreamWriter {
         let piece = std::mem::take(&mut self.piece);
         let sent = room.and_then(|()| self.pieces.send_item(piece));
         Poll::Ready(sent.map_err(|_| {
-            let error = failure(&mut self.told);
+            let error = failure(&mut self.outcome_receiver);
             self.outcome = Some(Err(error.clone()));
             error
         }))
@@ -216,14 +217,14 @@ struct Sender {
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
     has_ended: bool,
-    tell: Option<oneshot::Sender<Outcome>>,
+    outcome_sender: Option<oneshot::Sender<Outcome>>,
 }
 
 impl Sender {
     fn end(&mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
-        if let Some(tell) = self.tell.take() {
+        if let Some(outcome_sender) = self.outcome_sender.take() {
             // This fails when the writer was dropped.
-            let _ = tell.send(outcome);
+            let _ = outcome_sender.send(outcome);
         }
         self.opened = None;
         cx.end(ExitReason::Normal);

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::config::driver::DriverConfig;
-use crate::driver::connections::Lane;
+use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
 use crate::types::sync::Mutex;
@@ -185,7 +185,7 @@ impl Queue {
     }
 
     /// Waits until the subscription admits a broadcast from this lane.
-    async fn admit(&self, lane: Lane) {
+    async fn admit(&self, lane: PeerLane) {
         loop {
             // This notices `notify_waiters` from its creation on.
             let taken = self.taken.notified();
@@ -270,7 +270,7 @@ impl Subscriptions {
     }
 
     /// Waits until all subscriptions to this handler admit a broadcast from this lane.
-    pub(crate) async fn admit(&self, lane: Lane, handler: HandlerId) {
+    pub(crate) async fn admit(&self, lane: PeerLane, handler: HandlerId) {
         for queue in self.of(handler) {
             queue.admit(lane).await;
         }
@@ -298,8 +298,8 @@ mod tests {
     }
 
     /// The lane of a neighbor that cannot be asked to pause.
-    fn lane() -> Lane {
-        Lane::local(NodeId::from_u64(1), partisan_proto::ChannelId::DEFAULT)
+    fn lane() -> PeerLane {
+        PeerLane::local(NodeId::from_u64(1), partisan_proto::ChannelId::DEFAULT)
     }
 
     fn message(sequence: u64) -> Arc<BroadcastMessage> {

@@ -30,7 +30,11 @@ use super::processes::{Sender, Stopped};
 
 impl Driver {
     /// Handles a frame of a call that has arrived. Returns it if only the event loop can handle it.
-    pub(crate) fn take_call(self: &Arc<Self>, from: &Connection, frame: Frame) -> Option<Frame> {
+    pub(crate) fn on_call_frame(
+        self: &Arc<Self>,
+        from: &Connection,
+        frame: Frame,
+    ) -> Option<Frame> {
         if let Frame::Request { header, .. } = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {

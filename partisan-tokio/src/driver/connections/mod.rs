@@ -2,7 +2,6 @@
 
 mod batch;
 mod certified;
-mod compress;
 mod queue;
 mod read_buffer;
 mod reader;
@@ -52,7 +51,7 @@ pub(crate) enum Gate {
 
 /// The peer and the channel that an established connection serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lane {
+pub(crate) struct PeerLane {
     pub(crate) peer: NodeId,
     pub(crate) channel: ChannelId,
     /// The session, if the peer understands flow control: then a full mailbox can ask it to pause.
@@ -68,7 +67,7 @@ pub(crate) struct Terms {
     pub(crate) compressed: bool,
 }
 
-impl Lane {
+impl PeerLane {
     /// The lane of a message whose sender cannot be asked to pause, or that came by no connection.
     pub(crate) const fn local(peer: NodeId, channel: ChannelId) -> Self {
         Self { peer, channel, session: None }
@@ -95,7 +94,7 @@ pub(crate) struct Connection {
     /// Locked while messages are delivered. So no message is delivered after [`Connection::end`]
     /// has returned, and an old connection cannot deliver after the new one that replaces it.
     gate: Mutex<Gate>,
-    lane: OnceLock<(Lane, Terms)>,
+    lane: OnceLock<(PeerLane, Terms)>,
     phase: watch::Sender<Phase>,
     /// An injected partition separates this node from the peer.
     cut: AtomicBool,
@@ -132,7 +131,7 @@ impl Connection {
     }
 
     /// The core has established this connection. From now on it may send on it.
-    pub(crate) fn assign(&self, lane: Lane, terms: Terms) {
+    pub(crate) fn assign(&self, lane: PeerLane, terms: Terms) {
         // Only the event loop calls this, each time with the same values.
         let _ = self.lane.set((lane, terms));
     }
@@ -149,7 +148,7 @@ impl Connection {
     }
 
     /// The peer and channel, once the connection is established.
-    pub(crate) fn lane(&self) -> Option<Lane> {
+    pub(crate) fn lane(&self) -> Option<PeerLane> {
         self.lane.get().map(|(lane, _)| *lane)
     }
 
@@ -196,7 +195,7 @@ impl Connection {
     }
 
     /// Runs `deliver` if messages may be delivered. The gate cannot close while it runs.
-    pub(crate) fn while_open<T>(&self, deliver: impl FnOnce(Lane) -> T) -> Result<T, Gate> {
+    pub(crate) fn while_open<T>(&self, deliver: impl FnOnce(PeerLane) -> T) -> Result<T, Gate> {
         let gate = self.gate.lock();
         match (*gate, self.lane()) {
             (Gate::Open, Some(lane)) => Ok(deliver(lane)),

@@ -40,8 +40,8 @@ impl ReadBuffer {
         let here = self.bytes.len();
         let mut wanted = chunk / 4;
         if here > 0 {
-            let most = if established { here.max(EAGER) } else { here };
-            wanted = wanted.max(missing.min(most));
+            let max = if established { here.max(EAGER) } else { here };
+            wanted = wanted.max(missing.min(max));
             self.length = here + missing;
         } else if self.length <= 4 * chunk {
             wanted = wanted.max(self.length);

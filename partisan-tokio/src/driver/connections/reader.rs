@@ -261,7 +261,7 @@ impl Reader {
             self.deliver(connection, driver).await?;
         }
         self.unseen |= is_fast;
-        let left = if is_fast { driver.take_call(connection, frame) } else { Some(frame) };
+        let left = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
         match left {
             Some(frame) => self.pass_to_loop(connection, frame, driver).await,
             None => Ok(()),

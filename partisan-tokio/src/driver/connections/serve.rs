@@ -23,7 +23,7 @@ use crate::io::tls::{Encrypted, close_reason};
 /// Why a connection stopped running.
 enum End {
     /// The event loop asked for the end, so it need not be told.
-    Asked(Phase),
+    Requested(Phase),
     ReadFailed(CloseReason),
     WriteFailed,
     /// The hellos are exchanged, and the connection turns to TLS.
@@ -74,7 +74,7 @@ pub(super) async fn fail(connection: &Connection, reason: CloseReason, driver: &
 /// What became of a connection.
 enum Ended {
     /// The event loop asked for the end.
-    AsAsked,
+    OnRequest,
     For(CloseReason),
     /// The connection turns to TLS.
     Greeted,
@@ -90,7 +90,7 @@ async fn run(
     // None of the three ends in ordinary work, so each is polled every time, whatever the order.
     let end = tokio::select! {
         biased;
-        phase = closing(connection) => End::Asked(phase),
+        phase = closing(connection) => End::Requested(phase),
         written = writer.run(connection, &mut to, driver) => match written {
             Ok(()) => End::Greeted,
             Err(_) => End::WriteFailed,
@@ -103,10 +103,10 @@ async fn run(
     // A reader that finds the gate closed may end before this task sees the request to close.
     let end = match connection.present_phase() {
         Phase::Running => end,
-        asked => End::Asked(asked),
+        requested => End::Requested(requested),
     };
     match end {
-        End::Asked(Phase::Flushing) => {
+        End::Requested(Phase::Flushing) => {
             let flush = async {
                 if writer.flush(connection, &mut to).await.is_ok() {
                     let _ = to.shutdown().await;
@@ -119,9 +119,9 @@ async fn run(
             };
             let both = async { tokio::join!(flush, linger) };
             let _ = timeout(driver.limits.flush_deadline, both).await;
-            Ended::AsAsked
+            Ended::OnRequest
         }
-        End::Asked(_) => Ended::AsAsked,
+        End::Requested(_) => Ended::OnRequest,
         End::ReadFailed(reason) => Ended::For(reason),
         End::Greeted => Ended::Greeted,
         End::WriteFailed => {
@@ -130,7 +130,7 @@ async fn run(
             let deadline = driver.limits.flush_deadline;
             tokio::select! {
                 biased;
-                _ = closing(connection) => Ended::AsAsked,
+                _ = closing(connection) => Ended::OnRequest,
                 rest = timeout(deadline, rest) => match rest {
                     Ok(Err(reason @ (CloseReason::Malformed(_) | CloseReason::Tls(_)))) => {
                         Ended::For(reason)
@@ -164,14 +164,13 @@ async fn secure(
     };
     let (stream, session) = tokio::select! {
         biased;
-        _ = closing(connection) => return Err(Ended::AsAsked),
+        _ = closing(connection) => return Err(Ended::OnRequest),
         secured = secured => secured.map_err(|error| Ended::For(close_reason(&error)))?,
     };
     connection.encrypted.store(true, Ordering::Relaxed);
     let secured = LoopEvent::Secured { connection: connection.id, binding: session.binding };
     reader.renewals = certified::watch(connection, session, driver);
-    let told = driver.events.send(secured).await;
-    told.map_err(|_| Ended::AsAsked)?;
+    driver.events.send(secured).await.map_err(|_| Ended::OnRequest)?;
     if dialled {
         reader.resume(connection, theirs, driver).await.map_err(Ended::For)?;
     }
@@ -206,7 +205,7 @@ impl Drop for FinishOnDrop {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::driver::connections::{Lane, Outgoing, QueuePermit, Terms};
+    use crate::driver::connections::{Outgoing, PeerLane, QueuePermit, Terms};
     use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
     use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
@@ -220,7 +219,7 @@ mod tests {
         peer: TcpStream,
         mailboxes: Arc<Mailboxes>,
         interception: Arc<Interception>,
-        told: mpsc::Receiver<LoopEvent>,
+        events: mpsc::Receiver<LoopEvent>,
         task: tokio::task::JoinHandle<()>,
     }
 
@@ -231,7 +230,7 @@ mod tests {
         let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         let id = ConnectionId::accepted(1);
         let connection = Arc::new(Connection::new(id, &config, None));
-        let (driver, told) = Driver::without_loop(config);
+        let (driver, events) = Driver::without_loop(config);
         let mailboxes = Arc::clone(&driver.mailboxes);
         let accepted = Stream::Tcp(accepted.unwrap().0);
         let interception = Arc::clone(&driver.interception);
@@ -241,13 +240,13 @@ mod tests {
             peer: peer.unwrap(),
             mailboxes,
             interception,
-            told,
+            events,
             task: tokio::spawn(task),
         }
     }
 
-    fn lane() -> Lane {
-        Lane::local(NodeId::from_u64(1), ChannelId::DEFAULT)
+    fn lane() -> PeerLane {
+        PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT)
     }
 
     fn establish(connection: &Connection) {
@@ -284,7 +283,7 @@ mod tests {
         let third = inbox.try_recv();
         all.task.await.unwrap();
         assert!(inbox.try_recv().is_none(), "after the end; before it: {third:?}");
-        assert!(all.told.try_recv().is_err(), "the event loop asked for the end and is not told");
+        assert!(all.events.try_recv().is_err(), "the event loop asked for the end and is not told");
     }
 
     #[tokio::test]
@@ -294,7 +293,7 @@ mod tests {
         let step = Frame::Control(ControlMessage::Ping { id: 1 });
         let bytes = encoded(&[step.clone(), message("1"), message("2")]);
         all.peer.write_all(&bytes).await.unwrap();
-        let Some(LoopEvent::Frame { frame, connection, .. }) = all.told.recv().await else {
+        let Some(LoopEvent::Frame { frame, connection, .. }) = all.events.recv().await else {
             panic!("no frame");
         };
         assert_eq!(frame, step);
@@ -303,7 +302,7 @@ mod tests {
         connection.on_handled(1);
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
-        assert!(all.told.try_recv().is_err(), "nothing else went to the core");
+        assert!(all.events.try_recv().is_err(), "nothing else went to the core");
     }
 
     /// Plays the handshake, after which the connection takes all frames of a read together.
@@ -311,7 +310,7 @@ mod tests {
         let accept = Accept { proof: None, spec: None, epoch: Epoch(1) };
         let accept = Frame::Control(ControlMessage::Accept(Box::new(accept)));
         all.peer.write_all(&encoded(&[accept])).await.unwrap();
-        all.told.recv().await.unwrap();
+        all.events.recv().await.unwrap();
         establish(&all.connection);
         all.connection.on_handled(1);
     }
@@ -329,7 +328,7 @@ mod tests {
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
         all.peer.write_all(&encoded(&frames)).await.unwrap();
         for sent in frames {
-            let Some(LoopEvent::Frame { frame, room: Some(room), .. }) = all.told.recv().await
+            let Some(LoopEvent::Frame { frame, room: Some(room), .. }) = all.events.recv().await
             else {
                 panic!("no frame");
             };
@@ -347,7 +346,7 @@ mod tests {
         });
         for (sent, expected) in [(reliable(1), 2), (message("late"), 0), (message("plain"), 3)] {
             all.peer.write_all(&encoded(std::slice::from_ref(&sent))).await.unwrap();
-            let Some(LoopEvent::Frame { frame, number, .. }) = all.told.recv().await else {
+            let Some(LoopEvent::Frame { frame, number, .. }) = all.events.recv().await else {
                 panic!("no frame");
             };
             assert_eq!((frame, number), (sent, expected));
@@ -361,7 +360,7 @@ mod tests {
     async fn messages_during_the_handshake_go_to_the_core() {
         let mut all = served().await;
         all.peer.write_all(&encoded(&[message("early")])).await.unwrap();
-        let Some(LoopEvent::Frame { frame, .. }) = all.told.recv().await else {
+        let Some(LoopEvent::Frame { frame, .. }) = all.events.recv().await else {
             panic!("no frame");
         };
         assert_eq!(frame, message("early"));
@@ -389,14 +388,14 @@ mod tests {
     async fn the_event_loop_is_told_why_a_connection_ended() {
         let mut all = served().await;
         all.peer.write_all(&[0, 0, 0, 0]).await.unwrap();
-        let Some(LoopEvent::Closed { reason, .. }) = all.told.recv().await else {
+        let Some(LoopEvent::Closed { reason, .. }) = all.events.recv().await else {
             panic!("not closed");
         };
         let empty = wire::DecodeError::Empty;
         assert_eq!(reason, CloseReason::Malformed(empty));
         let mut all = served().await;
         drop(all.peer);
-        let Some(LoopEvent::Closed { reason, .. }) = all.told.recv().await else {
+        let Some(LoopEvent::Closed { reason, .. }) = all.events.recv().await else {
             panic!("not closed");
         };
         assert_eq!(reason, CloseReason::ClosedByPeer);

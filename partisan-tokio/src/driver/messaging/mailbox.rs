@@ -28,7 +28,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop;
 
-use crate::driver::connections::Lane;
+use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
 use crate::types::sync::Mutex;
 
@@ -162,8 +162,8 @@ impl State {
     }
 
     #[inline]
-    fn push_message(&mut self, lane: Lane, relayed: bool, payload: Bytes, flow: &NodeFlow) {
-        let Lane { peer: from, channel, .. } = lane;
+    fn push_message(&mut self, lane: PeerLane, relayed: bool, payload: Bytes, flow: &NodeFlow) {
+        let PeerLane { peer: from, channel, .. } = lane;
         self.push(payload.len(), Entry::Message(Message { from, channel, relayed, payload }), flow);
     }
 
@@ -206,7 +206,7 @@ impl MailboxQueue {
 
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the
     /// first one. Returns `false` if the mailbox does not admit the next one.
-    pub(crate) fn push_run(&self, lane: Lane, arrived: &mut VecDeque<Arrived>) -> bool {
+    pub(crate) fn push_run(&self, lane: PeerLane, arrived: &mut VecDeque<Arrived>) -> bool {
         let (mut state, mut flow) = (self.state.lock(), &*self.flow);
         let mut last: Option<Destination> = None;
         let mut is_admitted = true;
@@ -226,7 +226,7 @@ impl MailboxQueue {
     }
 
     /// Adds a message of this node. Returns it if there is no room, or if the process has ended.
-    pub(crate) fn push_local(&self, lane: Lane, payload: Bytes) -> Result<(), Bytes> {
+    pub(crate) fn push_local(&self, lane: PeerLane, payload: Bytes) -> Result<(), Bytes> {
         let mut state = self.state.lock();
         let has_ended = state.admission.is_closed() && self.owner.is_some();
         if has_ended || !state.admission.admits_local() {
@@ -238,7 +238,7 @@ impl MailboxQueue {
     }
 
     /// Adds a message even if there is no room, because its sender has waited for room.
-    pub(crate) fn push_waited(&self, lane: Lane, relayed: bool, payload: Bytes) {
+    pub(crate) fn push_waited(&self, lane: PeerLane, relayed: bool, payload: Bytes) {
         let mut state = self.state.lock();
         state.push_message(lane, relayed, payload, &self.flow);
         self.wake(state);

@@ -13,7 +13,7 @@ use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{Incarnation, ProcessName, Serial, Target};
 
 use crate::config::driver::DriverConfig;
-use crate::driver::connections::Lane;
+use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::{Mailbox, MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::sync::RwLock;
@@ -195,7 +195,7 @@ impl Mailboxes {
     /// full.
     pub(crate) fn deliver(
         &self,
-        lane: Lane,
+        lane: PeerLane,
         arrived: &mut VecDeque<Arrived>,
     ) -> Result<(), Arc<MailboxQueue>> {
         while let Some(next) = arrived.front() {
@@ -217,7 +217,7 @@ impl Mailboxes {
     /// Delivers a message of this node without waiting. Fails with the mailbox to wait for if it is full.
     pub(crate) fn deliver_local(
         &self,
-        lane: Lane,
+        lane: PeerLane,
         destination: &Destination,
         payload: Bytes,
     ) -> Result<(), Arc<MailboxQueue>> {
@@ -232,12 +232,12 @@ impl Mailboxes {
     #[inline]
     pub(crate) fn offer(&self, Offer { to, from, channel, payload, .. }: Offer) -> bool {
         let destination = Destination::Process(ProcessAt { birth: self.birth(), serial: to });
-        self.deliver_local(Lane::local(from, channel), &destination, payload).is_ok()
+        self.deliver_local(PeerLane::local(from, channel), &destination, payload).is_ok()
     }
 
     /// Delivers a message whose connection has waited for room, even if there is none now. Returns
     /// `false` if the destination does not exist.
-    pub(crate) fn deliver_waited(&self, lane: Lane, relayed: bool, arrived: Arrived) -> bool {
+    pub(crate) fn deliver_waited(&self, lane: PeerLane, relayed: bool, arrived: Arrived) -> bool {
         let mailbox = self.find(&arrived.destination);
         if let Some(mailbox) = &mailbox {
             mailbox.push_waited(lane, relayed, arrived.payload);
@@ -249,7 +249,7 @@ impl Mailboxes {
 
     /// Waits until the mailbox of a destination, if it exists, admits a message that the event loop
     /// will deliver.
-    pub(crate) async fn admit(&self, lane: Lane, destination: &Destination) {
+    pub(crate) async fn admit(&self, lane: PeerLane, destination: &Destination) {
         let (arrival, sender) = (Arrival::Indirect(destination), lane.sender());
         if let Some(mailbox) = self.find(destination)
             && !mailbox.update(|mailbox, flow| mailbox.admits(arrival, sender, flow))
@@ -303,8 +303,8 @@ mod tests {
         Arc::new(Mailboxes::new(&config, Incarnation(1)))
     }
 
-    fn lane() -> Lane {
-        Lane::local(NodeId::from_u64(1), ChannelId::DEFAULT)
+    fn lane() -> PeerLane {
+        PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT)
     }
 
     fn arrived(texts: &[(&str, &'static str)]) -> VecDeque<Arrived> {
@@ -347,7 +347,7 @@ mod tests {
     fn a_mailbox_accepts_more_than_its_limit_only_while_its_receiver_pauses() {
         let all = mailboxes(2, 1000);
         let mut inbox = all.inbox().unwrap();
-        let lane = Lane { session: Some(Epoch(1)), ..lane() };
+        let lane = PeerLane { session: Some(Epoch(1)), ..lane() };
         let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
         let full = all.deliver(lane, &mut batch).unwrap_err();
         assert_eq!(batch.len(), 1);

@@ -7,7 +7,7 @@ pub(crate) mod spawn;
 pub(crate) mod state;
 pub(crate) mod stopping;
 
-pub(crate) use operations::{Held, Operation, OperationSender, QueuedOperation, Stopped};
+pub(crate) use operations::{Operation, OperationSender, QueuedOperation, Reservation, Stopped};
 pub(crate) use order::{Order, Sender};
 pub(crate) use registry::{Processes, end_tasks};
 pub(crate) use spawn::{KillOnDrop, Spawn, Start, catch_panic};

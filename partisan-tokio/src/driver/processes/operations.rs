@@ -37,18 +37,18 @@ pub(crate) enum Operation {
 #[derive(Debug)]
 pub(crate) struct QueuedOperation {
     pub(crate) operation: Operation,
-    pub(crate) held: Held,
+    pub(crate) reservation: Reservation,
 }
 
 /// What an operation holds until it is done.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct Reservation {
     _room: Option<OwnedSemaphorePermit>,
     /// Present if its sender must wait for it before it sends anything straight.
     _under_way: Option<UnderWay>,
 }
 
-impl Held {
+impl Reservation {
     /// Room for a payload.
     pub(crate) const fn room(room: OwnedSemaphorePermit) -> Self {
         Self { _room: Some(room), _under_way: None }
@@ -65,9 +65,9 @@ pub(crate) struct OperationSender(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    told: mpsc::UnboundedSender<QueuedOperation>,
+    queue: mpsc::UnboundedSender<QueuedOperation>,
     room: Arc<Semaphore>,
-    most: usize,
+    max_bytes: usize,
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
     /// application may set a monitor with one handle and send with another, so all handles wait for them.
     signals: Sender,
@@ -75,15 +75,15 @@ struct Inner {
 
 impl OperationSender {
     pub(crate) fn new(
-        told: mpsc::UnboundedSender<QueuedOperation>,
+        queue: mpsc::UnboundedSender<QueuedOperation>,
         room: Arc<Semaphore>,
-        most: usize,
+        max_bytes: usize,
     ) -> Self {
-        Self(Arc::new(Inner { told, room, most, signals: Sender::default() }))
+        Self(Arc::new(Inner { queue, room, max_bytes, signals: Sender::default() }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
-        let bytes = payload.saturating_add(OPERATION_BYTES).min(self.0.most);
+        let bytes = payload.saturating_add(OPERATION_BYTES).min(self.0.max_bytes);
         u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 
@@ -104,7 +104,8 @@ impl OperationSender {
     pub(crate) fn end(&self, process: Serial, act: ProcessAct) {
         let operation = Operation::Act(process, Box::new(act));
         // This fails when the event loop has ended; then there is nothing left to end.
-        let _ = self.0.told.send(QueuedOperation { operation, held: Held::default() });
+        let _ =
+            self.0.queue.send(QueuedOperation { operation, reservation: Reservation::default() });
     }
 
     /// Sends what a process does, in order with what the sender does next.
@@ -129,8 +130,10 @@ impl OperationSender {
     /// Causes a turn of the event loop.
     pub(crate) fn wake(&self) {
         // This fails when the event loop has ended; then there are no calls.
-        let _ =
-            self.0.told.send(QueuedOperation { operation: Operation::Wake, held: Held::default() });
+        let _ = self.0.queue.send(QueuedOperation {
+            operation: Operation::Wake,
+            reservation: Reservation::default(),
+        });
     }
 
     /// Sends an operation and waits for its answer.
@@ -139,7 +142,7 @@ impl OperationSender {
         operation: impl FnOnce(oneshot::Sender<T>) -> Operation,
     ) -> Result<T, Stopped> {
         let (reply, answer) = oneshot::channel();
-        self.room(0).await.tell(operation(reply))?;
+        self.room(0).await.submit(operation(reply))?;
         answer.await.map_err(|_| Stopped)
     }
 }
@@ -163,7 +166,7 @@ pub(crate) struct LoopPermit<'a> {
 }
 
 impl LoopPermit<'_> {
-    pub(crate) fn tell(self, operation: Operation) -> Result<(), Stopped> {
+    pub(crate) fn submit(self, operation: Operation) -> Result<(), Stopped> {
         self.send(operation, None)
     }
 
@@ -187,8 +190,11 @@ impl LoopPermit<'_> {
     }
 
     fn send(self, operation: Operation, under_way: Option<UnderWay>) -> Result<(), Stopped> {
-        let held = Held { _room: self.permit, _under_way: under_way };
-        let told = QueuedOperation { operation, held };
-        self.operations.0.told.send(told).map_err(|_| Stopped)
+        let reservation = Reservation { _room: self.permit, _under_way: under_way };
+        self.operations
+            .0
+            .queue
+            .send(QueuedOperation { operation, reservation })
+            .map_err(|_| Stopped)
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct ProcessEntry {
 
 /// What to do when the core has answered a command of a process.
 #[derive(Debug)]
-enum Asked {
+enum PendingCommand {
     Spawn(Box<Spawn>),
     /// The command gives this name or takes it away.
     Name(ProcessName, oneshot::Sender<Result<(), NodeError>>),
@@ -47,7 +47,7 @@ enum Asked {
 #[derive(Debug, Default)]
 pub(crate) struct Processes {
     pub(crate) entries: BTreeMap<Serial, ProcessEntry>,
-    asked: HashMap<Ticket, Asked, BuildIdHasher>,
+    pending: HashMap<Ticket, PendingCommand, BuildIdHasher>,
     tasks: JoinSet<()>,
     barriers: Vec<oneshot::Sender<()>>,
     pub(crate) stopping: Option<Stopping>,
@@ -111,15 +111,18 @@ impl EventLoop {
         self.spawn(Box::new(Spawn::new(state, begin, Start::Nothing)));
     }
 
-    fn ask_core(&mut self, command: Command, asked: Asked) {
+    fn send_command(&mut self, command: Command, pending: PendingCommand) {
         let ticket = self.ticket();
-        self.processes.asked.insert(ticket, asked);
+        self.processes.pending.insert(ticket, pending);
         self.feed(Event::Command { ticket, command });
     }
 
     /// Performs an operation of a process.
-    pub(crate) fn on_operation(&mut self, QueuedOperation { operation, held }: QueuedOperation) {
-        self.held.push(held);
+    pub(crate) fn on_operation(
+        &mut self,
+        QueuedOperation { operation, reservation }: QueuedOperation,
+    ) {
+        self.reservations.push(reservation);
         match operation {
             Operation::Act(process, act) => {
                 if let ProcessAct::Ended(reason) = &*act {
@@ -130,12 +133,14 @@ impl EventLoop {
                 self.feed(event);
                 alias.inspect(|alias| self.update_name(alias));
             }
-            Operation::Command(command, reply) => self.ask_core(command, Asked::Command(reply)),
+            Operation::Command(command, reply) => {
+                self.send_command(command, PendingCommand::Command(reply))
+            }
             Operation::Spawn(spawn) => self.spawn(spawn),
             Operation::Register(process, name, reply) => self.register(process, name, reply),
             Operation::Unregister(name, reply) => {
                 let command = Command::Unregister(name.clone());
-                self.ask_core(command, Asked::Name(name, reply));
+                self.send_command(command, PendingCommand::Name(name, reply));
             }
             Operation::Call(call, caller) => self.call(*call, caller),
             Operation::Wake => {}
@@ -177,7 +182,7 @@ impl EventLoop {
         let entry = ProcessEntry { state: Arc::clone(&spawn.state), task: None, held: None };
         self.processes.entries.insert(process, entry);
         let ticket = self.ticket();
-        self.processes.asked.insert(ticket, Asked::Spawn(spawn));
+        self.processes.pending.insert(ticket, PendingCommand::Spawn(spawn));
         Some(Event::Command { ticket, command: Command::Spawn { process, options } })
     }
 
@@ -201,21 +206,21 @@ impl EventLoop {
         match claimed {
             Ok(()) => {
                 let command = Command::Register { name: name.clone(), process };
-                self.ask_core(command, Asked::Name(name, reply));
+                self.send_command(command, PendingCommand::Name(name, reply));
             }
             Err(refused) => drop(reply.send(Err(name_error(name.as_str(), refused)))),
         }
     }
 
     /// Handles the core's answer to a command of a process.
-    pub(crate) fn answered(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
-        let Some(asked) = self.processes.asked.remove(&ticket) else { return };
+    pub(crate) fn on_reply(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
+        let Some(pending) = self.processes.pending.remove(&ticket) else { return };
         let done = result.clone().map(|_| ()).map_err(NodeError::from);
         // The replies may fail, since the caller may have stopped waiting.
-        match asked {
-            Asked::Command(reply) => drop(reply.send(result)),
-            Asked::Spawn(spawn) => self.spawned(*spawn, done),
-            Asked::Name(name, reply) => {
+        match pending {
+            PendingCommand::Command(reply) => drop(reply.send(result)),
+            PendingCommand::Spawn(spawn) => self.spawned(*spawn, done),
+            PendingCommand::Name(name, reply) => {
                 self.update_name(&name);
                 let _ = reply.send(done);
             }

@@ -62,10 +62,10 @@ impl ProcessState {
         Self::controlled(id, (messages, bytes), Arc::default())
     }
 
-    pub(crate) fn controlled(id: ProcessId, most: (usize, usize), flow: Arc<NodeFlow>) -> Self {
+    pub(crate) fn controlled(id: ProcessId, limits: (usize, usize), flow: Arc<NodeFlow>) -> Self {
         Self {
             id,
-            mailbox: Arc::new(MailboxQueue::new(Some(id.serial), most, flow)),
+            mailbox: Arc::new(MailboxQueue::new(Some(id.serial), limits, flow)),
             numbers: AtomicU64::new(0),
             is_gone: AtomicBool::new(false),
             is_actor: AtomicBool::new(false),
@@ -117,9 +117,9 @@ impl ProcessState {
     /// Expects the signal with this number at the returned receiver, which fails when the process
     /// ends.
     pub(crate) fn expect_here(&self, number: u64) -> Result<oneshot::Receiver<Signal>, Gone> {
-        let (tell, told) = oneshot::channel();
-        self.add(number, Expected::Here(tell))?;
-        Ok(told)
+        let (sender, receiver) = oneshot::channel();
+        self.add(number, Expected::Here(sender))?;
+        Ok(receiver)
     }
 
     /// Stops expecting the signal with this number, and removes it from the mailbox. Returns
@@ -139,7 +139,7 @@ impl ProcessState {
         match signal.number().map(|number| known.remove(&number)) {
             None | Some(Some(Expected::InMailbox)) => self.mailbox.push_signal(signal),
             // The receiver may have been dropped.
-            Some(Some(Expected::Here(tell))) => drop(tell.send(signal)),
+            Some(Some(Expected::Here(sender))) => drop(sender.send(signal)),
             Some(None) => {}
         }
     }

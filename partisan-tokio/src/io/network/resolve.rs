@@ -26,7 +26,7 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
     };
     // The semaphore is never closed.
     let place = ROOM.acquire().await.map_err(io::Error::other)?;
-    let (tell, found) = oneshot::channel();
+    let (sender, found) = oneshot::channel();
     let lookup = move || {
         let found = (&*name, port).to_socket_addrs().map(|all| {
             let mut targets: Vec<SocketAddr> = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
         });
         drop(place);
         // The caller may have given up.
-        let _ = tell.send(found);
+        let _ = sender.send(found);
     };
     std::thread::Builder::new().name("partisan-lookup".into()).spawn(lookup)?;
     found.await.map_err(io::Error::other)?

@@ -277,7 +277,7 @@ impl SimulatedNetwork {
         host.disk.end_programs();
         let (programs, name) = (std::mem::take(&mut host.programs), host.name.clone());
         if let Some(name) = &name {
-            state.tell(NetworkEvent::Stopped(name));
+            state.emit(NetworkEvent::Stopped(name));
         }
         drop(state);
         programs.iter().for_each(|program| program.abort());
@@ -360,7 +360,7 @@ impl SimulatedNetwork {
         }
         let [sender, receiver] = [from, to].map(|ip| state.node_at(ip));
         if let (Some(from), Some(to)) = (sender, receiver) {
-            state.tell(NetworkEvent::Sent { direction, from, to, data });
+            state.emit(NetworkEvent::Sent { direction, from, to, data });
         }
         let transfer = state.slow.get(&(from, to)).map_or(Duration::ZERO, |speed| {
             Duration::from_secs_f64(data.len() as f64 / *speed as f64)
@@ -369,7 +369,7 @@ impl SimulatedNetwork {
     }
 
     fn received(&self, direction: u64, length: usize) {
-        self.0.lock().tell(NetworkEvent::Received { direction, length });
+        self.0.lock().emit(NetworkEvent::Received { direction, length });
     }
 
     /// A seed for a node.
@@ -402,7 +402,7 @@ impl SimulatedNetwork {
             state.listeners.insert(at, to);
             listeners.push(SimulatedListener { at, accepted });
         }
-        state.tell(NetworkEvent::Started(node));
+        state.emit(NetworkEvent::Started(node));
         let host = state.host(node.id());
         host.name = Some(node.clone());
         let was_off = std::mem::take(&mut host.is_off);
@@ -502,7 +502,7 @@ impl State {
         min + self.random.up_to(max - min)
     }
 
-    fn tell(&mut self, event: NetworkEvent<'_>) {
+    fn emit(&mut self, event: NetworkEvent<'_>) {
         let at = self.began.elapsed();
         if let Some(Observer(observer)) = &mut self.observer {
             observer(at, event);

@@ -18,13 +18,13 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// Uses new certificates, keys, authorities and revocation lists soon after their files have changed.
 /// Calls `warn` once for each thing that needs attention.
 pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
-    let (mut last_error, mut told) = (None, Vec::new());
+    let (mut last_error, mut reported) = (None, Vec::new());
     while tls.files.lock().is_some() {
         let concerns = tls.concerns();
-        for (_, text) in concerns.iter().filter(|(concern, _)| !told.contains(concern)) {
+        for (_, text) in concerns.iter().filter(|(concern, _)| !reported.contains(concern)) {
             warn(text.clone());
         }
-        told = concerns.into_iter().map(|(concern, _)| concern).collect();
+        reported = concerns.into_iter().map(|(concern, _)| concern).collect();
         sleep(tls.config.reload_interval).await;
         let Some(result) = reload(&tls).await else { continue };
         let error = result.err().map(|error| error.to_string());

@@ -51,8 +51,8 @@ impl Overlay {
 async fn ask(node: &Node) -> Vec<Row> {
     let view = node.view();
     let peers = view.routes().peers().map(|peer| peer.instance.node).take(MAX_PEERS);
-    let asked: Vec<NodeId> = std::iter::once(node.id()).chain(peers).collect();
-    let answers = node.rpc_multicall(asked, BROADCAST_TREE, &node.id(), PATIENCE).await;
+    let nodes: Vec<NodeId> = std::iter::once(node.id()).chain(peers).collect();
+    let answers = node.rpc_multicall(nodes, BROADCAST_TREE, &node.id(), PATIENCE).await;
     let names = |ids: Vec<NodeId>| ids.into_iter().filter_map(|id| node.name_of(id)).collect();
     let row = |(peer, answer): (NodeId, Result<TreePart, _>)| {
         let TreePart { eager, lazy } = answer.ok()?;
