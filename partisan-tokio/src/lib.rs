@@ -43,16 +43,17 @@
 //!
 //! # How it works
 //!
-//! One task, the event loop, owns the protocol. It never waits for a peer.
+//! The rules of the protocol are in [`partisan_proto`]. This crate carries bytes, locks and wakes.
 //!
-//! Plain messages do not pass through the event loop. A sender looks up the lane in the published
-//! routes and encodes the message directly into the queue of that connection. The task of the
-//! connection writes whole batches. On the receiving side, the task of the connection puts all
-//! messages of one read directly into their mailboxes. On each side all messages pass through one
-//! function, in which interposers see them (module `interception`).
+//! One task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer. Membership,
+//! broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
 //!
-//! Calls of tasks and all answers take the same way. Monitors, links and the calls of actors pass
-//! through the event loop, in one order: see [`process`].
+//! Plain messages and calls do not. A sender looks up the lane in the published routes, and encodes
+//! its frame into the queue of that connection. The task of the connection writes whole batches. On
+//! the receiving side, the task of the connection puts messages and requests into their mailboxes,
+//! and gives replies to their callers. Neither overtakes what the same process did before: see
+//! [`process`]. The event loop takes a call only to keep that order, for an actor, or for a built-in
+//! function.
 //!
 //! [`DriverConfig`] bounds every queue. When the queue of a connection is full, `send` waits and
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection

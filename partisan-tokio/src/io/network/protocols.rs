@@ -1,5 +1,9 @@
 //! Tells the two protocols apart that may share a port: that of native nodes, and that of Erlang
 //! clusters.
+//!
+//! One address then serves both. The first bytes of a connection decide. A connection that is silent
+//! for 200 ms goes to the Erlang node, because Erlang nodes wait for a greeting. The price is that they
+//! connect 200 ms later.
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
 //! Keeps an encrypted connection open only while the peer's certificate is valid, and shows renewed
 //! certificates on it.
+//!
+//! A renewed certificate is shown within each open connection, signed for that TLS session. A new
+//! session would fire monitors and lose plain messages, and trust by name would keep the connection of
+//! a stolen key open. The price is one control message that only drivers understand, and one task for
+//! each connection with certificates.
 
 use std::sync::Arc;
 use std::time::Duration;
