@@ -46,7 +46,7 @@ pub(crate) enum LoopEvent {
         stream: Stream,
         place: OwnedSemaphorePermit,
     },
-    Dialled {
+    Dialed {
         connection: ConnectionId,
         result: Result<Stream, OpenError>,
     },

@@ -26,7 +26,7 @@ impl EventLoop {
                     None => Event::Accepted { connection },
                 });
             }
-            LoopEvent::Dialled { connection, result } => {
+            LoopEvent::Dialed { connection, result } => {
                 // The core has closed this connection in the meantime.
                 if self.dials.remove(&connection).is_none() {
                     return;

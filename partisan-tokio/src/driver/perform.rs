@@ -37,7 +37,7 @@ impl EventLoop {
                 let dialing = async move {
                     let result = machine.dial(&addresses, timeout, tcp_timeout).await;
                     // This fails when the event loop has ended; then no task needs the result.
-                    let _ = events.send(LoopEvent::Dialled { connection, result }).await;
+                    let _ = events.send(LoopEvent::Dialed { connection, result }).await;
                 };
                 self.dials.insert(connection, self.helpers.spawn(dialing.in_current_span()));
             }

@@ -11,7 +11,7 @@ use partisan_proto::{Address, NodeName, OpenError};
 
 use super::files::disk::Disk;
 use super::network::stream::{Listener, Stream};
-use super::network::{dialler, listener};
+use super::network::{dialer, listener};
 use super::simulated::{Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
 
@@ -63,11 +63,11 @@ impl Machine {
         tcp_timeout: Duration,
     ) -> Result<Stream, OpenError> {
         let Some((network, node)) = &self.0 else {
-            return dialler::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
+            return dialer::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
         };
         let look_up = |address| network.clone().look_up(address);
         let connect = |to| network.clone().connect(node.id(), to);
-        dialler::race(addresses, per_address, look_up, connect).await.map(Stream::Simulated)
+        dialer::race(addresses, per_address, look_up, connect).await.map(Stream::Simulated)
     }
 
     /// Randomness from the operating system, or from the seed of the simulated network.

@@ -425,8 +425,7 @@ mod tests {
     use crate::config::driver::DriverConfig;
     use bytes::BytesMut;
     use partisan_proto::types::{MonitorId, Serial};
-    use partisan_proto::wire::Decoded;
-    use partisan_proto::wire::{ControlMessage, ProcessMessage};
+    use partisan_proto::wire::{ControlMessage, Decoded, ProcessMessage};
     use partisan_proto::{ChannelId, ConnectionId, NodeId};
     use std::future::Future;
     use std::io::IoSlice;

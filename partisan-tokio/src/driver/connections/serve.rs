@@ -206,6 +206,7 @@ mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
     use crate::driver::connections::{Outgoing, PeerLane, QueuePermit, Terms};
+    use crate::driver::messaging::interception::Interception;
     use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
     use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};

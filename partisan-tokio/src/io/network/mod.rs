@@ -1,6 +1,6 @@
 //! Opening and accepting connections, on TCP or in a simulated network.
 
-pub(crate) mod dialler;
+pub(crate) mod dialer;
 pub(crate) mod interfaces;
 pub(crate) mod listener;
 pub(crate) mod protocols;

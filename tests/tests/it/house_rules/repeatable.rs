@@ -46,7 +46,7 @@ fn the_driver_takes_no_random_order() {
 
 /// Complains about public methods of `Node` that the sweep does not call.
 fn not_swept(source: &Source, sweep: &Source) -> Complaints {
-    // The node for Erlang clusters is another type, and runs only on TCP.
+    // The node for Erlang clusters is another type, with tests of its own.
     if !source.path.starts_with(SIMULATED[0]) || source.path.contains("/erlang/") {
         return Vec::new();
     }
