@@ -10,7 +10,7 @@
 //! };
 //! use partisan_proto::processes::keyed::{KeyRouter, KeyedCall, KeyedOptions};
 //! use partisan_proto::processes::ActorContext;
-//! use partisan_proto::{Duration, SpawnOptions};
+//! use partisan_proto::{Duration, interface::SpawnOptions};
 //!
 //! #[derive(Debug)]
 //! struct Counter(u64);

@@ -27,9 +27,9 @@ use crate::types::{
 /// The low bits of a fencing number count the activations under one number of the lease.
 const ACTIVATION_BITS: u32 = 20;
 /// The most questions that wait for the lease, or for one server.
-const MAX_ASKING: usize = 4_096;
+pub(super) const MAX_ASKING: usize = 4_096;
 /// The most failed starts that a shard remembers.
-const MAX_FAILURES: usize = 1_024;
+pub(super) const MAX_FAILURES: usize = 1_024;
 /// The shortest time between two looks at the lease.
 const MIN_LOOK: Duration = Duration::from_millis(10);
 

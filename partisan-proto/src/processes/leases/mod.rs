@@ -67,8 +67,6 @@
 //! milliseconds. Only then does the growth depend on clocks. Voters without
 //! [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) are not asked, and count as unreachable here.
 
-#[cfg(test)]
-mod fence_tests;
 mod fences;
 mod highest;
 mod rounds;

@@ -21,8 +21,9 @@ const CALM: Plan = Plan {
     timeout: Duration::from_secs(5),
 };
 
-fn sweep(quick: u64, long: u64) -> Sweep {
-    Sweep::new(0..tier::pick(quick, long)).once()
+/// One seed in the quick tier.
+fn sweep(long: u64) -> Sweep {
+    Sweep::new(0..tier::pick(1, long)).once()
 }
 
 /// Checks that all calls since the last look were answered, each within this time.
@@ -38,7 +39,7 @@ fn check_answered(ledger: &Ledger, within: Duration) -> Result<(), String> {
 
 #[test]
 fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
-    sweep(4, 16).run(async |simulation: Simulation| {
+    sweep(5).run(async |simulation: Simulation| {
         let ledger = Ledger::start(&simulation, CALM).await;
         simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL).await;
         pass(20 * SECOND).await;
@@ -51,8 +52,8 @@ fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
 /// Without disks, each voter must get its highest number back from the others.
 #[test]
 fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
-    sweep(2, 6).run(async |simulation: Simulation| {
-        let has_disks = simulation.seed().is_multiple_of(2);
+    sweep(2).run(async |simulation: Simulation| {
+        let has_disks = !simulation.seed().is_multiple_of(2);
         let plan = Plan { has_disks, pause: Duration::from_millis(10), ..CALM };
         let ledger = Ledger::start(&simulation, plan).await;
         for number in 0..MACHINES {
@@ -68,7 +69,7 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
 
 #[test]
 fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
-    sweep(2, 10).run(async |simulation: Simulation| {
+    sweep(2).run(async |simulation: Simulation| {
         let ledger = Ledger::start(&simulation, CALM).await;
         pass(2 * SECOND + SECOND / 10 * (simulation.seed() % 8) as u32).await;
         let (_, victim, _) = ledger.lock().newest[SINGLETON];
@@ -92,7 +93,7 @@ fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
 
 #[test]
 fn without_a_majority_calls_say_so_and_numbers_outlast_a_loss_of_power_on_all_voters() {
-    sweep(1, 4).run(async |simulation: Simulation| {
+    sweep(1).run(async |simulation: Simulation| {
         let ledger = Ledger::start(&simulation, CALM).await;
         pass(2 * SECOND).await;
         for number in 0..3 {

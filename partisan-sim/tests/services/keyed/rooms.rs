@@ -16,6 +16,8 @@ use tokio::time::Instant;
 use crate::pass;
 
 pub(super) const LEASE: Duration = Duration::from_secs(3);
+/// Each fourth call takes this long, so that moves meet handlers that wait.
+const SLOW_CALL: Duration = Duration::from_millis(10);
 /// The first three machines vote.
 pub(super) const MACHINES: usize = 5;
 /// The key that is kept running, and never called.
@@ -76,7 +78,7 @@ impl AsyncServer for Room {
             self.ledger.lock().broken.push(format!("request {request} runs twice"));
         }
         if request.is_multiple_of(4) {
-            cx.sleep(Duration::from_millis(10)).await;
+            cx.sleep(SLOW_CALL).await;
             self.step();
         }
         request

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::processes::keyed::messages::IDLE;
-use crate::processes::keyed::shard::Shard;
+use crate::processes::keyed::shard::{MAX_ASKING, MAX_FAILURES, Shard};
 use crate::processes::leases::LeaseReply;
 use crate::types::write_behind;
 
@@ -87,6 +87,23 @@ fn a_node_runs_as_many_servers_as_stated() {
     let mut solo = serving(options().max_servers(1));
     let (_, second) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
     assert_eq!(reply(&mut solo, second), Some(Found::Err(KeyedError::TooManyServers)));
+}
+
+#[test]
+fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
+    let mut solo = serving(options());
+    let asked: Vec<_> = (0..=MAX_ASKING).map(|_| locate(&mut solo, "a")).collect();
+    let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_ASKING - back]));
+    assert_eq!(answers, [None, Some(Found::Err(KeyedError::NotRunning))]);
+    for number in 0..=MAX_FAILURES {
+        locate(&mut solo, &format!("{number}"));
+        down(&mut solo, 0, process(1, 3 + number as u64), ExitReason::Killed);
+    }
+    calls(&mut solo);
+    for (number, starts) in [(MAX_FAILURES - 1, 0), (MAX_FAILURES, 1)] {
+        locate(&mut solo, &format!("{number}"));
+        assert_eq!(calls(&mut solo).len(), starts);
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests of the votes and of one server, whose voters take calls as those of older nodes do. Tests on
 //! whole nodes are in `partisan-tokio` and in the simulator.
 
+mod fences;
+
 use alloc::vec::Vec;
 use alloc::{format, vec};
 

@@ -3,13 +3,14 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::fences::{Answer, Question, write_question};
-use super::highest::{Highest, Memory};
-use super::*;
 use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
-use crate::processes::{Effect, Solo};
-use crate::types::{CallError, Incarnation, Serial, read_whole, write_whole};
+use crate::processes::leases::fences::{Answer, Question, write_question};
+use crate::processes::leases::highest::{Highest, Memory};
+use crate::processes::leases::*;
+use crate::processes::{Effect, Mail, Order, Solo};
+use crate::types::{Bounded, CallError, Incarnation, Serial, read_whole, write_whole};
+use crate::wire::LeaseMessage;
 
 const LENGTH: Duration = Duration::from_secs(8);
 
@@ -103,6 +104,25 @@ fn a_number_is_given_only_to_the_holder_and_only_when_it_is_stored() {
     let [Some(first @ 501..756)] = voter.replies(LENGTH / 8)[..] else { panic!() };
     voter.ask(voter.0.other());
     assert_eq!(voter.replies(Duration::ZERO), [Some(first + 1)]);
+}
+
+#[test]
+fn a_voter_confirms_a_number_only_for_the_process_that_has_its_vote() {
+    let mut voter = Voter::start(Some(500));
+    voter.replies(Duration::ZERO);
+    let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.0.other())]);
+    let content = Bounded::from_first(write_question(&question));
+    let message = LeaseMessage { round: u64::MAX, is_answer: false, content };
+    let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
+    // The first act of a lease server asks for mail.
+    voter.0.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
+    voter.0.run();
+    let answer = voter.0.take_effects().into_iter().find_map(|effect| {
+        let Effect::Act(ProcessAct::SendAt { payload, .. }) = effect else { return None };
+        let Ok(Order::Send(_, message)) = read_whole(&payload) else { return None };
+        read_whole::<Answer>(&message.content).ok()
+    });
+    assert_eq!(answer, Some(Answer::Raised(500, vec![false, true])));
 }
 
 #[test]
