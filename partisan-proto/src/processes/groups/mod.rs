@@ -51,8 +51,6 @@
 mod catch_up;
 mod exchange;
 mod followers;
-#[cfg(test)]
-mod member_tests;
 mod members;
 mod news;
 mod reading;

@@ -1,5 +1,7 @@
 //! Tests of the records and of one server. The simulator tests many servers with faults.
 
+mod members;
+
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,25 +13,25 @@ use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Solo};
 use crate::types::{Duration, Instant};
 
-pub(super) fn at(seconds: u64) -> Instant {
+fn at(seconds: u64) -> Instant {
     Instant::from_secs(seconds)
 }
 
-pub(super) fn name(text: &str) -> ProcessName {
+fn name(text: &str) -> ProcessName {
     ProcessName::new(text).unwrap()
 }
 
-pub(super) fn process(node: u64, serial: u64) -> ProcessId {
+fn process(node: u64, serial: u64) -> ProcessId {
     let (node, birth) = (NodeId::from_u64(node), Incarnation(1));
     ProcessId { node, birth, serial: Serial(serial) }
 }
 
-pub(super) fn change(group: &str, process: ProcessId, joined: bool) -> Change {
+fn change(group: &str, process: ProcessId, joined: bool) -> Change {
     Change { place: Place::Group(name(group)), process, joined }
 }
 
 /// The records of a node that has just started.
-pub(super) fn records(node: u64) -> Records {
+fn records(node: u64) -> Records {
     let server = ServerRun { term: 0, birth: Incarnation(1), serial: Serial(1) };
     let mut records = Records::default();
     let own = RecordState { node: NodeId::from_u64(node), server, beat: 1, version: 0 };
@@ -42,7 +44,7 @@ fn known(records: &Records) -> Vec<RecordState> {
 }
 
 /// Gives `to` what it lacks, in as many answers as necessary. Returns how many.
-pub(super) fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
+fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
         let (parts, more) = from.newer(&known(to), true);
         for part in parts {
@@ -177,9 +179,9 @@ fn the_greatest_numbers_of_a_broken_peer_do_no_harm() {
     assert_eq!(processes, GroupReply::Processes(vec![other]));
 }
 
-pub(super) type Server = Solo<ServerProcess<GroupServer>>;
+type Server = Solo<ServerProcess<GroupServer>>;
 
-pub(super) fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
+fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
     let request = server.request(ServerRef::<GroupServer>::write_call(call).unwrap());
     server.run();
     let reply = server.take_reply(request).unwrap().unwrap();

@@ -7,14 +7,16 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::followers::Followers;
-use super::news::{GroupDigest, MemberNews, MemberValue, ValuesAsked, courier_name, values_name};
-use super::records::{Change, Records};
-use super::sending::{Courier, Couriers, offer_to_all};
-use super::tests::{Server, ask, at, catch_up, change, name, process, records};
-use super::values::Values;
-use super::*;
+use super::{Server, ask, at, catch_up, change, name, process, records};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
+use crate::processes::groups::followers::Followers;
+use crate::processes::groups::news::{
+    GroupDigest, MemberNews, MemberValue, ValuesAsked, courier_name, values_name,
+};
+use crate::processes::groups::records::{Change, Records};
+use crate::processes::groups::sending::{Courier, Couriers, offer_to_all};
+use crate::processes::groups::values::Values;
+use crate::processes::groups::*;
 use crate::processes::testing::{Bench, hex};
 use crate::processes::{Actor, Effect, Input, Offer, Solo};
 use crate::types::ChannelId;
