@@ -72,7 +72,8 @@ fn the_built_in_functions_keep_their_arguments_and_answers() {
                 line("  answer", &answer);
                 if function == built_in::PROCESS_INFO {
                     let core: Option<Description> = read_whole(&answer).unwrap();
-                    let tokio: Option<partisan_tokio::ProcessInfo> = read_whole(&answer).unwrap();
+                    let tokio: Option<partisan_tokio::process::ProcessInfo> =
+                        read_whole(&answer).unwrap();
                     assert_eq!(
                         format!("{tokio:?}").replace("ProcessInfo", "Description"),
                         format!("{core:?}")
