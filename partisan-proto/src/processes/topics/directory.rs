@@ -85,6 +85,14 @@ impl Directory {
         }
     }
 
+    /// Notes a message of a server, which answers the question whether it runs.
+    pub(super) fn on_heard(&mut self, server: ProcessId) {
+        let asked = self.unidentified.get(&server.node);
+        if asked.is_some_and(|(asked, _)| asked.process() == Some(server)) {
+            self.unidentified.remove(&server.node);
+        }
+    }
+
     /// Asks the unidentified nodes that have no open call.
     pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>) {
         for (server, call) in self.unidentified.values_mut().filter(|(_, call)| call.is_none()) {

@@ -263,6 +263,7 @@ impl TopicServer {
             self.meet(server);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return };
+        self.directory.on_heard(server);
         let heard = peer.on_sync(link, batch, version);
         if heard.is_anew {
             self.audiences.forget(server);
