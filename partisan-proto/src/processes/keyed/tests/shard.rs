@@ -8,7 +8,7 @@ use crate::types::write_behind;
 
 fn acquiring(options: KeyedOptions) -> Solo<Shard> {
     let lease = options.lease_name(0).unwrap();
-    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, process(1, 50)))
+    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, process(1, 9_999)))
 }
 
 fn give_lease(solo: &mut Solo<Shard>, fence: Option<u64>) {
