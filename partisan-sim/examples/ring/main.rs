@@ -44,7 +44,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let story = Some(Story::MassFailure(50));
     let recording = Recording::of(&Scenario { nodes: 64, story, ..RING.scenario() }, &mut |_| {});
-    fs::write("ring.html", recording.html("cargo run --example ring"))?;
+    let command = "cargo run --release -p partisan-sim --features examples --example ring";
+    fs::write("ring.html", recording.html(command))?;
     println!("ring.html shows how a ring of 64 nodes repairs itself when half of them die");
 
     over_tcp().await?;
