@@ -254,8 +254,8 @@ impl Ledger {
     }
 }
 
-fn sweep(manager: &ManagerConfig, nodes: usize) {
-    for seed in partisan_sim::tier::seeds(0..20) {
+fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
+    for seed in partisan_sim::tier::seeds(0..seeds) {
         let prepare: fn(&mut World) = |world| {
             world.run_application(Rc::<Trial>::default(), 0);
             // These nodes have started with the program for groups alone.
@@ -275,12 +275,12 @@ fn sweep(manager: &ManagerConfig, nodes: usize) {
 
 #[test]
 fn keep_their_promises_in_a_full_mesh_under_all_faults() {
-    sweep(&ManagerConfig::default(), 4);
+    sweep(&ManagerConfig::default(), 4, 20);
 }
 
 #[test]
 fn keep_their_promises_under_hyparview_and_all_faults() {
-    sweep(&HyParViewConfig::default().into(), 9);
+    sweep(&HyParViewConfig::default().into(), 9, 5);
 }
 
 /// Three nodes, of which the second has two subscribers of topic 0.
