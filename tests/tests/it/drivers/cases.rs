@@ -66,7 +66,7 @@ pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     let client = steps
         .then(move |cx, _| call(cx, at(c, "echo"), "third"))
         .then(|cx, _| call(cx, cx.me().into(), "me"));
-    let each = ["answer hello", "Timeout", "exited Shutdown", "NoProcess", "NoFunction"];
+    let each = ["answer hello", "Timeout", "exited shutdown", "NoProcess", "NoFunction"];
     let mut processes = Vec::from([0, 1, 2].map(|node| (node, "echo", echo())));
     processes.push((0, "client", client.client(log)));
     let expected = [&each[..], &each, &["answer third", "CallingItself"]].concat();
@@ -94,8 +94,8 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         "Overloaded",
         "TooManyCalls { limit: 6 }",
         "message answer served",
-        "exited Shutdown",
-        "exited Shutdown",
+        "exited shutdown",
+        "exited shutdown",
         "answer room again",
     ];
     Case { processes, expected, stops: None }
@@ -180,7 +180,7 @@ pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     ];
     let (none, some, yes) = ("answer 0", "answer a value", "answer 1");
     let expected =
-        vec!["exited Other", some, yes, "exited Shutdown", none, "answer registered", none, some];
+        vec!["exited Other", some, yes, "exited shutdown", none, "answer registered", none, some];
     Case { processes, expected, stops: None }
 }
 
@@ -203,7 +203,7 @@ pub(super) fn spawn([_, b, c]: [NodeId; 3], log: &Log) -> Case {
         })
         .then(move |cx, _| call_function(cx, c, built_in::SPAWN, &request("unknown")));
     let expected =
-        vec!["down Shutdown", "exit Shutdown", "answer a value", "down Normal", "NoFunction"];
+        vec!["down shutdown", "exit shutdown", "answer a value", "down normal", "NoFunction"];
     Case { processes: vec![(0, "client", client.client(log))], expected, stops: None }
 }
 
@@ -228,7 +228,7 @@ pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         Some(input) => log.push(format!("{} after {next}", describe(&input))),
     });
     let expected =
-        vec!["request behind them after 500", "message last after 500", "down Normal after 500"];
+        vec!["request behind them after 500", "message last after 500", "down normal after 500"];
     Case { processes: vec![(1, "sender", sender), (0, "client", client)], expected, stops: None }
 }
 
@@ -238,7 +238,7 @@ pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         None => cx.trap_exit(true),
         Some(Input::Request { reply_to, payload }) => cx.reply(reply_to, Ok(payload)),
         Some(signal) => {
-            cx.send(&at(a, "client"), describe(&signal).to_lowercase().into());
+            cx.send(&at(a, "client"), describe(&signal).into());
             cx.end(ExitReason::Shutdown);
         }
     });
@@ -257,7 +257,7 @@ pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     let expected = vec![
         "answer ready",
         "message exit shutdown",
-        "down Shutdown",
+        "down shutdown",
         "node lost",
         "answer others go on",
     ];
