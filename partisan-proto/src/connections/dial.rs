@@ -1,4 +1,12 @@
 //! Dialing: which nodes and contacts this node dials, when, and when it tries again.
+//!
+//! Repeated short sessions back off. Some peers accept a connection and close it at once, for
+//! example because they run another manager. Each such close counts as a failed dial. The handshake
+//! does not compare managers, since applications bring their own.
+//!
+//! A *probe* is a session that is not meant to last: the membership channel alone, not dialed
+//! again. With probes, a partial view finds candidates and measures links without opening every
+//! lane.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -12,6 +12,14 @@
 //! would grow with the number of pairs of nodes. The other nodes wait longer before they ping. A
 //! node that closely watches a peer tells them when the peer falls silent. When two nodes fall
 //! silent together, every node checks all its peers.
+//!
+//! The close watchers of a node are the two next to it each way, in the order of identifiers; with
+//! nine nodes or fewer, and in other overlays, all its peers. Nodes that are told of silence ping
+//! for themselves, so no node is given up on hearsay.
+//!
+//! The receiver vouches for a lane while bytes arrive on it (`FlowMessage::Arriving`). Bytes that
+//! TCP has acknowledged would prove nothing, since the kernel of a stopped process acknowledges
+//! too.
 
 use crate::config::KeepAliveConfig;
 use crate::types::planted::Bug;

@@ -14,6 +14,11 @@
 //! Modeled on Partisan's `partisan_peer_connections`, `partisan_peer_service_client` and `_server`.
 //! There are two differences: one connection carries both directions, and a peer counts as
 //! connected only after its handshake.
+//!
+//! With one connection for each direction, one side could take the other for connected for ever
+//! while the other does not. And since the session is its membership connection, monitors,
+//! acknowledgements and calls never resynchronize within a session. The price is that a reset of
+//! that connection closes the other lanes too.
 
 mod dial;
 mod flow;

@@ -1,5 +1,9 @@
 //! Dials for nodes that have moved: asks which node listens at an address, and dials a peer at
 //! another address than its known one.
+//!
+//! The node only reads the hello there, and does not join: a join would merge clusters that share a
+//! range of addresses. After a move it also asks at its own former addresses, since two nodes that
+//! swap addresses dial only themselves.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

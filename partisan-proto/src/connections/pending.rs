@@ -1,4 +1,7 @@
 //! Bounds the connections that strangers hold open, so that idle ones keep nobody out.
+//!
+//! No address has a fixed share, since many nodes can share one. When the room is full, the busiest
+//! address gives way. This is no defense against a flood from hundreds of addresses.
 
 use core::net::{IpAddr, Ipv6Addr};
 

@@ -1,4 +1,13 @@
 //! Sessions: how they begin, open their lanes, and end.
+//!
+//! A session has the channels that both nodes have, each with the smaller parallelism. The
+//! membership channel has one lane, since more would need an order between them. The side whose
+//! crossing dial is refused pings at once, so a session that only one side believes in ends after
+//! one ping timeout.
+//!
+//! After a goodbye, or news that a peer left or was removed, nothing more is sent to it. Its
+//! connections stay open until it closes them or a deadline passes, so that its last messages
+//! arrive.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -16,6 +16,9 @@
 //! (`partisan_hyparview_peer_service_manager`): see [`Manager`]. It sends and receives messages,
 //! makes and answers calls and function calls, and monitors in both directions. It receives
 //! broadcasts and sends its own ones, and passes on those of others in a HyParView cluster only.
+//!
+//! No frame names the version of a peer. So the node reads the forms of Partisan 5 and 6, answers
+//! in the form of the request, and sends those of 5, which 6 accepts.
 
 mod authentication;
 mod channel;

@@ -2,6 +2,11 @@
 //!
 //! Only the core changes this table. A driver can give clones to senders. These then find their
 //! connections without involving the node.
+//!
+//! A rendezvous hash of the key picks among all negotiated lanes, open or not, and keeps most keys
+//! in place when a later session has another number of lanes. A message waits for a lane that is
+//! down. On another lane or channel it could overtake messages that the receiver still reads from
+//! the lost one.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -1,4 +1,7 @@
 //! The parts that applications need besides membership, plain messages and broadcasts.
+//!
+//! They are allocated together when one of them is first needed. New ones ignore every change, and
+//! have the fingerprint of none, so nobody can tell when they were made.
 
 use alloc::boxed::Box;
 

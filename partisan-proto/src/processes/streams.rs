@@ -25,6 +25,8 @@
 //!
 //! [`OutgoingStream`] and [`IncomingStream`] are parts of an [`Actor`](super::Actor). A process sends at
 //! most one stream at a time to the same receiver.
+//!
+//! Each call has exactly one outcome and keeps its lane, so a stream needs no frames of its own.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,4 +1,7 @@
 //! Reads the values of an application within the bound on their [`Depth`], from any format.
+//!
+//! Wrong bytes for a recursive type would otherwise overflow the stack. The protocol's own types
+//! are not recursive, and skip this.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,4 +1,8 @@
 //! What the node drops: it counts all of it, tells the application, and lets no sender wait for ever.
+//!
+//! It acknowledges a message that it cannot read, since an Erlang node would repeat that every
+//! second. Nodes of this library get no such acknowledgement, since their applications would
+//! believe it.
 
 use alloc::format;
 use alloc::string::{String, ToString};

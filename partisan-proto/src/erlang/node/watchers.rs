@@ -1,4 +1,7 @@
 //! The table of the monitors that other nodes have on processes of this one.
+//!
+//! The node monitors its watchers, since an Erlang process that ends sends no demonitor. When the
+//! table is full, the oldest monitor of the largest group goes.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -16,6 +16,9 @@
 //!
 //! Checks also find isolated nodes: a node that has lost all nodes it knew takes in any node that
 //! connects to it.
+//!
+//! A memory of the dead would need fewer dials, but would delay the reunion of parts that took each
+//! other for dead.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

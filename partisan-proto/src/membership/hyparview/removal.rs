@@ -13,6 +13,9 @@
 //! fact an earlier one. So a removal takes the node out of the reserves whatever its incarnation
 //! there, and other nodes cannot put it back for a while. A node that has joined again keeps its
 //! neighbors, and returns to the reserves with later shuffles.
+//!
+//! A removal is remembered for `removal_memory` only. Only its neighbors know the present
+//! incarnation of a node, so a removal names none until it reaches one of them.
 
 use alloc::vec::Vec;
 use core::hash::Hash;

@@ -3,6 +3,13 @@
 //!
 //! Joining is connecting: this node dials a contact, and the two strategies exchange what they
 //! know. Then both nodes are members of one cluster. There is no separate request to join.
+//!
+//! A node that dials a member says which incarnation of it is known. A node whose stay up to that
+//! incarnation is over refuses. Otherwise a member that has not heard of a leave would bring the
+//! node back by dialing it.
+//!
+//! The static, client-server and SCAMP overlays are strategies too, so that commands, joins,
+//! restarts and storing exist once.
 
 pub mod full;
 pub mod member_set;

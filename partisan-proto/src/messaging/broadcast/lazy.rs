@@ -1,4 +1,8 @@
 //! The lazy side of Plumtree: batches of announcements, missing messages, and requests for them.
+//!
+//! An announcement is sent once, since a session loses nothing. A new link is told what is kept,
+//! and of the trees that are still renewed. How long an answer may take is learned for each link,
+//! as in TCP.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

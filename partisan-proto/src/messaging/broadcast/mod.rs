@@ -1,5 +1,19 @@
 //! Broadcasts: Plumtree trees over the overlay of any membership manager, and anti-entropy
 //! exchanges.
+//!
+//! Heartbeats shape the trees, not payloads. In the paper the first messages cut the tree, so other
+//! senders use a tree that is not theirs. Here a payload costs one copy for each node, with any
+//! number of senders. `broadcast.heartbeats = false` is the paper.
+//!
+//! A broadcast waits for no slow node. A full lane gets announcements instead of messages, and the
+//! nodes behind it ask for them where there is room. Memory is bounded, so a node that takes in
+//! less than is sent loses messages. It is told how many
+//! ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
+//!
+//! Each sender numbers its messages, so a node recognizes a duplicate without a cache. Neighbors
+//! compare now and then what they hold, which finds what a partition kept from one side.
+//!
+//! The state is allocated on first use, since one process may simulate a hundred thousand nodes.
 
 mod cache;
 mod engine;

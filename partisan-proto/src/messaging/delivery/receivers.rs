@@ -1,4 +1,7 @@
 //! Which receivers a node has. A message is acknowledged only if one of them takes it.
+//!
+//! The core asks the driver in the step in which it would deliver. It reports an ended process
+//! inside the ordinary acknowledgement, under a reserved place that earlier releases ignore.
 
 use crate::wire::Destination;
 

@@ -1,5 +1,11 @@
 //! The process that runs a behaviour: its start, its end, and the system requests that every
 //! behaviour answers.
+//!
+//! To start a behavior is to spawn it and to call it: the answer says what came of `init`, and an
+//! end says why it failed. So starting needs no protocol of its own.
+//!
+//! A timeout of zero is a timer of zero, which comes behind what is in the mailbox. So engines need
+//! not know whether a mailbox is empty.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -1,4 +1,7 @@
 //! The processes that wait for a change of the membership.
+//!
+//! A process is told once for each time that it asks, and all that it missed is one change. A
+//! subscription would fill the mailbox of a slow process with lists of all members.
 
 use alloc::sync::Arc;
 

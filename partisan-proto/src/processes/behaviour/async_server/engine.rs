@@ -1,4 +1,7 @@
 //! Runs the handlers of a server, one after the other.
+//!
+//! The engine gives the state to the future of the handler, which returns it. So a panic loses the
+//! state. The handler awaits numbers of calls and timers, which the protocol simulator can serve.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

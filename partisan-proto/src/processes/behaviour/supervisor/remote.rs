@@ -1,4 +1,9 @@
 //! Children on other nodes: where they start, and what happens when the connection to them is lost.
+//!
+//! The owner monitors the child, and the child's host monitors the owner. So a lost session ends
+//! the child there and the belief in it here. A host ends what it has under a child's number before
+//! it starts another, so a lost answer does no harm. Behind a broken network a child may run twice
+//! for a while; only a lease prevents that.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
