@@ -1,7 +1,4 @@
 //! Temporary names of processes.
-//!
-//! An alias is a name that the node makes up. So it goes wherever names go, also to nodes that know
-//! nothing of aliases.
 
 use alloc::format;
 

@@ -166,7 +166,9 @@ impl World {
         }
         let told = (!self.checkers.is_empty() && is_told(&event)).then(|| event.clone());
         let mut out = self.out.take().unwrap_or_default();
-        match host.has_processes.then(|| host.rest.processes.as_mut()).flatten() {
+        // The flag spares a node without processes a look at memory that is far away.
+        let processes = if host.has_processes { host.rest.processes.as_mut() } else { None };
+        match processes {
             Some(processes) => processes.host.handle(node, now, event, &mut out),
             None => node.handle(now, event, &mut out),
         }

@@ -156,7 +156,13 @@ impl Application for Trial {
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
         if dice.is_multiple_of(3) {
             let dice = dice / 3;
-            self.spawn(world, node, [dice % 3, dice / 3 % 3], dice / 9 % 12, dice / 108 % 3 > 0);
+            self.spawn(
+                world,
+                node,
+                [dice % 3, dice / 3 % 3],
+                dice / 9 % 12,
+                !(dice / 108).is_multiple_of(3),
+            );
         }
     }
 

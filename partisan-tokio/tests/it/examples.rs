@@ -1,4 +1,5 @@
 //! Runs the examples as tests.
+#![expect(clippy::duplicate_mod, reason = "an example has its own copy of the proxy")]
 
 #[path = "../../examples/fifty.rs"]
 #[expect(dead_code, reason = "the example is a program with a `main`")]

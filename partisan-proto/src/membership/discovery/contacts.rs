@@ -104,7 +104,8 @@ impl Contacts {
         }
         let count = self.all.len();
         let own = self.all.iter().position(|(contact, _)| is_own(contact, node.spec));
-        let first = own.map_or((node.spec.id().as_u64() % count as u64) as usize, |own| own + 1);
+        let by_id = (node.spec.id().as_u64() % count as u64) as usize;
+        let first = own.map_or(by_id, |own| own + 1);
         let due = |index: usize| match self.all[index].1 {
             State::Unknown { failures, from } if from <= now => Some((index, failures)),
             _ => None,

@@ -122,7 +122,7 @@ impl Requests {
     ) {
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
-        match check_key(&key).and(permit.ok_or(KeyedError::TooManyWaiting)) {
+        match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
             Err(error) => answer_call(cx, reply_to, Err(error)),
             Ok(_permit) => {
                 (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());

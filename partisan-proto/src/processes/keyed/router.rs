@@ -94,7 +94,7 @@ impl KeyRouter {
         let Some(placement) = &mut self.placement else { return };
         if matches!(signal, Signal::Exit { .. }) {
             placement.peers.set_role(cx, Role::Leaving);
-            self.end_at.get_or_insert(cx.now() + LAST_TIME);
+            self.end_at.get_or_insert_with(|| cx.now() + LAST_TIME);
         }
         placement.on_signal(cx, &signal);
         self.requests.on_signal(cx, placement, signal);

@@ -89,7 +89,7 @@ pub trait SharedFlow {
 }
 
 impl SharedFlow for FlowControl {
-    fn with<T>(&mut self, change: impl FnOnce(&mut FlowControl) -> T) -> T {
+    fn with<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         change(self)
     }
 }

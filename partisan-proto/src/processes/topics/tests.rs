@@ -265,7 +265,7 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_or
             hear(&mut server, from.node, &ServerNews::Sync(link(Some(0)), None));
         }
         server.advance(Duration::from_secs(2));
-        assert_eq!(orders(&mut server), [Bytes::new(); 0], "{case}");
+        assert_eq!(orders(&mut server), [] as [Bytes; 0], "{case}");
         match case {
             "confirms" => hear(&mut server, from.node, &ServerNews::Sync(link(Some(1)), None)),
             "has no topics" => {

@@ -45,7 +45,7 @@ fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
         pass(20 * SECOND).await;
         ledger.forget_outcomes();
         pass(3 * SECOND).await;
-        ledger.check().and(check_answered(&ledger, SECOND))
+        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
     });
 }
 
@@ -63,7 +63,7 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
         }
         simulation.restart_in_turn().await;
         pass(SECOND).await;
-        ledger.check().and(check_answered(&ledger, SECOND))
+        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
     });
 }
 
@@ -109,6 +109,6 @@ fn without_a_majority_calls_say_so_and_numbers_outlast_a_loss_of_power_on_all_vo
         pass(10 * SECOND).await;
         ledger.forget_outcomes();
         pass(2 * SECOND).await;
-        ledger.check().and(check_answered(&ledger, SECOND))
+        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
     });
 }

@@ -237,7 +237,7 @@ impl EventLoop {
         let serial = state.id.serial;
         let entry = self.processes.entries.get_mut(&serial);
         // Without an entry, the stop of the node has ended the process meanwhile.
-        let entry = match done.and(entry.ok_or(CommandError::Stopping.into())) {
+        let entry = match done.and_then(|()| entry.ok_or_else(|| CommandError::Stopping.into())) {
             Ok(entry) => entry,
             Err(error) => {
                 self.on_process_ended(serial, &ExitReason::NoProcess);

@@ -198,7 +198,9 @@ fn the_call_of_a_caller_that_outlives_its_process_goes_on() {
 #[test]
 fn calls_are_found_however_many_came_and_went_after_them() {
     // Few calls stay, and so remain in the hash table; or most, and so leave it.
-    for stays in [|number: u64| number % 100 == 0, |number: u64| number % 100 != 0] {
+    for stays in
+        [|number: u64| number.is_multiple_of(100), |number: u64| !number.is_multiple_of(100)]
+    {
         let mut driver = Recorder::new(CallConfig::default());
         for number in 0..3_000 {
             driver.call_local(number, None);
