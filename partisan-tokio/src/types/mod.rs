@@ -4,6 +4,7 @@ pub(crate) mod discovery_error;
 pub(crate) mod error;
 pub(crate) mod excerpt;
 pub(crate) mod id_hasher;
+pub(crate) mod payloads;
 pub(crate) mod scheduling;
 pub(crate) mod sync;
 pub(crate) mod watch;

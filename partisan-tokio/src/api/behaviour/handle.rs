@@ -26,6 +26,7 @@ use crate::driver::calls::PendingCall;
 use crate::driver::connections;
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::types::error::SendError;
+use crate::types::payloads;
 
 /// A handle of a server with the protocol `P`, on this node or another one.
 ///
@@ -148,7 +149,7 @@ impl<P: Protocol> ServerHandle<P> {
     /// Sends a message without waiting for its effect (`gen_server:cast/2`). This waits only while
     /// the queue or the mailbox is full. Errors are logged.
     pub async fn cast(&self, cast: &P::Cast) {
-        let sent = match ServerRef::<P>::write_cast(cast) {
+        let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
             Ok(payload) => self.send(payload).await,
             Err(error) => Err(SendError::Encode(error)),
         };
