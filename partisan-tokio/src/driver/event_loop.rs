@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use partisan_proto::interface::TlsBinding;
 use partisan_proto::processes::mailbox::INBOX_GRACE;
-use partisan_proto::wire::Frame;
+use partisan_proto::wire::{Frame, ReliableRun};
 use partisan_proto::{
     Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
     ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
@@ -63,6 +63,13 @@ pub(crate) enum LoopEvent {
         /// Reserved room for the payload, held until the core has handled the frame and all its
         /// actions are performed.
         room: Option<OwnedSemaphorePermit>,
+    },
+    /// Acknowledged messages, and their room as for a frame.
+    Reliable {
+        connection: Arc<Connection>,
+        run: Box<ReliableRun>,
+        number: u64,
+        room: [OwnedSemaphorePermit; 2],
     },
     Closed {
         connection: ConnectionId,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use partisan_proto::{ConnectionId, Event};
+use partisan_proto::wire::{Decoded, Frames};
+use partisan_proto::{CloseReason, ConnectionId, Event};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
@@ -51,6 +52,14 @@ impl EventLoop {
                     self.feed(Event::Received { connection: id, frame });
                 }
             }
+            LoopEvent::Reliable { connection, run, number, room } => {
+                self.reservations.extend(room.map(Reservation::room));
+                let id = connection.id;
+                handled.add(connection, number);
+                if self.connections.contains_key(&id) {
+                    self.take_run(id, run.frames);
+                }
+            }
             LoopEvent::Closed { connection, reason } => {
                 if self.forget(connection).is_some() {
                     self.ended.push(Ended::Connection(connection));
@@ -64,6 +73,21 @@ impl EventLoop {
                 self.feed(Event::Drained { connection });
                 // Broadcasts wait for room on any lane.
                 self.driver.version.send_modify(|version| *version += 1);
+            }
+        }
+    }
+
+    /// Passes acknowledged messages to the core. A malformed one closes the connection.
+    fn take_run(&mut self, connection: ConnectionId, frames: Frames) {
+        for decoded in frames {
+            match decoded {
+                Ok(Decoded::Frame(frame)) => self.feed(Event::Received { connection, frame }),
+                Ok(Decoded::Skipped | Decoded::Incomplete(_)) => {}
+                Err(error) => {
+                    let reason = CloseReason::Malformed(error);
+                    self.close(connection, reason, false);
+                    self.feed(Event::Closed { connection, reason });
+                }
             }
         }
     }

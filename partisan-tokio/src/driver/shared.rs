@@ -105,6 +105,8 @@ pub(crate) struct Driver {
     pub(crate) requests: mpsc::WeakSender<LoopRequest>,
     /// One permit for each byte of payload that may wait for the event loop.
     loop_room: Arc<Semaphore>,
+    /// One permit for each acknowledged message that may wait for the event loop in a run.
+    pub(crate) run_room: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
     pub(crate) published: ArcSwap<Published>,
     /// Incremented with every publication, and once more when the node stops.
@@ -211,6 +213,7 @@ impl Driver {
             events,
             requests: requests.downgrade(),
             loop_room,
+            run_room: Arc::new(Semaphore::new(super::connections::MAX_IN_RUNS)),
         };
         let queues = LoopQueues {
             events: event_queue,

@@ -91,6 +91,13 @@ impl ReceiveOrder {
         self.last
     }
 
+    /// Numbers a run of acknowledged messages that go to the event loop together.
+    pub const fn number_run(&mut self) -> u64 {
+        self.last += 1;
+        self.barrier = self.last;
+        self.last
+    }
+
     /// Whether a frame has an order with plain messages. A driver that collects plain messages
     /// delivers them before it passes on such a frame.
     #[must_use]

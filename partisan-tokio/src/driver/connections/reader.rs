@@ -12,11 +12,14 @@ use partisan_proto::connections::HEARD_EVERY;
 use partisan_proto::messaging::fast_path::{ReceiveOrder, ReceivePath};
 use partisan_proto::processes::mailbox::{Arrival, Patience};
 use partisan_proto::types::{DecodeError, TlsError};
-use partisan_proto::wire::{self, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT};
+use partisan_proto::wire::{
+    self, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun,
+};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::read_buffer::ReadBuffer;
+use super::reliable::{hand_over_run, take_run};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -191,6 +194,13 @@ impl Reader {
                 self.frames =
                     Frames::take(&mut self.buffer.bytes, driver.config.connections.max_frame);
             }
+            if !driver.interception.is_active()
+                && let Some(run) = take_run(&mut self.frames)
+            {
+                frames += run.count;
+                self.hand_over_run(connection, run, driver).await?;
+                continue;
+            }
             match self.next_frame(driver.config.connections.max_frame) {
                 Ok(Decoded::Frame(Frame::Hello(hello))) if driver.tls.is_some() && !self.shaken => {
                     let waits = connection.id.is_dialled() && hello.begins_tls();
@@ -230,6 +240,18 @@ impl Reader {
         connection.received.add(0, frames);
         self.deliver(connection, driver).await?;
         missing
+    }
+
+    /// Passes acknowledged messages to the core. They must not overtake plain messages, nor the other
+    /// way round.
+    async fn hand_over_run(
+        &mut self,
+        connection: &Arc<Connection>,
+        run: ReliableRun,
+        driver: &Driver,
+    ) -> Result<(), CloseReason> {
+        self.deliver(connection, driver).await?;
+        hand_over_run(connection, run, self.order.number_run(), driver).await
     }
 
     /// Keeps an application message until all frames of the read are decoded.

@@ -205,11 +205,11 @@ impl Drop for FinishOnDrop {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::driver::connections::{Outgoing, PeerLane, QueuePermit, Terms};
+    use crate::driver::connections::{MAX_IN_RUNS, Outgoing, PeerLane, QueuePermit, Terms};
     use crate::driver::messaging::interception::Interception;
     use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
-    use partisan_proto::wire::{self, Accept, ControlMessage, Frame, ReliableHeader};
+    use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
     use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
@@ -322,18 +322,30 @@ mod tests {
         Frame::Reliable { header: Box::new(header), payload: "payload".into() }
     }
 
+    /// The frames of an event, and the room in bytes that it holds.
+    fn frames_and_room(event: Option<LoopEvent>) -> (Vec<Decoded>, usize) {
+        match event {
+            Some(LoopEvent::Frame { frame, room: Some(room), .. }) => {
+                (vec![Decoded::Frame(frame)], room.num_permits())
+            }
+            Some(LoopEvent::Reliable { run, room: [bytes, _], .. }) => {
+                (run.frames.map(Result::unwrap).collect(), bytes.num_permits())
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
     #[tokio::test]
-    async fn no_later_message_overtakes_an_acknowledged_one() {
+    async fn acknowledged_messages_share_their_room_and_no_later_message_overtakes_them() {
         let mut all = served().await;
         shake_hands(&mut all).await;
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
         all.peer.write_all(&encoded(&frames)).await.unwrap();
-        for sent in frames {
-            let Some(LoopEvent::Frame { frame, room: Some(room), .. }) = all.events.recv().await
-            else {
-                panic!("no frame");
-            };
-            assert_eq!((room.num_permits(), frame), (sent.payload_frame_len(), sent));
+        let (first, plain, last) = (&frames[..2], &frames[2..3], &frames[3..]);
+        let rooms = [encoded(first).len(), plain[0].payload_frame_len(), encoded(last).len()];
+        for (frames, room) in [first, plain, last].into_iter().zip(rooms) {
+            let frames = frames.iter().cloned().map(Decoded::Frame).collect();
+            assert_eq!(frames_and_room(all.events.recv().await), (frames, room));
         }
     }
 
@@ -355,6 +367,27 @@ mod tests {
                 all.connection.on_handled(number);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_connection_waits_while_the_event_loop_has_many_acknowledged_messages() {
+        let mut all = served().await;
+        shake_hands(&mut all).await;
+        let frames: Vec<_> = (1..=MAX_IN_RUNS as u64 + 1).map(reliable).collect();
+        all.peer.write_all(&encoded(&frames)).await.unwrap();
+        let (mut held, mut count) = (Vec::new(), 0);
+        while count < MAX_IN_RUNS {
+            let Some(LoopEvent::Reliable { run, room, .. }) = all.events.recv().await else {
+                panic!("no run");
+            };
+            count += run.count;
+            held.push(room);
+        }
+        tokio::task::yield_now().await;
+        assert!(count == MAX_IN_RUNS && all.events.is_empty());
+        held.clear();
+        let last = Decoded::Frame(frames[MAX_IN_RUNS].clone());
+        assert_eq!(frames_and_room(all.events.recv().await).0, [last]);
     }
 
     #[tokio::test]

@@ -1,0 +1,91 @@
+//! Acknowledged messages that arrive one after the other go to the event loop together. So their
+//! connection asks for room once for many of them.
+//!
+//! The event loop decodes them. Each header then gets the memory of the one before it, and is freed
+//! by the thread that allocated it. Compressed messages, and all while there are interposers, go one
+//! by one. Without runs, an acknowledged message takes 1.3 to 1.5 times the CPU time.
+
+use std::sync::Arc;
+
+use partisan_proto::CloseReason;
+use partisan_proto::wire::{Frames, ReliableRun};
+
+use super::{Connection, Driver};
+use crate::driver::event_loop::LoopEvent;
+
+/// How many messages of runs may wait for the event loop. A mailbox accepts a run before it counts
+/// the messages, so it may exceed its limit by this many.
+pub(crate) const MAX_IN_RUNS: usize = 1024;
+
+/// The most frames of one run.
+const MAX_FRAMES: usize = 64;
+
+/// A run ends before a frame that would make it longer than this. So a long message goes alone.
+const MAX_BYTES: usize = 16 << 10;
+
+/// The next frames, if they are acknowledged messages.
+pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
+    frames.take_reliable(MAX_FRAMES, MAX_BYTES)
+}
+
+/// Passes a run to the event loop, when that and the mailbox have room.
+pub(super) async fn hand_over_run(
+    connection: &Arc<Connection>,
+    run: ReliableRun,
+    number: u64,
+    driver: &Driver,
+) -> Result<(), CloseReason> {
+    if let Some(lane) = connection.lane() {
+        driver.mailboxes.admit(lane, &run.destination).await;
+    }
+    let for_bytes = driver.room_in_loop(run.bytes).await?;
+    let for_frames = Arc::clone(&driver.run_room).acquire_many_owned(run.count as u32).await;
+    let room = [for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?];
+    let (connection, run) = (Arc::clone(connection), Box::new(run));
+    let sent = driver.events.send(LoopEvent::Reliable { connection, run, number, room }).await;
+    sent.map_err(|_| CloseReason::Stopped)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use partisan_proto::ChannelId;
+    use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
+
+    use crate::LocalCluster;
+    use crate::driver::connections::{Outgoing, QueuePermit};
+
+    fn reliable(sequence: u64, text: &'static str, out: &mut Vec<u8>) {
+        let (terms, destination) = Default::default();
+        let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
+        wire::encode(&Frame::Reliable { header: Box::new(header), payload: text.into() }, out);
+    }
+
+    #[tokio::test]
+    async fn a_malformed_message_in_a_run_closes_the_connection_behind_the_earlier_ones() {
+        let deadline = Duration::from_secs(20);
+        let cluster = LocalCluster::builder(2).start().await.unwrap();
+        cluster.join_all(deadline).await.unwrap();
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let mut inbox = receiver.inbox().unwrap();
+
+        let mut bytes = Vec::new();
+        reliable(1, "before", &mut bytes);
+        // Behind the length of the header and its two numbers.
+        let tag_of_causal = bytes.len() + FRAME_PREFIX + 4;
+        reliable(2, "malformed", &mut bytes);
+        bytes[tag_of_causal] = 7;
+        reliable(3, "behind", &mut bytes);
+        let plain = Frame::App { destination: wire::Destination::Inbox, payload: "plain".into() };
+        wire::encode(&plain, &mut bytes);
+        let published = sender.driver.published.load_full();
+        let lane = published.lane(receiver.id(), ChannelId::DEFAULT, None, 0).unwrap();
+        lane.queue.enqueue(&Outgoing::Encoded(&bytes.into(), QueuePermit::NONE)).unwrap();
+
+        tokio::time::timeout(deadline, lane.ended()).await.unwrap();
+        assert_eq!(receiver.counters().protocol.malformed, 1);
+        assert_eq!(inbox.try_recv().unwrap().payload, "before");
+        assert_eq!(inbox.try_recv(), None);
+    }
+}
