@@ -53,6 +53,10 @@
 //! [`Command::Spawn`]: crate::Command::Spawn
 //! [`Event::Process`]: crate::Event::Process
 //! [`ExitReason::NoConnection`]: crate::ExitReason::NoConnection
+//!
+//! The core knows a process as a number: whether it lives, under which names, and which processes
+//! must learn of its end. Identifiers carry the incarnation in which the node was started, so a
+//! leave keeps them and a restart does not.
 
 pub mod behaviour;
 pub mod call;

@@ -1,11 +1,4 @@
 //! The processes of a node as its core knows them: names, monitors, links, timers and exit signals.
-//!
-//! The core knows a process as a number: whether it lives, under which names, and which processes
-//! must learn of its end. Identifiers carry the incarnation in which the node was started, so a
-//! leave keeps them and a restart does not.
-//!
-//! A watcher numbers its own monitors, so setting one costs no round trip. All that depends on a
-//! monitor lives as long as the session, on both sides.
 
 mod actor;
 mod leasing;

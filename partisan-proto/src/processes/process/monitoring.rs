@@ -1,4 +1,7 @@
 //! Monitors, from either side.
+//!
+//! A watcher numbers its own monitors, so setting one costs no round trip. All that depends on a
+//! monitor lives as long as the session, on both sides.
 
 use super::{DownNotice, Processes, Watched, Watcher, send, split};
 use crate::interface::{Action, Context, Lane, Signal, Transport};

@@ -1,7 +1,4 @@
 //! The engine of supervisors.
-//!
-//! A supervisor waits for nothing. Each start and end of a child is a step that ends with a signal,
-//! and requests that come meanwhile wait in the engine.
 
 use alloc::collections::VecDeque;
 use alloc::format;

@@ -54,6 +54,9 @@
 //! [`NoConnection`](crate::ExitReason::NoConnection), and its [`Lost`] setting decides what happens
 //! next. The old child runs on until its own node notices the loss, so two instances can run for a
 //! while. An application that must never have two needs a majority vote of its own.
+//!
+//! A supervisor waits for nothing. Each start and end of a child is a step that ends with a signal,
+//! and requests that come meanwhile wait in the engine.
 
 mod asking;
 mod change;
