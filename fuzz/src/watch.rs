@@ -245,7 +245,7 @@ impl Watched {
 
     fn admissible(&self, event: &Event) -> bool {
         match event {
-            Event::Accepted { connection } => {
+            Event::Accepted { connection } | Event::AcceptedFrom { connection, .. } => {
                 !connection.is_dialled() && !self.used.contains(connection)
             }
             Event::Opened { connection } | Event::OpenFailed { connection, .. } => {
@@ -260,7 +260,7 @@ impl Watched {
 
     fn note(&mut self, event: &Event) {
         match event {
-            Event::Accepted { connection } => {
+            Event::Accepted { connection } | Event::AcceptedFrom { connection, .. } => {
                 self.used.insert(*connection);
                 self.connections.insert(*connection, State::Open);
             }

@@ -136,7 +136,6 @@ pub enum Event {
     Wake,
     /// As [`Event::Accepted`], from a driver that knows the peer's address. Idle connections from one
     /// address then keep no other peer out ([`Pending`](crate::connections::Pending)).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     AcceptedFrom {
         /// The new connection.
         connection: ConnectionId,

@@ -85,7 +85,6 @@ pub enum ControlMessage {
     Lease(Box<LeaseMessage>),
     /// The sender's driver shows a renewed certificate. Sent only to peers that agreed on
     /// [`tls_protocol`](super::tls_protocol).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     Certificate(Box<RenewedCertificate>),
     /// A message of a custom manager or strategy. Sent only to peers with
     /// [`FEATURE_CUSTOM`](super::FEATURE_CUSTOM).

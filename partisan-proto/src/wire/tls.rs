@@ -37,6 +37,7 @@ pub fn tls_protocol(connector: &Hello, acceptor: &Hello) -> Vec<u8> {
 /// Drivers exchange it on each open connection whose sides agreed on [`tls_protocol`]. The core
 /// ignores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RenewedCertificate {
     /// The sender's certificate, and then those of intermediate authorities, in DER.
     pub chain: Bounded<Bounded<u8, MAX_CERTIFICATE>, MAX_CHAIN>,
