@@ -346,6 +346,15 @@ mod the_leases {
         sweep(Load::Leases);
     }
 
+    /// In this run one voter leaves, and another one restarts without its fencing number.
+    #[test]
+    fn a_voter_that_cannot_get_its_number_back_asks_seldom() {
+        let faults = <FaultClass as clap::ValueEnum>::value_variants().to_vec();
+        let (seed, nodes, load, bootstrap) = (45, 3, Load::Leases, None);
+        let run = Scenario { seed, nodes, load, faults, bootstrap, ..Scenario::default() };
+        assert_eq!(run.run().violations, []);
+    }
+
     #[test]
     fn votes_that_are_given_twice_are_reported() {
         assert_eq!(found(leases::Trial::default(), clean), []);

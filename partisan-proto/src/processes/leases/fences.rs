@@ -72,7 +72,7 @@ pub(super) struct Fences {
     last_round: u64,
     /// When this voter next asks for its highest number, if it lacks it.
     recall_at: Option<Instant>,
-    /// The earliest time for that.
+    /// The earliest time for that. The pauses between its questions grow from here.
     recall_from: Instant,
     recall: Option<Round>,
     waiting: VecDeque<Want>,
@@ -171,6 +171,7 @@ impl Fences {
         if let Some(peers) = mail.fencing_voters.take() {
             self.rounds().for_each(|round| round.awaited.retain(|voter| peers.contains(voter)));
             self.peers = peers;
+            self.recall_from = self.recall_from.max(cx.now());
             self.recall_at = self.recall_at.and(Some(self.recall_from));
         }
     }
@@ -211,7 +212,9 @@ impl Fences {
         });
         self.highest.recall(cx.me(), options.voters.len(), &memories.collect::<Vec<_>>());
         if !self.highest.raise(cx, 0) {
-            self.recall_at = Some(now + options.length / 16);
+            // Too few voters may be connected for a long time. A new one is asked at once.
+            let pause = now.since(self.recall_from) / 4;
+            self.recall_at = Some(now + pause.clamp(options.length / 16, options.length));
         }
     }
 
