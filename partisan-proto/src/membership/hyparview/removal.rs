@@ -36,8 +36,7 @@ const NEWS: Duration = Duration::from_secs(300);
 /// The most removals that a new neighbor is told of.
 const MAX_NEWS: usize = 64;
 
-/// If incarnations of a node are over already, another removal that names no incarnation is passed
-/// on at most this often.
+/// A node passes on a removal that names no incarnation at most this often, so that its flood ends.
 pub(super) const REPEAT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The incarnations that are over, by node.
@@ -56,6 +55,8 @@ struct Removal {
     /// removed one.
     upto: Incarnation,
     at: Instant,
+    /// When this node last passed on a removal that named no incarnation.
+    unnamed_at: Option<Instant>,
 }
 
 impl Removals {
@@ -80,14 +81,28 @@ impl Removals {
 
     /// Records a removal. Returns whether it is new, and so must be passed on.
     pub(super) fn note(&mut self, node: NodeId, upto: Incarnation, at: Instant) -> bool {
-        let (mut upto, known) = (upto, self.by_node.get(&node));
-        if let Some(known) = known.filter(|known| upto <= known.upto) {
-            // The node may have joined again without this node having met it.
-            if upto != Incarnation::NONE || at.since(known.at) < REPEAT_PAUSE {
-                return false;
-            }
-            upto = known.upto;
+        let is_new = self.upto(node).is_none_or(|known| upto > known);
+        if is_new {
+            let unnamed_at = self.by_node.get(&node).and_then(|known| known.unnamed_at);
+            self.insert(node, Removal { upto, at, unnamed_at });
         }
+        is_new
+    }
+
+    /// Whether a removal that names no incarnation is a copy of one that this node has passed on.
+    /// A removal that named one does not count: the node may have joined again since.
+    fn is_repeated(&self, node: NodeId, now: Instant) -> bool {
+        let unnamed_at = self.by_node.get(&node).and_then(|known| known.unnamed_at);
+        unnamed_at.is_some_and(|at| now.since(at) < REPEAT_PAUSE)
+    }
+
+    /// Records a removal that names no incarnation. It ends `latest`, the one that this node knows.
+    fn note_unnamed(&mut self, node: NodeId, latest: Incarnation, at: Instant) {
+        let upto = self.upto(node).map_or(latest, |known| known.max(latest));
+        self.insert(node, Removal { upto, at, unnamed_at: Some(at) });
+    }
+
+    fn insert(&mut self, node: NodeId, removal: Removal) {
         if self.by_node.len() >= self.max_len && !self.by_node.contains_key(&node) {
             let oldest = self.by_node.iter().min_by_key(|(_, removal)| removal.at);
             if let Some(oldest) = oldest.map(|(node, _)| *node) {
@@ -95,8 +110,7 @@ impl Removals {
                 self.crowded_out += 1;
             }
         }
-        self.by_node.insert(node, Removal { upto, at });
-        true
+        self.by_node.insert(node, removal);
     }
 
     /// Counts the removals from the snapshot as recorded now.
@@ -188,23 +202,22 @@ impl HyParView {
         from: Option<NodeId>,
     ) {
         // Only a neighbor knows the current incarnation. All other nodes pass the removal on
-        // without one, and drop the incarnation that they know, unless that is over already.
+        // without one, and drop the incarnation that they know.
         let present = self.peers.get(node).filter(|peer| peer.state == State::Active);
-        let latest = self
-            .latest_incarnation(node)
-            .filter(|&incarnation| !self.removals.covers(Instance { node, incarnation }));
+        let latest = self.latest_incarnation(node);
         let named = match (upto, present) {
             (Incarnation::NONE, Some(peer)) => peer.incarnation,
-            // Other nodes would take a removal without an incarnation for the recent one. If that
-            // went on, it would end every later incarnation of a node that joins again at once.
-            (Incarnation::NONE, None) if self.removals.is_recent(node, cx.now) => {
+            (Incarnation::NONE, None) if self.removals.is_repeated(node, cx.now) => {
+                // Other nodes would drop the application's second removal, unless it names more.
                 let Some(latest) = latest.filter(|_| from.is_none()) else { return };
                 latest
             }
             (upto, _) => upto,
         };
         let upto = if named == Incarnation::NONE { latest.unwrap_or(named) } else { named };
-        if !self.removals.note(node, upto, cx.now) {
+        if named == Incarnation::NONE {
+            self.removals.note_unnamed(node, upto, cx.now);
+        } else if !self.removals.note(node, upto, cx.now) {
             return;
         }
         self.unsaved = true;

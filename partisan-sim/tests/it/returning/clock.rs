@@ -41,6 +41,23 @@ fn a_removal_covers_the_incarnations_from_before_the_clock_went_back() {
     }
 }
 
+#[test]
+fn a_node_that_has_just_left_and_joined_again_can_be_removed_by_any_node() {
+    let [.., (_, manager), _] = managers();
+    for seed in tier::seeds(0..20) {
+        let mut world = cluster(&manager, seed, (16, 0), |_| false);
+        world.leave(8);
+        world.run_for(SECOND);
+        world.join(8, 0);
+        world.run_for(3 * SECOND);
+        assert!(part(&world, 0).contains(&8), "seed {seed}");
+        let far = (0..16).rev().find(|node| *node != 8 && !world.is_connected(*node, 8));
+        world.remove(far.unwrap(), 8);
+        world.run_for(60 * SECOND);
+        assert_eq!(world.members(8), [8].into(), "seed {seed}");
+    }
+}
+
 /// In this run no node dials the greater incarnation, so that reserves hold it until the removal.
 #[test]
 fn a_removal_takes_a_greater_incarnation_out_of_the_reserves() {

@@ -226,7 +226,6 @@ fn a_removal_is_passed_on_by_a_node_that_knows_only_an_incarnation_that_is_over(
             manager.reserve(intro(7, INCARNATION).into());
             manager.removals.note(id(7), Incarnation(INCARNATION), cx.now);
         });
-        machine.now += REPEAT_PAUSE;
         assert!(knows(&machine, 7));
         let (output, told) = match is_remover {
             true => (machine.command(5, Command::Remove(id(7))), 3),
@@ -241,7 +240,7 @@ fn a_removal_is_passed_on_by_a_node_that_knows_only_an_incarnation_that_is_over(
 #[test]
 fn a_second_removal_within_the_pause_names_the_later_incarnation() {
     let mut machine = with_neighbors(config(), 2);
-    receive(&mut machine, 1, removal(7, INCARNATION));
+    receive(&mut machine, 1, removal(7, 0));
     assert_eq!(removals(&machine.command(5, Command::Remove(id(7)))), [], "the same removal");
     machine.up(&spec(7), INCARNATION + 1, ConnectionId::accepted(7), None);
     let output = machine.command(6, Command::Remove(id(7)));
