@@ -232,7 +232,7 @@ impl Driver {
                 self.host.run(self.now, process);
             }
             Step::Wait(ms) => {
-                self.now = self.now + Duration::from_millis(ms.into());
+                self.now += Duration::from_millis(ms.into());
                 self.settle();
                 self.handle(Event::Wake);
             }
@@ -314,7 +314,7 @@ impl Driver {
     fn stop(&mut self) {
         self.host.stop(self.now, GRACE);
         self.drain();
-        self.now = self.now + GRACE;
+        self.now += GRACE;
         self.drain();
         assert!(self.is_stopped && self.node.processes().next().is_none(), "the stop does not end");
     }

@@ -37,7 +37,7 @@ pub fn order(data: &[u8]) {
     let Ok((frames, channel)) = <(u8, u8)>::arbitrary(&mut data) else {
         return;
     };
-    let handshake = (1 + u64::from(frames % 3), Some(ChannelId((channel % 4).into())));
+    let handshake = (1 + u64::from(frames % 3), Some(ChannelId(channel % 4)));
     let mut game = Game { handshake, ..Game::default() };
     game.arrive(&Frame::Control(ControlMessage::Ping { id: 1 }), false);
     let message = Frame::App { destination: Destination::Inbox, payload: Bytes::new() };
