@@ -189,7 +189,9 @@ fn a_removed_neighbor_is_told_and_dropped() {
     assert_eq!(machine.names(), ["n000", "n001"]);
     assert!(released(&output).contains(&id(2)));
     let again = machine.command(4, Command::Remove(id(2)));
-    assert_eq!((removals(&again).len(), again.replies().len()), (0, 1));
+    assert_eq!(removals(&again), [(1, id(2), 0)], "it may have joined again elsewhere");
+    let repeated = machine.command(5, Command::Remove(id(2)));
+    assert_eq!((removals(&repeated).len(), repeated.replies().len()), (0, 1));
 }
 
 #[test]
