@@ -152,7 +152,7 @@ impl Node {
     pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Peer(node.into().id(), reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// How often each event has occurred since the start of the node.
@@ -251,7 +251,7 @@ impl Node {
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Joins(reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// The views of the membership manager, where it has them: HyParView's active and passive view,
@@ -262,7 +262,7 @@ impl Node {
     pub async fn views(&self) -> Result<Views, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Views(reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// This node's neighbors in the overlay, sorted by identifier. Broadcasts and relayed messages
@@ -465,6 +465,16 @@ impl Node {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
+    /// Waits for the reply of the event loop. A request that enters a queue while the loop ends is
+    /// neither read nor dropped, so its reply would never fail by itself.
+    pub(crate) async fn await_reply<T>(&self, reply: oneshot::Receiver<T>) -> Result<T, NodeError> {
+        tokio::select! {
+            biased;
+            reply = reply => reply.map_err(|_| NodeError::Stopped),
+            () = self.stopped() => Err(NodeError::Stopped),
+        }
+    }
+
     pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
         let sent = self.requests.send(request).await;
         sent.map_err(|_| NodeError::Stopped)
@@ -473,7 +483,7 @@ impl Node {
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Command(command, reply)).await?;
-        let answer = answer.await.map_err(|_| NodeError::Stopped)?;
+        let answer = self.await_reply(answer).await?;
         Ok(answer?)
     }
 

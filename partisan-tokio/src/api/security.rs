@@ -32,7 +32,7 @@ impl Node {
         let secrets = secrets.ok_or(NodeError::Stopped)?;
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Secrets(secrets, reply)).await?;
-        Ok(answer.await.map_err(|_| NodeError::Stopped)??)
+        Ok(self.await_reply(answer).await??)
     }
 
     /// Whether this node is connected to the peer, and all connections to it are encrypted.

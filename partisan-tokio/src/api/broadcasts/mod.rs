@@ -159,7 +159,7 @@ impl Node {
     ) -> Result<BroadcastTree, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Tree(root.into().id(), reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// The exchanges between broadcast stores that are in progress.
@@ -169,7 +169,7 @@ impl Node {
     pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Exchanges(reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// Cancels exchanges that are in progress. Returns how many.

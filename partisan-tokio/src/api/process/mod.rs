@@ -127,7 +127,7 @@ impl Node {
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
         self.submit_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
-        spawned.await.map_err(|_| NodeError::Stopped)??;
+        self.await_reply(spawned).await??;
         Ok(id)
     }
 
@@ -143,7 +143,7 @@ impl Node {
         let (reply, attached) = oneshot::channel();
         let start = Start::Attach(notifier, reply);
         self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
-        let notifier = attached.await.map_err(|_| NodeError::Stopped)??;
+        let notifier = self.await_reply(attached).await??;
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
@@ -206,7 +206,7 @@ impl Node {
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Calls(reply)).await?;
-        answer.await.map_err(|_| NodeError::Stopped)
+        self.await_reply(answer).await
     }
 
     /// Registers a process of this node under a name until the process ends (`register/2`).
