@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     connected: BTreeSet<NodeId>,
-    /// The connected nodes that must say whether they have a server: whom to ask, and the open call.
+    /// The connected nodes that must say whether they have a server: its address, and the open call.
     unidentified: BTreeMap<NodeId, (ServerRef<TopicServer>, Option<Pending<TopicReply>>)>,
     /// The members of the group.
     listed: BTreeSet<ProcessId>,
