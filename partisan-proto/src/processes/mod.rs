@@ -45,6 +45,7 @@
 //! | [`mailbox`] | which message a mailbox takes, and which sender waits |
 //! | [`keyed`] | one server for each key, somewhere in the cluster |
 //! | [`host`] | the rules by which drivers run actors |
+//! | [`overview`] | what the application does on a node, for its operators |
 //! | [`streams`] | what is too long for one message, with flow control |
 //!
 //! [`Action::End`]: crate::Action::End
@@ -67,6 +68,7 @@ pub mod leases;
 pub mod mailbox;
 mod marked;
 mod offer;
+pub mod overview;
 mod process;
 mod retry;
 pub mod streams;

@@ -13,7 +13,8 @@ use super::protocol::Protocol;
 use super::system::Started;
 use crate::interface::Signal;
 use crate::processes::ActorContext;
-use crate::types::{ChannelId, ExitReason, NodeId, ReplyTo};
+use crate::processes::overview::Overview;
+use crate::types::{ChannelId, ExitReason, Instant, NodeId, ReplyTo};
 
 /// Whether a behaviour continues, or ends with this reason.
 pub type Flow = ControlFlow<ExitReason>;
@@ -153,6 +154,11 @@ pub trait Engine: fmt::Debug + Send {
             true => format!("{:?}", envelope::read::<CallOf<Self>>(payload).ok()?),
             false => format!("{:?}", envelope::read::<CastOf<Self>>(payload).ok()?),
         })
+    }
+
+    /// See [`Actor::inspect`](crate::processes::Actor::inspect).
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        _ = (now, overview);
     }
 
     /// Returns the state, if the engine discloses it.

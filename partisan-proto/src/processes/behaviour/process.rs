@@ -7,6 +7,7 @@
 //! A timeout of zero is a timer of zero, which comes behind what is in the mailbox. So engines need
 //! not know whether a mailbox is empty.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -21,6 +22,7 @@ use super::envelope::{self, RequestKind};
 use super::report::{Report, cut, shown};
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
+use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
@@ -461,6 +463,19 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     fn stops_its_children(&self) -> bool {
         E::STOPS_ITS_CHILDREN
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        core::any::type_name::<E::Protocol>().into()
+    }
+
+    #[inline]
+    fn backlog(&self) -> usize {
+        usize::try_from(self.statistics.held).unwrap_or(usize::MAX)
+    }
+
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        self.engine.inspect(now, overview);
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {

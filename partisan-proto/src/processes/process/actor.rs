@@ -1,5 +1,6 @@
 //! Processes as pure state machines, which run unchanged under every driver.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
@@ -13,6 +14,7 @@ use crate::interface::{
 };
 use crate::processes::Offer;
 use crate::processes::behaviour::Report;
+use crate::processes::overview::Overview;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
     ProcessName, ReplyTo, Serial, Target,
@@ -63,6 +65,24 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// supervisor does. A node that stops leaves those processes to it.
     fn stops_its_children(&self) -> bool {
         false
+    }
+
+    /// Names the process for operators (`proc_lib:set_label/1`). The driver asks once, before the
+    /// start. By default it is the name of the type.
+    fn label(&self) -> Cow<'static, str> {
+        core::any::type_name::<Self>().into()
+    }
+
+    /// The number of inputs that the actor has taken and put aside. Operators see them as a part of
+    /// its mailbox.
+    fn backlog(&self) -> usize {
+        0
+    }
+
+    /// Lets a [server of the library](crate::processes::host::is_service) add its facts to an
+    /// overview. Drivers ask no other actor.
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        _ = (now, overview);
     }
 
     /// Called after one of these methods panicked, this one included; `reason` is

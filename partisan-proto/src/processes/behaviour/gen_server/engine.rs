@@ -9,7 +9,8 @@ use super::{CallResult, GenServer, Init, Next};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Beginning, Caller, Engine, Flow, Info, Started, envelope};
-use crate::types::{Duration, ExitReason, ReplyTo};
+use crate::processes::overview::Overview;
+use crate::types::{Duration, ExitReason, Instant, ReplyTo};
 
 /// The engine of servers.
 pub struct ServerEngine<S: GenServer> {
@@ -161,6 +162,10 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         if let Some((caller, reply)) = self.last.take() {
             caller.reply(cx, &reply);
         }
+    }
+
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        self.server.inspect(now, overview);
     }
 
     fn state(&self) -> Option<Bytes> {

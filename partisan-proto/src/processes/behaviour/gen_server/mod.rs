@@ -69,7 +69,8 @@ use bytes::Bytes;
 
 use super::{Behaviour, Caller, Info, Protocol, Report, Started};
 use crate::processes::ActorContext;
-use crate::types::{Duration, ExitReason, ReplyTo};
+use crate::processes::overview::Overview;
+use crate::types::{Duration, ExitReason, Instant, ReplyTo};
 
 /// A server: its state, and how it handles calls, casts and other inputs. See the [module](self)
 /// for an example and the rules.
@@ -126,6 +127,11 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
     /// server is killed, or when an exit signal ends it because it does not trap exits.
     fn terminate(&mut self, reason: &ExitReason, cx: &mut ActorContext<'_>) {
         _ = (reason, cx);
+    }
+
+    /// For the servers of the library: see [`Actor::inspect`](crate::processes::Actor::inspect).
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        _ = (now, overview);
     }
 
     /// Returns the state, for [`SystemRequest::GetState`](super::SystemRequest::GetState). By

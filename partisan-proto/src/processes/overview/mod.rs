@@ -1,0 +1,51 @@
+//! What the application does on one node: mailboxes, groups, topics, leases and keyed servers.
+//!
+//! An [`Overview`] is a snapshot for operators. It holds sums, and lists of at most [`MAX_ROWS`]
+//! entries, so its size does not follow the number of processes, topics or keys. Metrics, `ctl` and
+//! the live page of `partisan-tokio` are made from it.
+//!
+//! **Servers are read, not called.** The driver reads each server of the library between two of its
+//! steps ([`Actor::inspect`](super::Actor::inspect)). A call would wait in the mailbox of the server
+//! that is behind, and that is when an operator asks. So an overview also starts no server. The price:
+//! a driver with threads keeps these servers behind locks, and a server waits for one pass over its
+//! groups or topics.
+//!
+//! **The lists are found when they are asked for**, by one pass over all mailboxes. Keeping them up to
+//! date would cost time for each message.
+//!
+//! Names and labels are the application's text. Escape them for the place that shows them.
+
+mod services;
+
+pub(crate) use services::Losses;
+pub use services::{Group, Groups, Keyed, Leases, Loss, Role, Router, Topic, Topics, Voter};
+
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+/// The most entries in a list of mailboxes, groups or topics.
+pub const MAX_ROWS: usize = 10;
+
+/// What the application does on one node. See the [module](self).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// `None` if the node runs no group server.
+    pub groups: Option<Groups>,
+    /// `None` if the node runs no topic server.
+    pub topics: Option<Topics>,
+    /// `None` if the node runs no lease server.
+    pub leases: Option<Leases>,
+    /// The kinds of keyed servers, by name.
+    pub keyed: Vec<Keyed>,
+}
+
+/// Adds a row to a list that holds the [`MAX_ROWS`] of the highest rank, the highest first. Among
+/// equals the earlier one wins. `create` is called only for a row that enters the list.
+fn rank<T, R: Ord>(rows: &mut Vec<T>, of: impl Fn(&T) -> R, new: &R, create: impl FnOnce() -> T) {
+    if rows.get(MAX_ROWS - 1).is_none_or(|last| of(last) < *new) {
+        rows.truncate(MAX_ROWS - 1);
+        rows.insert(rows.partition_point(|row| of(row) >= *new), create());
+    }
+}

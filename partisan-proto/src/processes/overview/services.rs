@@ -1,0 +1,250 @@
+//! What the servers of the library tell about themselves.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::rank;
+use crate::processes::groups::GroupCounts;
+use crate::processes::topics::TopicCounts;
+use crate::types::{Duration, Instant, NodeId};
+
+/// The most topics whose losses a server remembers. The one with the oldest loss gives way.
+const MAX_LOSSES: usize = 256;
+/// How long a loss is [recent](Loss::is_recent).
+const RECENT: Duration = Duration::from_secs(60);
+
+/// The groups of the cluster, as one node knows them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Groups {
+    /// The sums over all groups.
+    pub counts: GroupCounts,
+    /// The groups with the most members.
+    pub largest: Vec<Group>,
+}
+
+/// One group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Group {
+    /// The name.
+    pub name: String,
+    /// Its members in the cluster.
+    pub members: usize,
+    /// The nodes that have a member.
+    pub nodes: usize,
+}
+
+/// The topics of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Topics {
+    /// The sums over all topics.
+    pub counts: TopicCounts,
+    /// The publications of this node since its server started.
+    pub published: u64,
+    /// The publications that subscribers on this node have missed, counted for each subscriber.
+    pub missed: u64,
+    /// How often subscribers on this node may have missed an unknown number of publications.
+    pub gaps: u64,
+    /// The subscriptions and publications that wait in the server.
+    pub waiting: usize,
+    /// The topics with the most subscribers on this node.
+    pub largest: Vec<Topic>,
+    /// The topics that have lost the most on this node. Those with a recent loss come first.
+    pub losses: Vec<Loss>,
+}
+
+/// One topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Topic {
+    /// The name.
+    pub name: String,
+    /// Its subscribers on this node.
+    pub subscribers: usize,
+}
+
+/// What the subscribers of one topic on one node have missed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The name of the topic.
+    pub name: String,
+    /// As [`Topics::missed`]. The count begins anew after 256 other topics have had a loss.
+    pub missed: u64,
+    /// As [`Topics::gaps`].
+    pub gaps: u64,
+    /// The time since the last loss.
+    pub age: Duration,
+}
+
+/// Counts the losses of a topic server.
+#[derive(Debug, Default)]
+pub(crate) struct Losses {
+    missed: u64,
+    gaps: u64,
+    /// For each topic: the time of its last loss, its missed publications and its gaps.
+    by_topic: BTreeMap<String, (Instant, u64, u64)>,
+}
+
+/// The leases of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Leases {
+    /// All voters.
+    pub voters: Vec<Voter>,
+    /// Whether this node is a voter that does not vote yet, or lacks its highest fencing number.
+    pub is_starting: bool,
+    /// The leases that processes of this node hold, including those of shards.
+    pub held: usize,
+    /// The requests for leases that wait for votes.
+    pub waiting: usize,
+}
+
+/// A node that votes on leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Voter {
+    /// The node.
+    pub node: NodeId,
+    /// Whether it is this node or connected to it.
+    pub is_connected: bool,
+}
+
+/// One kind of keyed servers on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Keyed {
+    /// The name of the kind, such as `rooms`.
+    pub kind: String,
+    /// What this node does for the kind.
+    pub role: Role,
+    /// The numbers of the shards that this node has, in ascending order. A node takes a shard only
+    /// while a key needs it.
+    pub shards: Vec<u8>,
+    /// The keys that have their server on this node.
+    pub servers: usize,
+    /// The calls that the router of this node has taken and not answered.
+    pub waiting: usize,
+    /// The calls that the router of this node has failed since its start.
+    pub failed: u64,
+    /// The routers of this node and of the connected ones.
+    pub routers: Vec<Router>,
+}
+
+/// The router of a node for one kind of keyed servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Router {
+    /// The node.
+    pub node: NodeId,
+    /// What it does for the kind.
+    pub role: Role,
+    /// The number of shards for which it is the proposed owner.
+    pub proposed: usize,
+}
+
+/// What a node does for a kind of keyed servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Role {
+    /// The node takes shards.
+    Host,
+    /// The node would take shards, but no majority of the voters answers it.
+    CutOff,
+    /// The node only calls.
+    Client,
+    /// The node stops, and hands its shards over.
+    Leaving,
+}
+
+impl Groups {
+    /// Finds the largest of all groups. Each has its name, its members and its nodes.
+    pub(crate) fn new<'a>(
+        counts: GroupCounts,
+        groups: impl Iterator<Item = (&'a str, usize, usize)>,
+    ) -> Self {
+        let mut largest = Vec::new();
+        for (name, members, nodes) in groups {
+            let create = || Group { name: name.into(), members, nodes };
+            rank(&mut largest, |group| group.members, &members, create);
+        }
+        Self { counts, largest }
+    }
+}
+
+impl Topics {
+    /// Finds the largest of the topics of this node. Each has its name and its subscribers.
+    pub(crate) fn new<'a>(
+        counts: TopicCounts,
+        published: u64,
+        waiting: usize,
+        topics: impl Iterator<Item = (&'a str, usize)>,
+        losses: &Losses,
+        now: Instant,
+    ) -> Self {
+        let mut largest = Vec::new();
+        for (name, subscribers) in topics {
+            let create = || Topic { name: name.into(), subscribers };
+            rank(&mut largest, |topic| topic.subscribers, &subscribers, create);
+        }
+        let Losses { missed, gaps, .. } = *losses;
+        Self { counts, published, missed, gaps, waiting, largest, losses: losses.worst(now) }
+    }
+}
+
+impl Loss {
+    /// Whether the last loss was less than a minute ago.
+    #[must_use]
+    pub fn is_recent(&self) -> bool {
+        self.age < RECENT
+    }
+}
+
+impl Losses {
+    /// Counts publications that subscribers of a topic have missed, and their gaps.
+    pub(crate) fn note(&mut self, now: Instant, topic: &str, missed: u64, gaps: u64) {
+        if (missed, gaps) == (0, 0) {
+            return;
+        }
+        self.missed = self.missed.saturating_add(missed);
+        self.gaps = self.gaps.saturating_add(gaps);
+        let entry = self.by_topic.entry(topic.into()).or_insert((now, 0, 0));
+        *entry = (now, entry.1.saturating_add(missed), entry.2.saturating_add(gaps));
+        if self.by_topic.len() > MAX_LOSSES {
+            let oldest = self.by_topic.iter().min_by_key(|(_, entry)| **entry);
+            let oldest = oldest.map(|(name, _)| name.clone());
+            oldest.and_then(|name| self.by_topic.remove(&name));
+        }
+    }
+
+    fn worst(&self, now: Instant) -> Vec<Loss> {
+        let (mut worst, of) =
+            (Vec::new(), |loss: &Loss| (loss.is_recent(), loss.missed, loss.gaps));
+        for (name, &(at, missed, gaps)) in &self.by_topic {
+            let loss = Loss { name: String::new(), missed, gaps, age: now.since(at) };
+            rank(&mut worst, of, &of(&loss), || Loss { name: name.clone(), ..loss });
+        }
+        worst
+    }
+}
+
+impl Leases {
+    /// The number of voters that are this node or connected to it.
+    #[must_use]
+    pub fn connected(&self) -> usize {
+        self.voters.iter().filter(|voter| voter.is_connected).count()
+    }
+
+    /// Whether more than half of the voters are connected. Without that, the node gets no lease, and
+    /// loses those that it has.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        2 * self.connected() > self.voters.len()
+    }
+}
