@@ -17,6 +17,11 @@ impl Mark {
         Self([0xFF, first, second, 1, 0x9D, 0xC4, 0xE7, 0xB1])
     }
 
+    /// Whether a payload begins with any mark.
+    pub(super) fn is_on(payload: &[u8]) -> bool {
+        matches!(*payload, [_, first, second, ..] if payload.starts_with(&Self::new([first, second]).0))
+    }
+
     /// Encodes a message of the library. Its types always serialize.
     pub(super) fn write(self, message: &impl Serialize) -> Bytes {
         self.append(Vec::new(), message).into()

@@ -46,6 +46,7 @@
 //! | [`keyed`] | one server for each key, somewhere in the cluster |
 //! | [`host`] | the rules by which drivers run actors |
 //! | [`overview`] | what the application does on a node, for its operators |
+//! | [`description`] | what the messages of a process mean, for reports |
 //! | [`streams`] | what is too long for one message, with flow control |
 //!
 //! [`Action::End`]: crate::Action::End
@@ -61,6 +62,7 @@
 
 pub mod behaviour;
 pub mod call;
+pub mod description;
 pub mod groups;
 pub mod host;
 pub mod keyed;

@@ -22,7 +22,7 @@
 #[cfg(any(test, feature = "std"))]
 pub mod async_server;
 mod engine;
-mod envelope;
+pub(super) mod envelope;
 pub mod gen_event;
 pub mod gen_server;
 pub mod gen_statem;
@@ -49,6 +49,7 @@ pub use many::{Answers, PendingAll, Servers};
 pub use pending::PendingCalls;
 pub use process::{Behaviour, DEFAULT_HELD};
 pub use protocol::{AnswerError, Caller, Never, Pending, Protocol, ServerRef, Term};
+pub(super) use report::shown;
 pub use report::{MAX_REPORT_TEXT, Report, Severity};
 pub use supervisor::{ChildSpec, Supervisor, SupervisorProcess};
 pub use system::{MAX_STATE, Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};

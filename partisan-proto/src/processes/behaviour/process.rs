@@ -22,6 +22,7 @@ use super::envelope::{self, RequestKind};
 use super::report::{Report, cut, shown};
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
+use crate::processes::description::Description;
 use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
@@ -450,6 +451,10 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     fn is_waiting(&self) -> bool {
         self.engine.is_waiting()
+    }
+
+    fn describe(&self) -> Description {
+        Description::of_protocol::<E::Protocol>()
     }
 
     #[inline]

@@ -239,7 +239,7 @@ impl fmt::Display for Report {
 }
 
 /// Formats a value, cut to the maximum length.
-pub(super) fn shown(value: &(impl fmt::Debug + ?Sized)) -> String {
+pub(crate) fn shown(value: &(impl fmt::Debug + ?Sized)) -> String {
     let mut cut = Cut(String::new());
     // An error means that the maximum length is reached.
     _ = write!(cut, "{value:?}");

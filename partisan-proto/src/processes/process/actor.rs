@@ -14,6 +14,7 @@ use crate::interface::{
 };
 use crate::processes::Offer;
 use crate::processes::behaviour::Report;
+use crate::processes::description::Description;
 use crate::processes::overview::Overview;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
@@ -91,6 +92,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// actor that panics [`MAX_PANICS`] times for one input.
     fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         cx.end(reason);
+    }
+
+    /// Says what the messages of the actor mean, for the report of a failed simulation.
+    /// Called before the start, and only in a simulation.
+    fn describe(&self) -> Description {
+        Description::default()
     }
 }
 

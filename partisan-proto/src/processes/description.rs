@@ -1,0 +1,289 @@
+//! What the messages of a process mean, for reports that people read.
+//!
+//! A payload is only bytes, and its meaning depends on its receiver. So each actor gives a
+//! [`Description`] of itself. A behavior knows the types of its protocol. An actor of the library
+//! knows which of its messages carry something of the application, and says so beside their type.
+//!
+//! Only simulators ask for descriptions, so they cost a real node no time. The price: each program
+//! contains the `Debug` code of its protocols.
+
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::de::DeserializeOwned;
+
+use super::behaviour::envelope::{self, RequestKind};
+use super::behaviour::{Protocol, SystemRequest, shown};
+use super::marked::Mark;
+use crate::types::read_whole;
+
+/// Describes a process: see [`Actor::describe`](super::Actor::describe). The default is a process of
+/// the application about which nothing is known.
+#[derive(Clone, Debug, Default)]
+pub struct Description {
+    start: Option<String>,
+    is_library: bool,
+    protocol: Option<Decoders>,
+    unpack: Option<Unpack>,
+}
+
+/// Finds what a payload for an actor of the library carries for the application, if anything.
+type Unpack = fn(Payload<'_>) -> Vec<Meaning<'_>>;
+
+#[derive(Clone, Copy, Debug)]
+struct Decoders {
+    call: Decoder,
+    reply: Decoder,
+    cast: Decoder,
+}
+
+/// The bytes that a process gets or answers with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Payload<'a> {
+    /// A message to the process.
+    Message(&'a [u8]),
+    /// A request to the process.
+    Request(&'a [u8]),
+    /// The answer of the process.
+    Reply {
+        /// The request that it answers. A long one may be cut.
+        request: &'a [u8],
+        /// The answer.
+        reply: &'a [u8],
+    },
+}
+
+/// What a payload, or a part of it, means.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Meaning<'a> {
+    /// How it was sent.
+    pub kind: MessageKind,
+    /// If true, the library has sent it for itself. If false, it is the application's.
+    pub is_library: bool,
+    /// The topic, group or key, if the payload names one.
+    pub subject: Option<&'a str>,
+    /// The serialized value, without the bytes that the library has added.
+    pub value: &'a [u8],
+    /// Decodes the value, if its type is known.
+    pub decoder: Option<Decoder>,
+}
+
+/// How a value was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MessageKind {
+    /// As a plain message.
+    Message,
+    /// As a cast to a behavior.
+    Cast,
+    /// As a request.
+    Call,
+    /// As the answer to a request.
+    Reply,
+    /// To a topic.
+    Publication,
+    /// To all nodes.
+    Broadcast,
+}
+
+/// Turns serialized values of one type into text.
+#[derive(Clone, Copy, Debug)]
+pub struct Decoder(fn(&[u8]) -> Option<String>);
+
+impl Description {
+    /// A process of the library. Reports leave out its messages unless they are asked for.
+    #[must_use]
+    pub fn library() -> Self {
+        Self::default().of_library()
+    }
+
+    /// A behavior with this protocol.
+    #[must_use]
+    pub fn of_protocol<P: Protocol>() -> Self {
+        let (call, reply) = (Decoder::of::<P::Call>(), Decoder::of::<P::Reply>());
+        let protocol = Some(Decoders { call, reply, cast: Decoder::of::<P::Cast>() });
+        Self { protocol, ..Self::default() }
+    }
+
+    /// Lets reports show the start of the process with these words, and its end.
+    #[must_use]
+    pub fn with_start(self, words: impl Into<String>) -> Self {
+        Self { start: Some(words.into()), ..self }
+    }
+
+    /// Marks the process as one of the library.
+    #[must_use]
+    pub fn of_library(self) -> Self {
+        Self { is_library: true, ..self }
+    }
+
+    /// Sets the function that finds the application's values in the payloads of this process. It
+    /// returns nothing for a payload that has none.
+    #[must_use]
+    pub fn unpacking(self, unpack: fn(Payload<'_>) -> Vec<Meaning<'_>>) -> Self {
+        Self { unpack: Some(unpack), ..self }
+    }
+
+    /// The words for the start of the process, if reports show it.
+    #[must_use]
+    pub fn start(&self) -> Option<&str> {
+        self.start.as_deref()
+    }
+
+    /// Whether the process is one of the library.
+    #[must_use]
+    pub const fn is_library(&self) -> bool {
+        self.is_library
+    }
+
+    /// What a payload of this process means. There is at least one meaning. This runs no code of the
+    /// application's types.
+    #[must_use]
+    pub fn meanings<'a>(&self, payload: Payload<'a>) -> Vec<Meaning<'a>> {
+        let unpacked = self.unpack.map(|unpack| unpack(payload)).unwrap_or_default();
+        if !unpacked.is_empty() {
+            return unpacked;
+        }
+        let meaning = match payload {
+            Payload::Message(message) => self.of_message(message),
+            Payload::Request(request) => self.of_request(request),
+            Payload::Reply { request, reply } => {
+                let is_library = self.of_request(request).is_library;
+                let decoder = self.protocol.filter(|_| !is_library).map(|types| types.reply);
+                Meaning { is_library, decoder, ..Meaning::new(MessageKind::Reply, reply) }
+            }
+        };
+        vec![Meaning { is_library: meaning.is_library || self.is_library, ..meaning }]
+    }
+
+    fn of_message<'a>(&self, message: &'a [u8]) -> Meaning<'a> {
+        let meaning = Meaning::of_message(message);
+        let cast = self.protocol.filter(|_| meaning.kind == MessageKind::Cast);
+        Meaning { decoder: cast.map(|types| types.cast), ..meaning }
+    }
+
+    fn of_request<'a>(&self, request: &'a [u8]) -> Meaning<'a> {
+        let call = |value| Meaning::new(MessageKind::Call, value);
+        match (self.protocol, envelope::request_kind(request)) {
+            (Some(types), RequestKind::Call(value)) => call(value).decoded_by(types.call),
+            (Some(_), RequestKind::System(value)) => Meaning {
+                is_library: true,
+                ..call(value).decoded_by(Decoder::of::<SystemRequest>())
+            },
+            _ => call(request),
+        }
+    }
+}
+
+impl<'a> Meaning<'a> {
+    /// A value of the application whose type is not known.
+    #[must_use]
+    pub const fn new(kind: MessageKind, value: &'a [u8]) -> Self {
+        Self { kind, is_library: false, subject: None, value, decoder: None }
+    }
+
+    /// What a message means for any receiver: a cast, one of the library, or a plain one.
+    #[must_use]
+    pub fn of_message(message: &'a [u8]) -> Self {
+        match envelope::as_cast(message) {
+            Some(cast) => Self::new(MessageKind::Cast, cast),
+            None => Self {
+                is_library: Mark::is_on(message) || envelope::is_timer(message),
+                ..Self::new(MessageKind::Message, message)
+            },
+        }
+    }
+
+    /// Names the topic, group or key.
+    #[must_use]
+    pub const fn about(self, subject: &'a str) -> Self {
+        Self { subject: Some(subject), ..self }
+    }
+
+    /// Sets the type of the value.
+    #[must_use]
+    pub const fn decoded_by(self, decoder: Decoder) -> Self {
+        Self { decoder: Some(decoder), ..self }
+    }
+}
+
+impl Decoder {
+    /// The decoder for values of type `T`.
+    #[must_use]
+    pub fn of<T: DeserializeOwned + fmt::Debug>() -> Self {
+        Self(|value| Some(shown(&read_whole::<T>(value).ok()?)))
+    }
+
+    /// The `Debug` form of a value, cut to [`MAX_REPORT_TEXT`](super::behaviour::MAX_REPORT_TEXT)
+    /// bytes. `None` if the bytes are no value of this type.
+    #[must_use]
+    pub fn decode(self, value: &[u8]) -> Option<String> {
+        self.0(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::processes::behaviour::ServerRef;
+
+    struct Counter;
+
+    impl Protocol for Counter {
+        type Call = Option<u8>;
+        type Reply = bool;
+        type Cast = char;
+    }
+
+    /// The kind of the only meaning, whether it is the library's, and its decoded value.
+    fn read(process: &Description, payload: Payload<'_>) -> (MessageKind, bool, String) {
+        let [meaning] = process.meanings(payload)[..] else { panic!("several meanings") };
+        let text = meaning.decoder.and_then(|decoder| decoder.decode(meaning.value));
+        (meaning.kind, meaning.is_library, text.unwrap_or_default())
+    }
+
+    #[test]
+    fn the_protocol_of_a_behavior_decodes_calls_replies_and_casts() {
+        let server = Description::of_protocol::<Counter>();
+        let request = &ServerRef::<Counter>::write_call(&Some(7)).unwrap();
+        let cast = &ServerRef::<Counter>::write_cast(&'x').unwrap();
+        let reply = Payload::Reply { request, reply: &[1] };
+        let call = Payload::Request(request);
+        assert_eq!(read(&server, call), (MessageKind::Call, false, "Some(7)".into()));
+        assert_eq!(read(&server, reply), (MessageKind::Reply, false, "true".into()));
+        assert_eq!(read(&server, Payload::Message(cast)), (MessageKind::Cast, false, "'x'".into()));
+        assert_eq!(read(&server, Payload::Message(b"x")), (MessageKind::Message, false, "".into()));
+        assert_eq!(read(&server.of_library(), call), (MessageKind::Call, true, "Some(7)".into()));
+    }
+
+    #[test]
+    fn system_requests_their_answers_and_marked_messages_belong_to_the_library() {
+        let (server, plain) = (Description::of_protocol::<Counter>(), Description::default());
+        let request = &SystemRequest::Suspend.write().unwrap();
+        let (call, reply) = (Payload::Request(request), Payload::Reply { request, reply: &[1] });
+        assert_eq!(read(&server, call), (MessageKind::Call, true, "Suspend".into()));
+        assert_eq!(read(&server, reply), (MessageKind::Reply, true, "".into()));
+        assert!(!read(&plain, call).1, "only behaviors take system requests");
+        assert!(read(&plain, Payload::Message(&Mark::new(*b"zz").write(&1))).1);
+    }
+
+    #[test]
+    fn a_process_of_the_library_passes_on_values_of_the_application() {
+        let courier = Description::library().unpacking(|payload| match payload {
+            Payload::Message([0, values @ ..]) => values
+                .chunks(1)
+                .map(|value| Meaning::new(MessageKind::Publication, value))
+                .collect(),
+            _ => Vec::new(),
+        });
+        let meanings = courier.meanings(Payload::Message(&[0, 5, 6]));
+        assert!(
+            meanings.iter().map(|it| (it.is_library, it.value[0])).eq([(false, 5), (false, 6)])
+        );
+        assert!(read(&courier, Payload::Message(&[1, 5])).1);
+    }
+}
