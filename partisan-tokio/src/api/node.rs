@@ -150,9 +150,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Peer(node.into().id(), reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(|reply| LoopRequest::Peer(node.into().id(), reply)).await
     }
 
     /// How often each event has occurred since the start of the node.
@@ -249,9 +247,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Joins(reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(LoopRequest::Joins).await
     }
 
     /// The views of the membership manager, where it has them: HyParView's active and passive view,
@@ -260,9 +256,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn views(&self) -> Result<Views, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Views(reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(LoopRequest::Views).await
     }
 
     /// This node's neighbors in the overlay, sorted by identifier. Broadcasts and relayed messages
@@ -465,26 +459,22 @@ impl Node {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
-    /// Waits for the reply of the event loop. A request that enters a queue while the loop ends is
-    /// neither read nor dropped, so its reply would never fail by itself.
-    pub(crate) async fn await_reply<T>(&self, reply: oneshot::Receiver<T>) -> Result<T, NodeError> {
-        tokio::select! {
-            biased;
-            reply = reply => reply.map_err(|_| NodeError::Stopped),
-            () = self.stopped() => Err(NodeError::Stopped),
-        }
+    pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
+        self.driver.gate.send(&self.requests, request).await.then_some(()).ok_or(NodeError::Stopped)
     }
 
-    pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
-        let sent = self.requests.send(request).await;
-        sent.map_err(|_| NodeError::Stopped)
+    /// Sends a request to the event loop, and waits for its reply.
+    pub(crate) async fn ask_loop<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest,
+    ) -> Result<T, NodeError> {
+        let (reply, answer) = oneshot::channel();
+        self.send_to_loop(request(reply)).await?;
+        answer.await.map_err(|_| NodeError::Stopped)
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Command(command, reply)).await?;
-        let answer = self.await_reply(answer).await?;
-        Ok(answer?)
+        Ok(self.ask_loop(|reply| LoopRequest::Command(command, reply)).await??)
     }
 
     async fn done(&self, command: Command) -> Result<(), NodeError> {

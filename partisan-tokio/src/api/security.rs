@@ -2,7 +2,6 @@
 
 use partisan_proto::NodeId;
 use partisan_proto::config::Secret;
-use tokio::sync::oneshot;
 
 use super::Node;
 use crate::driver::event_loop::LoopRequest;
@@ -30,9 +29,7 @@ impl Node {
         }
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Secrets(secrets, reply)).await?;
-        Ok(self.await_reply(answer).await??)
+        Ok(self.ask_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??)
     }
 
     /// Whether this node is connected to the peer, and all connections to it are encrypted.

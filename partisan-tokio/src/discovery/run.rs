@@ -21,6 +21,7 @@ use crate::driver::Driver;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::view::View;
+use crate::io::TaskKind;
 
 /// Keeps the discovery of nodes running until it is dropped.
 #[derive(Debug)]
@@ -79,7 +80,8 @@ impl Task {
     }
 
     pub(crate) fn spawn(self) -> Discovery {
-        Discovery(Some(tokio::spawn(self.run()).abort_handle()))
+        let machine = self.driver.machine.clone();
+        Discovery(Some(tokio::spawn(machine.task(TaskKind::Node, self.run())).abort_handle()))
     }
 
     /// Runs until the node has left its cluster or stopped.
@@ -142,7 +144,7 @@ impl Task {
         tracing::debug!(?id, ?command, "joining a found contact");
         let (sender, reply) = oneshot::channel();
         if let Some(requests) = self.driver.requests.upgrade()
-            && requests.send(LoopRequest::Command(command, sender)).await.is_ok()
+            && self.driver.gate.send(&requests, LoopRequest::Command(command, sender)).await
         {
             self.replies.push((id, reply));
         }

@@ -28,6 +28,7 @@ use crate::driver::status::Status;
 use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
 use crate::io::tls::secret::NewSecrets;
+use crate::types::gate::Guarded;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::scheduling::pass;
 
@@ -107,8 +108,8 @@ pub(crate) enum LoopRequest {
 /// The queues from which the event loop takes its work.
 pub(crate) struct LoopQueues {
     pub(crate) events: mpsc::Receiver<LoopEvent>,
-    pub(crate) requests: mpsc::Receiver<LoopRequest>,
-    pub(crate) operations: mpsc::UnboundedReceiver<QueuedOperation>,
+    pub(crate) requests: Guarded<mpsc::Receiver<LoopRequest>>,
+    pub(crate) operations: Guarded<mpsc::UnboundedReceiver<QueuedOperation>>,
 }
 
 /// What the event loop handles in one turn, in this order.
@@ -244,17 +245,13 @@ impl EventLoop {
                 work.operations.push(next);
             }
             self.now = self.driver.clock();
-            if self.turn(&mut work) {
-                drop(operations);
-                return self.end_at_once(events).await;
-            }
-            if self.core.is_stopping() {
-                requests.close();
+            let is_aborted = self.turn(&mut work);
+            if is_aborted || self.core.is_stopping() {
+                // No task may wait for a loop that does not receive any more.
+                drop((events, requests, operations));
+                self.driver.loop_room.close();
                 self.driver.intake.close();
-                // Processes may wait for the result of what they sent to this loop, which does not
-                // receive any more.
-                drop(operations);
-                return self.end(events).await;
+                return if is_aborted { self.end_at_once().await } else { self.end().await };
             }
         }
     }
@@ -394,9 +391,7 @@ impl EventLoop {
 
     /// Ends in good order: connections flush their queues within their deadline, and the last state
     /// is stored.
-    async fn end(mut self, events: mpsc::Receiver<LoopEvent>) {
-        // Tasks must not wait for a loop that does not receive any more.
-        drop(events);
+    async fn end(mut self) {
         self.helpers.shutdown().await;
         self.processes.close();
         for connection in self.connections.values() {
@@ -416,8 +411,7 @@ impl EventLoop {
         }
     }
 
-    async fn end_at_once(mut self, events: mpsc::Receiver<LoopEvent>) {
-        drop(events);
+    async fn end_at_once(mut self) {
         if let Some(store) = self.store.take() {
             store.abort().await;
         }
@@ -440,6 +434,7 @@ impl Drop for EventLoop {
         self.publish_disconnected();
         self.processes.close();
         self.driver.calls.clear();
+        self.driver.loop_room.close();
         self.driver.intake.close();
         self.driver.functions.close();
         self.driver.interception.close();

@@ -34,6 +34,7 @@ use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
+use crate::types::gate::Gate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
@@ -103,8 +104,10 @@ pub(crate) struct Driver {
     pub(crate) events: mpsc::Sender<LoopEvent>,
     /// Takes the requests of handles to the event loop. The node stops when the last handle is gone.
     pub(crate) requests: mpsc::WeakSender<LoopRequest>,
-    /// One permit for each byte of payload that may wait for the event loop.
-    loop_room: Arc<Semaphore>,
+    /// Each request and each operation passes this on its way into the queue.
+    pub(crate) gate: Gate,
+    /// One permit for each byte of payload that may wait for the event loop. Closed when that has ended.
+    pub(super) loop_room: Arc<Semaphore>,
     /// One permit for each acknowledged message that may wait for the event loop in a run.
     pub(crate) run_room: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
@@ -170,6 +173,18 @@ impl Driver {
         let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
         let (operations, operation_queue) = mpsc::unbounded_channel();
         let loop_room = Arc::new(Semaphore::new(limits.loop_bytes));
+        let gate = Gate::default();
+        let queues = LoopQueues {
+            events: event_queue,
+            requests: gate.guard(request_queue),
+            operations: gate.guard(operation_queue),
+        };
+        let operations = OperationSender::new(
+            operations,
+            gate.clone(),
+            Arc::clone(&loop_room),
+            limits.loop_bytes,
+        );
         let Instance { node, incarnation: birth } = core.instance();
         let own = ProcessId { node, birth, serial: Serial::NODE };
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
@@ -187,7 +202,7 @@ impl Driver {
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits)),
             answerers: Arc::new(Answerers::new(limits.answer_deadline)),
-            operations: OperationSender::new(operations, Arc::clone(&loop_room), limits.loop_bytes),
+            operations,
             own: Arc::new(ProcessState::new(own, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
@@ -212,13 +227,9 @@ impl Driver {
             me: node,
             events,
             requests: requests.downgrade(),
+            gate,
             loop_room,
             run_room: Arc::new(Semaphore::new(super::connections::MAX_IN_RUNS)),
-        };
-        let queues = LoopQueues {
-            events: event_queue,
-            requests: request_queue,
-            operations: operation_queue,
         };
         (Arc::new(driver), requests, queues)
     }

@@ -21,6 +21,7 @@ use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
 use crate::io::network::stream::{Listener, Stream};
+use crate::types::gate::{Gate, Guarded};
 use crate::types::watch;
 
 /// How long a sender waits at most before it tries again.
@@ -55,6 +56,7 @@ pub(super) enum Input {
 #[derive(Clone, Debug)]
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) gate: Gate,
     /// Wakes those that wait for room in a send queue.
     pub(super) drained: Arc<Notify>,
 }
@@ -65,7 +67,9 @@ impl Requests {
         input: impl FnOnce(oneshot::Sender<Done>) -> Input,
     ) -> Result<Answered, NodeError> {
         let (reply, done) = oneshot::channel();
-        self.inputs.send(input(reply)).await.map_err(|_| NodeError::Stopped)?;
+        if !self.gate.send(&self.inputs, input(reply)).await {
+            return Err(NodeError::Stopped);
+        }
         Ok(done.await.map_err(|_| NodeError::Stopped)??)
     }
 
@@ -141,7 +145,11 @@ impl Drop for State {
 
 impl EventLoop {
     /// Runs until the node stops. `helpers` accept connections and renew certificates.
-    pub(super) async fn run(mut self, mut helpers: JoinSet<()>, mut inputs: mpsc::Receiver<Input>) {
+    pub(super) async fn run(
+        mut self,
+        mut helpers: JoinSet<()>,
+        mut inputs: Guarded<mpsc::Receiver<Input>>,
+    ) {
         self.perform();
         loop {
             let wake_at = self.outbox.wake_at.unwrap_or(Instant::FAR_FUTURE);
@@ -167,9 +175,8 @@ impl EventLoop {
         }
         // The port is free once these tasks have ended.
         helpers.shutdown().await;
-        inputs.close();
         // Tasks of connections wait for this.
-        while inputs.try_recv().is_ok() {}
+        drop(inputs);
         while self.state.closing.join_next().await.is_some() {}
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod discovery_error;
 pub(crate) mod error;
 pub(crate) mod excerpt;
+pub(crate) mod gate;
 pub(crate) mod id_hasher;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;

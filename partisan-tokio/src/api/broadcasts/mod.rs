@@ -18,7 +18,6 @@ use partisan_proto::{
     HandlerName, MessageId,
 };
 use serde::Serialize;
-use tokio::sync::oneshot;
 
 use crate::api::Node;
 use crate::api::sending::Recipient;
@@ -157,9 +156,7 @@ impl Node {
         &self,
         root: impl Into<Recipient>,
     ) -> Result<BroadcastTree, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Tree(root.into().id(), reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(|reply| LoopRequest::Tree(root.into().id(), reply)).await
     }
 
     /// The exchanges between broadcast stores that are in progress.
@@ -167,9 +164,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Exchanges(reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(LoopRequest::Exchanges).await
     }
 
     /// Cancels exchanges that are in progress. Returns how many.

@@ -127,7 +127,7 @@ impl Node {
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
         self.submit_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
-        self.await_reply(spawned).await??;
+        spawned.await.map_err(|_| NodeError::Stopped)??;
         Ok(id)
     }
 
@@ -143,7 +143,7 @@ impl Node {
         let (reply, attached) = oneshot::channel();
         let start = Start::Attach(notifier, reply);
         self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
-        let notifier = self.await_reply(attached).await??;
+        let notifier = attached.await.map_err(|_| NodeError::Stopped)??;
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
@@ -204,9 +204,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
-        let (reply, answer) = oneshot::channel();
-        self.send_to_loop(LoopRequest::Calls(reply)).await?;
-        self.await_reply(answer).await
+        self.ask_loop(LoopRequest::Calls).await
     }
 
     /// Registers a process of this node under a name until the process ends (`register/2`).

@@ -12,6 +12,7 @@ use super::order::{Sender, UnderWay};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
 use crate::types::error::NodeError;
+use crate::types::gate::Gate;
 
 /// How many bytes one operation counts in addition to its payload.
 const OPERATION_BYTES: usize = 256;
@@ -66,6 +67,7 @@ pub(crate) struct OperationSender(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     queue: mpsc::UnboundedSender<QueuedOperation>,
+    gate: Gate,
     room: Arc<Semaphore>,
     max_bytes: usize,
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
@@ -76,10 +78,11 @@ struct Inner {
 impl OperationSender {
     pub(crate) fn new(
         queue: mpsc::UnboundedSender<QueuedOperation>,
+        gate: Gate,
         room: Arc<Semaphore>,
         max_bytes: usize,
     ) -> Self {
-        Self(Arc::new(Inner { queue, room, max_bytes, signals: Sender::default() }))
+        Self(Arc::new(Inner { queue, gate, room, max_bytes, signals: Sender::default() }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
@@ -89,7 +92,7 @@ impl OperationSender {
 
     /// Waits for room for an operation with a payload of this many bytes.
     pub(crate) async fn room(&self, payload: usize) -> LoopPermit<'_> {
-        // This cannot fail, since the semaphore is never closed.
+        // This fails when the event loop has ended; then the operation is refused.
         let permit = Arc::clone(&self.0.room).acquire_many_owned(self.bytes(payload)).await.ok();
         LoopPermit { operations: self, permit }
     }
@@ -102,10 +105,8 @@ impl OperationSender {
 
     /// Sends an operation that ends something, and so needs no room.
     pub(crate) fn end(&self, process: Serial, act: ProcessAct) {
-        let operation = Operation::Act(process, Box::new(act));
         // This fails when the event loop has ended; then there is nothing left to end.
-        let _ =
-            self.0.queue.send(QueuedOperation { operation, reservation: Reservation::default() });
+        let _ = self.enqueue(Operation::Act(process, Box::new(act)), Reservation::default());
     }
 
     /// Sends what a process does, in order with what the sender does next.
@@ -130,10 +131,7 @@ impl OperationSender {
     /// Causes a turn of the event loop.
     pub(crate) fn wake(&self) {
         // This fails when the event loop has ended; then there are no calls.
-        let _ = self.0.queue.send(QueuedOperation {
-            operation: Operation::Wake,
-            reservation: Reservation::default(),
-        });
+        let _ = self.enqueue(Operation::Wake, Reservation::default());
     }
 
     /// Sends an operation and waits for its answer.
@@ -144,6 +142,12 @@ impl OperationSender {
         let (reply, answer) = oneshot::channel();
         self.room(0).await.submit(operation(reply))?;
         answer.await.map_err(|_| Stopped)
+    }
+
+    fn enqueue(&self, operation: Operation, reservation: Reservation) -> Result<(), Stopped> {
+        let (Inner { queue, gate, .. }, queued) =
+            (&*self.0, QueuedOperation { operation, reservation });
+        gate.pass(queued, |queued| queue.send(queued)).and_then(Result::ok).ok_or(Stopped)
     }
 }
 
@@ -191,10 +195,6 @@ impl LoopPermit<'_> {
 
     fn send(self, operation: Operation, under_way: Option<UnderWay>) -> Result<(), Stopped> {
         let reservation = Reservation { _room: self.permit, _under_way: under_way };
-        self.operations
-            .0
-            .queue
-            .send(QueuedOperation { operation, reservation })
-            .map_err(|_| Stopped)
+        self.operations.enqueue(operation, reservation)
     }
 }
