@@ -57,7 +57,6 @@ impl Process {
         Self { node, state, taken: VecDeque::new(), passed: VecDeque::new(), exit_notifier: None }
     }
 
-    /// Makes the process end when this handle is dropped.
     /// Lets the process end when this handle is dropped.
     pub(super) fn ending_with(mut self, notifier: ExitNotifier) -> Self {
         self.exit_notifier = Some(Box::new(notifier));

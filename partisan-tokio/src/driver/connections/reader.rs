@@ -326,7 +326,7 @@ impl Reader {
             return decoded;
         }
         if !self.shaken {
-            return wire::decode(&mut self.buffer.bytes, MIN_FRAME_LIMIT.min(max_frame));
+            return wire::decode(&mut self.buffer.bytes, MIN_FRAME_LIMIT);
         }
         wire::missing(&self.buffer.bytes, max_frame).map(Decoded::Incomplete)
     }

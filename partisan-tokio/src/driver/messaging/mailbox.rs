@@ -146,6 +146,8 @@ struct State {
     admission: Admission,
     /// The receiver, if it found nothing and waits.
     receiver: Option<Waker>,
+    /// The receiver searches all entries each time it is woken, and only a signal can let it go on.
+    waits_for_signal: bool,
     /// A task waits for room.
     is_awaited: bool,
 }
@@ -199,6 +201,7 @@ impl MailboxQueue {
             entries: VecDeque::new(),
             admission,
             receiver: None,
+            waits_for_signal: false,
             is_awaited: false,
         });
         Self { owner, flow, state, room: Notify::new() }
@@ -275,14 +278,16 @@ impl MailboxQueue {
         let mut state = self.state.lock();
         if !state.admission.is_closed() {
             state.entries.push_back(Entry::Signal(Box::new(signal)));
+            state.waits_for_signal = false;
         }
         self.wake(state);
     }
 
-    /// Wakes the receiver if it waits and there is an entry.
+    /// Wakes the receiver if it waits and there is an entry for it.
     #[inline]
     fn wake(&self, mut state: MutexGuard<'_, State>) {
-        let receiver = if state.entries.is_empty() { None } else { state.receiver.take() };
+        let has_news = !state.entries.is_empty() && !state.waits_for_signal;
+        let receiver = if has_news { state.receiver.take() } else { None };
         drop(state);
         if let Some(receiver) = receiver {
             receiver.wake();
@@ -333,6 +338,7 @@ impl MailboxQueue {
     ) -> Taken {
         let mut state = self.state.lock();
         mem::swap(&mut state.entries, taken);
+        state.waits_for_signal = false;
         let closed = state.admission.is_closed();
         if taken.is_empty() && state.admission.load() == held && !closed {
             // Nothing has changed since the receiver last took something.

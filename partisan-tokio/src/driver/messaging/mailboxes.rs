@@ -221,11 +221,17 @@ impl Mailboxes {
         destination: &Destination,
         payload: Bytes,
     ) -> Result<(), Arc<MailboxQueue>> {
-        let Some(mailbox) = self.find(destination) else {
-            self.undeliverable.fetch_add(1, Ordering::Relaxed);
-            return Ok(());
-        };
-        mailbox.push_local(lane, payload).map_err(|_| mailbox)
+        if let Some(mailbox) = self.find(destination) {
+            if mailbox.push_local(lane, payload).is_ok() {
+                return Ok(());
+            }
+            // The wait for a closed mailbox ends at once, so its sender would try again and again.
+            if !mailbox.update(|admission, _| admission.is_closed()) {
+                return Err(mailbox);
+            }
+        }
+        self.undeliverable.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Delivers a message that an actor passes on. Returns `false` if the mailbox is full.
@@ -397,6 +403,17 @@ mod tests {
         drop(named);
         waiting.await.unwrap();
         all.deliver(lane(), &mut batch).unwrap();
+        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn a_local_sender_does_not_wait_for_a_process_that_has_ended_and_is_still_listed() {
+        let (all, serial) = (mailboxes(10, 1000), Serial(1));
+        let queue = Arc::new(MailboxQueue::new(Some(serial), all.limits(), Arc::default()));
+        all.directory.write().add(serial, Arc::clone(&queue), None, None).unwrap();
+        queue.close();
+        let process = Destination::Process(ProcessAt { birth: all.birth(), serial });
+        all.deliver_local(lane(), &process, Bytes::new()).unwrap();
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
     }
 

@@ -33,10 +33,53 @@ impl MailboxQueue {
             Some(signal) => taken.push_front(signal),
             None if state.admission.is_closed() => return Poll::Ready(false),
             None => {
-                state.receiver = Some(cx.waker().clone());
+                (state.receiver, state.waits_for_signal) = (Some(cx.waker().clone()), true);
                 return Poll::Pending;
             }
         }
         Poll::Ready(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Wake, Waker};
+
+    use bytes::Bytes;
+    use partisan_proto::processes::{ActorContext, Input};
+    use partisan_proto::{ChannelId, NodeId, Signal};
+
+    use super::*;
+    use crate::driver::connections::PeerLane;
+
+    /// An actor that does nothing, and a waker that counts.
+    #[derive(Debug, Default)]
+    struct Sleeper(AtomicUsize);
+
+    impl Actor for Sleeper {
+        fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+    }
+
+    impl Wake for Sleeper {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn an_actor_that_takes_no_work_is_woken_by_a_signal_and_not_by_a_message() {
+        let (mailbox, actor) =
+            (MailboxQueue::new(None, (9, 9), Arc::default()), Arc::<Sleeper>::default());
+        let (waker, mut taken) = (Waker::from(Arc::clone(&actor)), VecDeque::new());
+        let mut poll =
+            || mailbox.poll_urgent(&*actor, &mut taken, &mut Context::from_waker(&waker));
+        assert_eq!(poll(), Poll::Pending);
+        let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
+        mailbox.push_local(lane, Bytes::new()).unwrap();
+        assert_eq!(actor.0.load(Ordering::Relaxed), 0);
+        mailbox.push_signal(Signal::Timer { number: 1, payload: Bytes::new() });
+        assert_eq!((actor.0.load(Ordering::Relaxed), poll()), (1, Poll::Ready(true)));
     }
 }
