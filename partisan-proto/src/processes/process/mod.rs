@@ -38,7 +38,7 @@ use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
-use crate::processes::host::is_service;
+use crate::processes::host::{Service, is_service};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
@@ -71,6 +71,8 @@ struct Process {
     /// The numbers of the aliases that end with the monitor of the same number.
     aliases: OrderedSet<u64>,
     trap_exit: bool,
+    /// Whether a [`Service`] has spawned it, as the server of topics does its couriers.
+    is_helper: bool,
 }
 
 impl Processes {
@@ -135,11 +137,11 @@ impl Processes {
         self.table.get(&serial).is_some_and(has_name)
     }
 
-    /// Whether a process is a server of the library. These have limits of their own, and work when the
-    /// application has used up its monitors and timers.
-    fn is_library_server(&self, serial: Serial) -> bool {
+    /// Whether a process is a server of the library, or its helper. These have limits of their own. Their
+    /// monitors and timers take no room from the application, nor the other way round.
+    fn is_of_library(&self, serial: Serial) -> bool {
         let has_name = |process: &Process| process.names.iter().any(|own| is_service(own.as_str()));
-        self.table.get(&serial).is_some_and(has_name)
+        self.table.get(&serial).is_some_and(|process| process.is_helper || has_name(process))
     }
 
     /// Starts a process.
@@ -157,7 +159,9 @@ impl Processes {
         if self.table.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
         }
-        self.table.insert(serial, Process { trap_exit, ..Process::default() });
+        let is_helper = monitor
+            .is_some_and(|it| Service::NAMES.iter().any(|name| self.is_named(it.owner, name)));
+        self.table.insert(serial, Process { trap_exit, is_helper, ..Process::default() });
         if let Some(name) = name
             && let Err(error) = self.register(cx, serial, name)
         {
@@ -263,9 +267,8 @@ impl Processes {
         if Order::is_target(&late.target, cx.me.instance.node) {
             return self.on_lease_order(cx, transport, timer, &late.payload);
         }
-        let is_full = self.timers.len() >= cx.config.processes.max_timers;
-        let has_room = !is_full || self.is_library_server(owner);
-        if !self.timers.set(cx, timer, at, late, has_room) {
+        let limit = (!self.is_of_library(owner)).then_some(cx.config.processes.max_timers);
+        if !self.timers.set(cx, timer, at, late, limit) {
             self.kill(cx, transport, owner, ExitReason::SystemLimit);
         }
     }

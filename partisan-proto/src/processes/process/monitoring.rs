@@ -50,7 +50,7 @@ impl Processes {
         let Some(target) = self.resolve(target) else {
             return Some(ExitReason::NoProcess);
         };
-        let is_exempt = watcher.0 == cx.me.instance.node && self.is_library_server(watcher.1.owner);
+        let is_exempt = watcher.0 == cx.me.instance.node && self.is_of_library(watcher.1.owner);
         let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
         let added = self.watchers.add(watcher, target, lane, limit);
         (!added).then_some(ExitReason::SystemLimit)

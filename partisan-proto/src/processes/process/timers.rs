@@ -18,39 +18,44 @@ pub(crate) struct Late {
 /// The timers of all processes.
 #[derive(Debug, Default, Hash)]
 pub(super) struct SendLater {
-    waiting: OrderedMap<TimerId, Late>,
+    /// The message of each timer, and whether the timer counts toward the limit.
+    waiting: OrderedMap<TimerId, (Late, bool)>,
+    counted: usize,
 }
 
 impl SendLater {
-    /// Sets a timer. Returns `false` if there is no room for it. A timer of the
-    /// same number is left as it is.
+    /// Sets a timer. Returns `false` if `limit` timers are set already. One without a limit is not
+    /// counted. A timer of the same number is left as it is.
     pub(super) fn set(
         &mut self,
         cx: &mut Context<'_>,
         timer: TimerId,
         at: Instant,
         late: Late,
-        has_room: bool,
+        limit: Option<usize>,
     ) -> bool {
         if self.waiting.contains_key(&timer) {
             return true;
         }
-        if !has_room {
+        if limit.is_some_and(|limit| self.counted >= limit) {
             return false;
         }
-        self.waiting.insert(timer, late);
+        self.counted += usize::from(limit.is_some());
+        self.waiting.insert(timer, (late, limit.is_some()));
         cx.timers.set(Timer::Process(timer), at);
         true
     }
 
     /// Removes the message of a timer that is due.
     pub(super) fn take(&mut self, timer: TimerId) -> Option<Late> {
-        self.waiting.remove(&timer)
+        let (late, is_counted) = self.waiting.remove(&timer)?;
+        self.counted -= usize::from(is_counted);
+        Some(late)
     }
 
     /// Cancels a timer. Returns how long it had left.
     pub(super) fn cancel(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Duration> {
-        self.waiting.remove(&timer)?;
+        self.take(timer)?;
         let due = cx.timers.due(Timer::Process(timer))?;
         cx.timers.cancel(Timer::Process(timer));
         Some(due.since(cx.now))
@@ -60,7 +65,7 @@ impl SendLater {
     pub(super) fn forget(&mut self, cx: &mut Context<'_>, owner: Serial) {
         let of_owner: alloc::vec::Vec<TimerId> = self.of(owner).collect();
         for timer in of_owner {
-            self.waiting.remove(&timer);
+            self.take(timer);
             cx.timers.cancel(Timer::Process(timer));
         }
     }

@@ -106,3 +106,31 @@ fn a_process_that_exceeds_the_timer_limit_ends() {
     assert_eq!(net.ended, [(0, Serial(1), ExitReason::SystemLimit)]);
     assert_eq!(net.node(0).process_counts().timers, 0);
 }
+
+#[test]
+fn the_helpers_of_a_library_server_take_no_timers_and_monitors_from_the_application() {
+    let mut config = Config::default();
+    (config.processes.max_timers, config.processes.max_monitors) = (1, 1);
+    let mut net = cluster_with(1, &config);
+    let (own, server) = (pid(&net, 0, 1), pid(&net, 0, 3));
+    let name = Some(Service::Topics.name());
+    spawn(&mut net, 0, 3, SpawnOptions { name, ..SpawnOptions::default() });
+    for helper in [4, 5] {
+        let monitor = Some(MonitorId { owner: server.serial, number: helper });
+        spawn(&mut net, 0, helper, SpawnOptions { monitor, ..SpawnOptions::default() });
+        let (after, payload, lane) = (Duration::from_secs(1), Default::default(), Lane::default());
+        let timer = ProcessAct::SendAfter { number: 1, after, target: own.into(), payload };
+        act(&mut net, 0, helper, timer);
+        let target = server.into();
+        act(
+            &mut net,
+            0,
+            helper,
+            ProcessAct::Monitor { number: 2, target, lane, tag: 0, alias: None },
+        );
+    }
+    later(&mut net, 1, 1_000, own);
+    monitor(&mut net, 0, 2, server);
+    assert!(net.ended.is_empty() && net.signals.is_empty());
+    assert_eq!(net.node(0).process_counts().timers, 3);
+}
