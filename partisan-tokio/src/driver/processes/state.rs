@@ -128,7 +128,10 @@ impl ProcessState {
         let mut expected = self.expected.lock();
         let was = expected.as_mut().is_ok_and(|expected| expected.remove(&number).is_some());
         drop(expected);
-        self.mailbox.retain(|entry| !entry.is_signal(number));
+        // A signal that was still expected has not come, and the mailbox may be long.
+        if !was {
+            self.mailbox.retain(|entry| !entry.is_signal(number));
+        }
         was
     }
 
