@@ -24,6 +24,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     me: ProcessId,
     numbers: u64,
     output: Output,
+    takes_runs: bool,
 }
 
 /// What a driver lends to an actor for one step.
@@ -57,7 +58,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Prepares an actor that runs as the process `me` and starts under this name.
     #[must_use]
     pub fn new(actor: Box<A>, me: ProcessId, name: Option<&ProcessName>) -> Self {
-        Self { actor, me, numbers: 0, output: Output::new(me, name) }
+        let takes_runs = actor.takes_runs();
+        Self { actor, me, numbers: 0, output: Output::new(me, name), takes_runs }
     }
 
     /// The actor.
@@ -124,6 +126,26 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn handle(&mut self, step: Step<'_>, input: Input) {
         self.output.on_step(Some(&input));
         self.run(step, |actor, cx| actor.handle(cx, input));
+    }
+
+    /// Whether the driver may call [`Runner::handle_run`] now.
+    #[inline]
+    #[must_use]
+    pub const fn takes_run(&self) -> bool {
+        self.takes_runs && self.output.is_idle()
+    }
+
+    /// Lets an actor that [takes runs](Actor::takes_runs) handle inputs in one step, until it has an
+    /// effect or is full. An effect may revoke a later input, or end the actor.
+    pub fn handle_run(&mut self, step: Step<'_>, mut next: impl FnMut() -> Option<Input>) {
+        self.run(step, |actor, cx| {
+            while cx.mark() == 0
+                && !actor.is_full()
+                && let Some(input) = next()
+            {
+                actor.handle(cx, input);
+            }
+        });
     }
 
     /// Lets an actor go on that [waits](Actor::is_waiting) for something outside its context.

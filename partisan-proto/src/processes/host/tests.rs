@@ -282,3 +282,42 @@ fn processes_and_mailboxes_share_one_set_of_names() {
     assert_eq!((directory.named("a"), directory.named("b")), (None, None));
     assert_eq!(directory.mailboxes().collect::<Vec<_>>(), [&'m']);
 }
+
+#[test]
+fn a_run_of_inputs_ends_with_an_effect_and_when_the_actor_is_full() {
+    /// Has an effect for the message "act", and is full after "fill".
+    #[derive(Debug)]
+    struct Taker(bool);
+    impl Actor for Taker {
+        fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+            match input {
+                Input::Message { payload, .. } if payload == "act" => cx.trap_exit(true),
+                Input::Message { payload, .. } => self.0 = payload == "fill",
+                _ => {}
+            }
+        }
+        fn takes_runs(&self) -> bool {
+            true
+        }
+        fn is_full(&self) -> bool {
+            self.0
+        }
+    }
+    let mut runner = Runner::new(Box::new(Taker(false)), process(1, 1), None);
+    let (from, channel) = (NodeId::from_u64(1), ChannelId::DEFAULT);
+    let inputs = ["", "", "act", "", "fill", ""];
+    let mut inputs =
+        inputs.map(|it| Input::Message { from, channel, payload: it.into() }).into_iter();
+    for left in [3, 1, 1] {
+        assert!(runner.takes_run());
+        let (serials, effects) = (&mut || Serial(0), &mut Vec::new());
+        let catch = &|code: &mut dyn FnMut()| {
+            code();
+            Ok(())
+        };
+        runner.handle_run(Step { now: NOW, serials, effects, mailboxes: None, catch }, || {
+            inputs.next()
+        });
+        assert_eq!(inputs.len(), left);
+    }
+}

@@ -50,6 +50,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         _ = (cx, task);
     }
 
+    /// Whether the driver may let the actor handle a run of inputs in one step. That is cheaper, but
+    /// [`ActorContext::now`] stands still meanwhile. The answer must not change.
+    fn takes_runs(&self) -> bool {
+        false
+    }
+
     /// Whether the actor cannot take messages and requests now. They wait in the mailbox, and so do
     /// their senders. The actor still gets [urgent signals](crate::processes::host::urgent_signal).
     fn is_full(&self) -> bool {

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::ops::ControlFlow;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::StreamExt;
@@ -18,6 +19,7 @@ use tokio::time::Sleep;
 use super::effects::{Performer, log_report, wait_for_room};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
+use crate::driver::Driver;
 use crate::driver::messaging::mailbox::Entry;
 use crate::driver::processes::spawn::{Task, task};
 use crate::types::error::{NodeError, SendError};
@@ -104,6 +106,9 @@ pub(crate) fn actor_task(
             }
             match poll_fn(|task| actor.poll(task)).await {
                 Wake::Entry if actor.must_end() => {}
+                Wake::Entry if actor.runner.takes_run() && actor.process.has_taken() => {
+                    actor.handle_run();
+                }
                 Wake::Entry => {
                     let Some(input) = next_input(&mut actor.process) else {
                         return ExitReason::Shutdown;
@@ -148,6 +153,15 @@ impl ActorTask {
     #[inline]
     fn handle(&mut self, input: processes::Input) {
         self.step(|runner, step| runner.handle(step, input));
+    }
+
+    /// Lets the actor handle the entries that its process has taken together.
+    fn handle_run(&mut self) {
+        let Self { process, runner, effects, .. } = self;
+        let driver = Arc::clone(&process.node().driver);
+        with_step(&driver, process.id(), effects, |step| {
+            runner.handle_run(step, || next_input(process));
+        });
     }
 
     /// Waits until there is something to do.
@@ -241,19 +255,10 @@ impl ActorTask {
         }
     }
 
-    /// Runs a step of the actor, and logs its panics.
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
-        let (process, driver) = (&self.process, &self.process.node().driver);
-        let catch = &|code: &mut dyn FnMut()| {
-            catch_panic(code).inspect_err(|text| {
-                tracing::error!(process = %process.id(), panic = text, "an actor panicked");
-            })
-        };
-        let (now, serials) = (driver.clock(), &mut || driver.serial());
-        let mailboxes = &mut |offer| driver.mailboxes.offer(offer);
-        let effects = &mut self.effects;
-        run(&mut self.runner, Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
+        let Self { process, runner, effects, .. } = self;
+        with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
     }
 }
 
@@ -263,6 +268,24 @@ impl Drop for ActorTask {
             log_report(&self.process, &report);
         }
     }
+}
+
+/// Runs a step of an actor, and logs its panics.
+#[inline]
+fn with_step(
+    driver: &Driver,
+    process: ProcessId,
+    effects: &mut Vec<Effect>,
+    run: impl FnOnce(Step<'_>),
+) {
+    let catch = &|code: &mut dyn FnMut()| {
+        catch_panic(code).inspect_err(|text| {
+            tracing::error!(%process, panic = text, "an actor panicked");
+        })
+    };
+    let (now, serials) = (driver.clock(), &mut || driver.serial());
+    let mailboxes = &mut |offer| driver.mailboxes.offer(offer);
+    run(Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
 }
 
 /// The next input of those that the process has taken. `None` if there is none, or if the process has
