@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use super::behaviour::envelope::{self, RequestKind};
 use super::behaviour::{Protocol, SystemRequest, shown};
 use super::marked::Mark;
+use super::{groups, topics};
 use crate::types::read_whole;
 
 /// Describes a process: see [`Actor::describe`](super::Actor::describe). The default is a process of
@@ -186,9 +187,13 @@ impl<'a> Meaning<'a> {
         Self { kind, is_library: false, subject: None, value, decoder: None }
     }
 
-    /// What a message means for any receiver: a cast, one of the library, or a plain one.
+    /// What a message means for any receiver: a publication, an offer to a group, a cast, one of the
+    /// library, or a plain one.
     #[must_use]
     pub fn of_message(message: &'a [u8]) -> Self {
+        if let Some(meaning) = topics::meaning(message).or_else(|| groups::meaning(message)) {
+            return meaning;
+        }
         match envelope::as_cast(message) {
             Some(cast) => Self::new(MessageKind::Cast, cast),
             None => Self {

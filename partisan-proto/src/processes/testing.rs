@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Actor, ActorContext, Effect, Input, Offer};
 use crate::interface::{ProcessAct, Signal};
-use crate::types::{Incarnation, Instant, NodeId, ProcessId, Serial};
+use crate::types::{ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial};
 
 /// The first process of the first node, and the mailboxes of the others.
 pub(super) struct Bench {
@@ -49,27 +49,48 @@ impl Bench {
         self.step(|cx| actor.handle(cx, input));
     }
 
-    /// Takes the only timer that is set.
-    pub(super) fn timer(&mut self) -> u64 {
+    /// Takes the timers that are set.
+    pub(super) fn timers(&mut self) -> Vec<u64> {
         let mut timers = Vec::new();
         self.effects.retain(|effect| {
             let Effect::Act(ProcessAct::SendAfter { number, .. }) = effect else { return true };
             timers.push(*number);
             false
         });
-        assert_eq!(timers.len(), 1);
-        timers[0]
+        assert!(!timers.is_empty());
+        timers
     }
 
+    /// Fires the timers that are set.
     pub(super) fn fire(&mut self, actor: &mut impl Actor) {
-        let timer = Signal::Timer { number: self.timer(), payload: Bytes::new() };
-        self.handle(actor, Input::Signal(timer));
+        for number in self.timers() {
+            self.handle(actor, Input::Signal(Signal::Timer { number, payload: Bytes::new() }));
+        }
+    }
+
+    /// Starts an actor that monitors another process, and returns the signal of that one's end.
+    pub(super) fn start_watcher(&mut self, actor: &mut impl Actor) -> Input {
+        self.step(|cx| actor.start(cx));
+        let down = self.effects.drain(..).find_map(|effect| {
+            let Effect::Act(ProcessAct::Monitor { number, target, tag, .. }) = effect else {
+                return None;
+            };
+            assert!(actor.awaits(number), "the signal must reach an actor that is full");
+            Some(Signal::Down { number, target, tag, reason: ExitReason::Killed })
+        });
+        Input::Signal(down.unwrap())
     }
 
     /// Takes the messages of a process.
     pub(super) fn take(&mut self, serial: u64) -> Vec<Offer> {
         self.offered.extract_if(.., |offer| offer.to == Serial(serial)).collect()
     }
+}
+
+/// Compares payloads with a file of `tests/vectors`, which has a line for each.
+pub(super) fn assert_golden(file: &str, payloads: &[(&str, Bytes)]) {
+    let line = |(name, bytes): &(&str, Bytes)| format!("{name} [{}]\n", hex(bytes));
+    assert_eq!(payloads.iter().map(line).collect::<String>(), file);
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

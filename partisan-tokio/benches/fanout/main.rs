@@ -1,7 +1,7 @@
 //! Compares the ways in which one sender reaches four nodes with a plain send to each of them. Run
 //! it with `cargo bench -p partisan-tokio --bench fanout`, or with `-- --quick` for a short run.
 //! Other options: `--only NAME` (`topic`, `group`, `broadcast`), `--size BYTES`, `--rounds N`,
-//! `--millis N`.
+//! `--millis N`. `--only growth` prints the table of `growth.rs` instead.
 //!
 //! Five nodes run in one process and form a full mesh over loopback TCP. The sender has a runtime
 //! with one thread, and the receivers share another. The rows take turns in every round, and the
@@ -10,6 +10,9 @@
 //!
 //! `docs/performance.md` has the figures.
 
+mod growth;
+#[path = "../loopback/process.rs"]
+mod process;
 mod rows;
 
 use std::sync::Arc;
@@ -34,6 +37,7 @@ struct Plan {
     rounds: usize,
     only: Option<String>,
     size: usize,
+    is_quick: bool,
 }
 
 impl Plan {
@@ -50,6 +54,7 @@ impl Plan {
             rounds: number("--rounds").unwrap_or(if quick { 1 } else { 5 }).max(1),
             only: value("--only").cloned(),
             size: number("--size").unwrap_or(64),
+            is_quick: quick,
         }
     }
 
@@ -91,7 +96,13 @@ fn main() {
         return;
     }
     let plan = Plan::from_arguments(&arguments);
-    table(&plan, &Bench::start(RECEIVERS));
+    match &arguments[..] {
+        [_, option, kind, count] if option == growth::ONE_SIZE => {
+            growth::one_size(kind, count.parse().expect("a number"));
+        }
+        _ if plan.only.as_deref() == Some("growth") => growth::growth(&plan),
+        _ => table(&plan, &Bench::start(RECEIVERS)),
+    }
 }
 
 fn table(plan: &Plan, bench: &Bench) {

@@ -2,9 +2,12 @@
 
 mod sending;
 
+use std::collections::BTreeMap;
+use std::iter;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
@@ -27,6 +30,11 @@ use crate::{
     CallOptions, Node, Process, RequestError, SendError, ServerHandle, ServerStartError,
     SpawnOptions, StartOptions, View,
 };
+
+/// A follower of a group with more members than this pauses after each update.
+const LARGE_GROUP: usize = 1 << 10;
+/// The pause for each member. An update passes over all members, and takes a small part of that.
+const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
 
 /// A group of processes that all nodes know (Erlang's `pg`). What it promises is documented in
 /// [`partisan_proto::processes::groups`].
@@ -95,7 +103,10 @@ pub enum GroupError {
 }
 
 impl Node {
-    /// Returns a group of processes. The first use of groups or cluster names on a node starts its
+    /// Returns a group of processes. Its name is a [`ProcessName`], so unlike that of a topic it has no
+    /// white space.
+    ///
+    /// The first use of groups or cluster names on a node starts its
     /// group server, which then learns from the others. So use them early on each node that needs
     /// them.
     ///
@@ -348,8 +359,9 @@ impl Group {
 
     /// Follows the group: the receiver always has its present processes, in the order of their
     /// identifiers (`pg:monitor/1`). It ends with the node. Call this once for each task: clones of one
-    /// receiver wake in a random order, so simulated runs would differ. For a large group,
-    /// [`Group::changes`] tells what has changed.
+    /// receiver wake in a random order, so simulated runs would differ. The receiver of a large
+    /// group is updated less often, every 16 ms at 65,000 members; [`Group::changes`] tells what has
+    /// changed.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -436,13 +448,21 @@ async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender
             input = process.receive() => input,
         };
         let Some(input) = input else { return };
-        let change = input.payload().map(|payload| read_whole::<GroupChange>(payload));
-        if let Some(Ok(GroupChange { process, joined, .. })) = change {
-            sender.send_modify(|present| match (present.binary_search(&process), joined) {
-                (Err(place), true) => present.insert(place, process),
-                (Ok(place), false) => _ = present.remove(place),
-                _ => {}
+        let inputs = iter::once(input).chain(iter::from_fn(|| process.try_receive()));
+        let changes = inputs.filter_map(|input| read_whole::<GroupChange>(input.payload()?).ok());
+        let mut last = BTreeMap::new();
+        last.extend(changes.map(|change| (change.process, change.joined)));
+        if !last.is_empty() {
+            sender.send_modify(|present| {
+                present.retain(|process| !last.contains_key(process));
+                present.extend(last.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
+                // The stable sort merges two sorted parts in one pass.
+                present.sort();
             });
+        }
+        let members = sender.borrow().len();
+        if members > LARGE_GROUP {
+            tokio::time::sleep(PAUSE_PER_MEMBER * members as u32).await;
         }
     }
 }

@@ -2,27 +2,29 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
-    Stamp, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicReply, TopicServer,
-    WhenFull,
+    TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicReply, TopicServer, WhenFull,
 };
 use partisan_proto::types::{CallError, Failure};
-use partisan_proto::wire::Destination;
+use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, CommandError, ProcessId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
+use tokio::task::coop;
 
-use crate::driver::services::{Buffers, Turn};
+use crate::driver::connections::Payload;
+use crate::driver::sending::Envelope;
+use crate::driver::services::Turn;
 use crate::types::sync::RwLock;
 use crate::{
     Node, NodeError, Process, RequestError, SendError, SendOptions, ServerHandle, ServerStartError,
@@ -31,8 +33,6 @@ use crate::{
 
 /// How long a request waits for a node that stays connected and does not answer.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The capacity, in bytes, that the buffer of a topic keeps.
-const KEEP: usize = 4 << 10;
 
 /// A topic whose messages have the type `T`. What it promises is documented in
 /// [`partisan_proto::processes::topics`].
@@ -59,6 +59,7 @@ pub struct Topic<T> {
 
 /// The events of a topic, as a [`Stream`]. Dropping it ends the subscription.
 pub struct Subscriber<T> {
+    id: ProcessId,
     /// `None` once the subscription has ended.
     process: Option<Process>,
     message: PhantomData<fn() -> T>,
@@ -145,7 +146,7 @@ impl<T> Topic<T> {
     ) -> Result<Subscriber<T>, TopicError> {
         let process = self.server.node().attach(options).await?;
         self.feed(process.id(), when_full).await?;
-        Ok(Subscriber { process: Some(process), message: PhantomData })
+        Ok(Subscriber { id: process.id(), process: Some(process), message: PhantomData })
     }
 
     /// Subscribes a process of this node, as [`Topic::subscribe`] does, until it ends. It gets
@@ -158,6 +159,7 @@ impl<T> Topic<T> {
     }
 
     /// Ends the subscription of a process. Publications that have reached the node may still arrive.
+    /// If the process chose [`WhenFull::Wait`], they wait until it reads or ends.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -187,32 +189,38 @@ impl<T> Topic<T> {
         T: Serialize + Sync,
     {
         let (node, topic) = (self.server.node(), &self.turn.topic);
-        let mut buffers = self.turn.buffers.lock().await;
-        let Buffers { event, copies } = &mut *buffers;
-        *event = topic.write(mem::take(event), message)?;
-        copies.clear();
+        // To await a free lock would yield to other tasks so often that connections write short batches.
+        let mut draft = match self.turn.draft.try_lock() {
+            Ok(draft) => draft,
+            Err(_) => self.turn.draft.lock().await,
+        };
+        draft.write(topic, message)?;
         let (lane, sending) = loop {
             let Some(server) = node.driver.services.topics.get() else {
                 // The application runs the server itself, or it has ended.
                 let call = TopicCall::publish(topic, self.channel, message)?;
                 return Box::pin(self.ask(&call)).await;
             };
-            let lane = server.write().begin_publication(topic, self.channel, copies);
+            let lane = server.write().begin_publication(topic, self.channel, &mut draft);
             match lane {
                 Some(lane) => break (lane, Sending { server, topic }),
                 None => Box::pin(self.ask(&TopicCall::AwaitReady)).await?,
             }
         };
-        copies.retain(|(courier, stamp)| {
-            node.try_send(courier.node, &stamp.on(event), &options(*courier, lane)).is_err()
+        let is_for_nobody = draft.is_for_nobody();
+        let unsent = draft.send(|courier, copy| {
+            let header = AppHeader { destination: Destination::of(&courier.into()) };
+            let envelope = Envelope { channel: lane.channel, key: lane.key, header };
+            node.driver.try_send(courier.node, &envelope, Payload::Borrowed(copy)).is_ok()
         });
-        if !copies.is_empty() {
+        if !unsent.is_empty() {
             // On the heap because it is rare, and would be copied with each publication.
-            Box::pin(send_when_possible(node, lane, event, copies)).await?;
+            Box::pin(send_when_possible(node, lane, unsent)).await?;
         }
-        drop(sending);
-        if event.capacity() > KEEP {
-            *event = Vec::new();
+        drop((sending, draft));
+        if is_for_nobody {
+            // No queue will make a task wait that publishes in a loop.
+            coop::consume_budget().await;
         }
         Ok(())
     }
@@ -234,14 +242,11 @@ impl Drop for Sending<'_> {
 async fn send_when_possible(
     node: &Node,
     lane: Lane,
-    event: &[u8],
-    copies: &[(ProcessId, Stamp)],
+    copies: Vec<(ProcessId, Bytes)>,
 ) -> Result<(), SendError> {
-    let mut sends = Vec::new();
-    for (courier, stamp) in copies.iter().copied() {
-        sends.push(async move {
-            node.send(courier.node, &stamp.on(event), &options(courier, lane)).await
-        });
+    let (options, mut sends) = (SendOptions::from_parts(lane.channel, lane.key, true), Vec::new());
+    for (courier, copy) in copies {
+        sends.push(node.send_bytes_to(courier, copy, &options));
     }
     join_all(sends).await.into_iter().try_for_each(|result| match result {
         Err(
@@ -254,10 +259,13 @@ async fn send_when_possible(
     })
 }
 
-#[inline]
-fn options(courier: ProcessId, lane: Lane) -> SendOptions {
-    let options = SendOptions::from_parts(lane.channel, lane.key, true);
-    options.with_destination(Destination::of(&courier.into()))
+impl<T> Subscriber<T> {
+    /// The process of the subscriber. It ends with the subscription, so it can stand for a user in a
+    /// [`Group`](crate::Group).
+    #[must_use]
+    pub const fn id(&self) -> ProcessId {
+        self.id
+    }
 }
 
 impl<T: DeserializeOwned> Subscriber<T> {
@@ -301,6 +309,6 @@ impl<T> fmt::Debug for Topic<T> {
 
 impl<T> fmt::Debug for Subscriber<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Subscriber({:?})", self.process.as_ref().map(Process::id))
+        write!(f, "Subscriber({:?})", self.id)
     }
 }

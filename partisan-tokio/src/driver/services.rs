@@ -13,9 +13,10 @@ use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol,
 };
 use partisan_proto::processes::groups::GroupServer;
-use partisan_proto::processes::topics::{Stamp, TopicName, TopicServer};
+use partisan_proto::processes::overview::Overview;
+use partisan_proto::processes::topics::{Draft, TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
-use partisan_proto::{ExitReason, ProcessId};
+use partisan_proto::{ExitReason, Instant};
 
 use crate::types::sync::{Mutex, RwLock};
 
@@ -34,8 +35,8 @@ impl Services {
     pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
         let mut turns = self.turns.lock();
         turns.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (all, buffers) = (Arc::clone(&self.turns), tokio::sync::Mutex::default());
-            let turn = Arc::new(Turn { topic: topic.clone(), buffers, all });
+            let (all, draft) = (Arc::clone(&self.turns), tokio::sync::Mutex::default());
+            let turn = Arc::new(Turn { topic: topic.clone(), draft, all });
             turns.insert(topic.clone(), Arc::downgrade(&turn));
             turn
         })
@@ -63,15 +64,8 @@ impl<S: Default> Slot<S> {
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) topic: TopicName,
-    pub(crate) buffers: tokio::sync::Mutex<Buffers>,
+    pub(crate) draft: tokio::sync::Mutex<Draft>,
     all: Arc<Turns>,
-}
-
-/// The memory of one publication, which the next one uses again.
-#[derive(Debug, Default)]
-pub(crate) struct Buffers {
-    pub(crate) event: Vec<u8>,
-    pub(crate) copies: Vec<(ProcessId, Stamp)>,
 }
 
 impl Drop for Turn {
@@ -129,6 +123,10 @@ impl<S: GenServer + Sync> GenServer for Locked<S> {
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         locked(self.server.write().handle_info(info, cx))
+    }
+
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        self.server.read().inspect(now, overview);
     }
 
     fn terminate(&mut self, reason: &ExitReason, cx: &mut ActorContext<'_>) {

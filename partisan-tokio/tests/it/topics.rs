@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use partisan_proto::processes::topics::TopicRefusal;
+use partisan_proto::ExitReason;
+use partisan_proto::processes::topics::{TOPIC_SERVER, TopicRefusal};
 use partisan_tokio::TopicEvent::{Message, Missed};
 use partisan_tokio::{
     ChannelId, Config, DriverConfig, LocalCluster, SimulatedNetwork, SpawnOptions, TopicError,
@@ -116,4 +117,34 @@ async fn nodes_without_topics_and_nodes_that_stop_leave_no_gap() {
     assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
     assert_eq!(timeout(30 * SECOND, subscriber.recv()).await.ok(), None);
     assert_eq!(cluster.node(0).topic_counts().nodes, 0);
+}
+
+#[tokio::test]
+async fn the_couriers_of_a_killed_server_end_and_topics_begin_anew() {
+    let (a, b) = pair().await;
+    let there = a.topic::<u32>("t").await.unwrap();
+    let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    b.group("room").await.unwrap().join(subscriber.id()).await.unwrap();
+    let before = b.processes().len();
+    b.exit(b.whereis(TOPIC_SERVER).unwrap(), ExitReason::Kill).await.unwrap();
+    assert_eq!(soon(subscriber.recv()).await, None);
+    // The server, the courier and the subscriber.
+    eventually(|| b.processes().len() == before - 3 && b.group_counts().members == 0).await;
+    let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    there.publish(&7).await.unwrap();
+    assert_eq!(soon(subscriber.recv()).await, Some(Message(7)));
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn a_task_that_publishes_to_nobody_lets_other_tasks_run() {
+    let (a, b) = pair().await;
+    let topic = a.topic::<u32>("t").await.unwrap();
+    topic.publish(&0).await.unwrap();
+    let other = tokio::spawn(async {});
+    for number in 0..1_000 {
+        topic.publish(&number).await.unwrap();
+    }
+    assert!(other.is_finished());
+    tokio::join!(a.shutdown(), b.shutdown());
 }

@@ -115,3 +115,12 @@ fn tell_one(
         }
     }
 }
+
+#[cfg(test)]
+impl Followers {
+    /// Followers of an empty group. This is much faster than a request for each.
+    pub(super) fn idle(group: &ProcessName, count: usize) -> Self {
+        let follower = |serial| ((group.clone(), Serial(serial)), Untold::new());
+        Self { untold: (0..count as u64).map(follower).collect(), ..Self::default() }
+    }
+}

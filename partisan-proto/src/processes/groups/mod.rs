@@ -66,6 +66,7 @@ pub use members::{
     GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
+pub(super) use news::meaning;
 pub use sending::{MAX_COURIERS, Recipient, SendOutcome};
 pub use server::GroupServer;
 

@@ -14,10 +14,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{Place, ServerRun, Value};
+use crate::processes::description::{Meaning, MessageKind};
 use crate::processes::marked::Mark;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 
 const MARK: Mark = Mark::new(*b"gn");
+const COURIER_PREFIX: &str = "partisan.courier.";
 
 /// A message to a group server. Variants are appended, and never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,13 @@ impl MemberNews {
     }
 }
 
+/// The message of the application in a [`MemberNews::Offer`].
+pub(in crate::processes) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
+    const OFFER: u8 = 2;
+    let (variant, group, _, message) = MARK.read::<(u8, &str, ProcessId, &[u8])>(payload)?;
+    (variant == OFFER).then(|| Meaning::new(MessageKind::Message, message).about(group))
+}
+
 /// The server of this node takes [`MemberNews::Offer`].
 pub(super) fn offers_name(node: NodeId) -> Place {
     name(&format!("partisan.offers.{node}"))
@@ -75,17 +84,24 @@ pub(super) fn values_name(node: NodeId) -> Place {
 
 /// The holder passes messages on to the members of a group on this node.
 pub(super) fn courier_name(node: NodeId, group: GroupDigest) -> Place {
-    name(&format!("partisan.courier.{node}.{:032x}", group.0))
+    name(&format!("{COURIER_PREFIX}{node}.{:032x}", group.0))
 }
 
 /// Stands for the name of a group, which may be too long to be a part of another name.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GroupDigest(u128);
 
 impl GroupDigest {
     pub(super) fn of(group: &ProcessName) -> Self {
         let digest = Sha256::digest(group.as_str());
         Self(digest.iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte)))
+    }
+
+    /// The group of a [`courier_name`] of this node. `None` for any other name.
+    pub(super) fn of_courier(node: NodeId, name: &ProcessName) -> Option<Self> {
+        let (_, digits) = name.as_str().strip_prefix(COURIER_PREFIX)?.split_once('.')?;
+        let digest = Self(u128::from_str_radix(digits, 16).ok()?);
+        (courier_name(node, digest) == Place::Name(name.clone())).then_some(digest)
     }
 }
 

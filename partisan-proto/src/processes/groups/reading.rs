@@ -7,15 +7,17 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::news::{GroupDigest, courier_name, offers_name};
+use super::news::{GroupDigest, offers_name};
 use super::records::Records;
 use super::{GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient, TOPIC_GROUP};
 use crate::types::{NodeId, ProcessId, ProcessName};
 
-/// How many members each group has on each node.
+/// How many members each group has on each node, and its couriers.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    by_group: BTreeMap<ProcessName, BTreeMap<NodeId, usize>>,
+    by_group: BTreeMap<ProcessName, (GroupDigest, BTreeMap<NodeId, usize>)>,
+    /// The announcements of couriers, so that a message for a group needs no names.
+    couriers: BTreeMap<(GroupDigest, NodeId), ProcessId>,
     members: usize,
     local_members: usize,
 }
@@ -33,7 +35,8 @@ impl Sizes {
         }
         let step =
             |size: &mut usize| *size = size.saturating_add_signed(if joined { 1 } else { -1 });
-        let nodes = self.by_group.entry(group.clone()).or_default();
+        let new = || (GroupDigest::of(group), BTreeMap::new());
+        let (_, nodes) = self.by_group.entry(group.clone()).or_insert_with(new);
         let size = nodes.entry(node).or_default();
         step(size);
         if *size == 0 {
@@ -48,8 +51,25 @@ impl Sizes {
         }
     }
 
-    fn of(&self, group: &ProcessName) -> impl Iterator<Item = (NodeId, usize)> {
-        self.by_group.get(group).into_iter().flatten().map(|(node, size)| (*node, *size))
+    /// Notes that a process has taken or freed a cluster name, which may announce a courier.
+    pub(super) fn on_name(&mut self, name: &ProcessName, process: ProcessId, joined: bool) {
+        let Some(digest) = GroupDigest::of_courier(process.node, name) else { return };
+        let key = (digest, process.node);
+        if joined {
+            self.couriers.insert(key, process);
+        } else if self.couriers.get(&key) == Some(&process) {
+            self.couriers.remove(&key);
+        }
+    }
+
+    /// Each group with the numbers of its members and of their nodes.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, usize, usize)> {
+        let groups = self.by_group.iter();
+        groups.map(|(name, (_, nodes))| (name.as_str(), nodes.values().sum(), nodes.len()))
+    }
+
+    fn count(&self, group: &ProcessName) -> usize {
+        self.by_group.get(group).map_or(0, |(_, nodes)| nodes.values().sum())
     }
 }
 
@@ -58,20 +78,19 @@ impl GroupServer {
     #[must_use]
     pub fn read(&self, request: &MemberRequest) -> Option<MemberReply> {
         Some(match request {
-            MemberRequest::Count(group) => {
-                MemberReply::Count(self.sizes.of(group).map(|(_, size)| size).sum())
-            }
+            MemberRequest::Count(group) => MemberReply::Count(self.sizes.count(group)),
             MemberRequest::Pick(group, last) => MemberReply::Picked(self.pick(group, *last)),
             MemberRequest::Value(group, process) => {
                 MemberReply::Value(self.values.get(&(group.clone(), *process)).cloned())
             }
             MemberRequest::Values(group) => MemberReply::Values(self.values.of_group(group)),
             MemberRequest::Recipients(group) => {
-                let digest = GroupDigest::of(group);
-                MemberReply::Recipients(self.recipients(group, |node| courier_name(node, digest)))
+                let courier = |digest, node| self.sizes.couriers.get(&(digest, node)).copied();
+                MemberReply::Recipients(self.recipients(group, courier))
             }
             MemberRequest::OfferRecipients(group) => {
-                MemberReply::Recipients(self.recipients(group, offers_name))
+                let server = |_, node| Some(self.records.announced(node, &offers_name(node))?.0);
+                MemberReply::Recipients(self.recipients(group, server))
             }
             MemberRequest::Counts => MemberReply::Counts(self.counts()),
             MemberRequest::Join(..) | MemberRequest::Follow(..) | MemberRequest::Unfollow(..) => {
@@ -114,17 +133,23 @@ impl GroupServer {
         }
     }
 
-    /// For each node the holder of an announcement, or else each member.
-    fn recipients(&self, group: &ProcessName, name: impl Fn(NodeId) -> Place) -> Vec<Recipient> {
-        let (place, mut recipients) = (Place::Group(group.clone()), Vec::new());
-        for (node, members) in self.sizes.of(group) {
-            match self.records.announced(node, &name(node)) {
-                Some((process, _)) => {
+    /// For each node the process that passes a message on, or else each member.
+    fn recipients(
+        &self,
+        group: &ProcessName,
+        passer: impl Fn(GroupDigest, NodeId) -> Option<ProcessId>,
+    ) -> Vec<Recipient> {
+        let Some((digest, nodes)) = self.sizes.by_group.get(group) else { return Vec::new() };
+        let (place, mut recipients) =
+            (Place::Group(group.clone()), Vec::with_capacity(nodes.len()));
+        for (&node, &members) in nodes {
+            match passer(*digest, node) {
+                Some(process) => {
                     recipients.push(Recipient { process, members, is_member: false });
                 }
                 None => {
                     let each = |process| Recipient { process, members: 1, is_member: true };
-                    recipients.extend(self.records.on_node(&place, node).map(each));
+                    recipients.extend(self.records.on_node(&place, node).take(members).map(each));
                 }
             }
         }

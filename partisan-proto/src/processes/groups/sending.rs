@@ -8,8 +8,10 @@
 //! The price: a courier is one more step, so a message that goes straight to a member may overtake
 //! an earlier one to its group.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -166,6 +168,8 @@ impl Couriers {
 #[derive(Debug)]
 pub(super) struct Courier {
     server: ProcessId,
+    /// The monitor on the server, which cannot end its couriers when it is killed.
+    monitor: u64,
     group: ProcessName,
     members: BTreeSet<Serial>,
     /// The copies of the last message that found no room.
@@ -175,12 +179,13 @@ pub(super) struct Courier {
 
 impl Courier {
     pub(super) fn new(server: ProcessId, group: ProcessName, members: BTreeSet<Serial>) -> Self {
-        Self { server, group, members, blocked: Vec::new(), retry: Retry::default() }
+        Self { server, monitor: 0, group, members, blocked: Vec::new(), retry: Retry::default() }
     }
 }
 
 impl Actor for Courier {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
+        self.monitor = cx.monitor(self.server);
         let started = MemberNews::CourierStarted(self.group.clone(), cx.me().serial);
         cx.send(&self.server.into(), started.write());
     }
@@ -202,6 +207,7 @@ impl Actor for Courier {
             Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
                 self.blocked.retain(|copy| !cx.offer(copy.clone()));
             }
+            Input::Signal(Signal::Down { .. }) => return cx.end(ExitReason::Shutdown),
             Input::Signal(_) | Input::Request { .. } => {}
         }
         if self.is_full() {
@@ -209,7 +215,19 @@ impl Actor for Courier {
         }
     }
 
+    fn takes_runs(&self) -> bool {
+        true
+    }
+
     fn is_full(&self) -> bool {
         !self.blocked.is_empty()
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        number == self.monitor
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        format!("group {}", self.group.as_str()).into()
     }
 }

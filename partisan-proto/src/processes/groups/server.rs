@@ -22,10 +22,12 @@ use crate::interface::{NodeFilter, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
+use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, ExitReason, HandlerId, HandlerName, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
+    ChannelId, ExitReason, HandlerId, HandlerName, Instant, NodeId, ProcessId, ProcessName,
+    ReplyTo, Serial,
 };
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
@@ -122,7 +124,11 @@ impl GroupServer {
         }
     }
 
-    fn serve_members(&mut self, cx: &mut ActorContext<'_>, request: MemberRequest) -> MemberReply {
+    pub(super) fn serve_members(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        request: MemberRequest,
+    ) -> MemberReply {
         let me = cx.me();
         match request {
             MemberRequest::Join(_, process, _)
@@ -209,8 +215,12 @@ impl GroupServer {
             let Change { place, process, joined } = change;
             match &place {
                 Place::Group(group) => self.on_member(cx, group, process, joined),
-                Place::Name(_) if joined => self.settle(cx, &place),
-                Place::Name(_) => {}
+                Place::Name(name) => {
+                    self.sizes.on_name(name, process, joined);
+                    if joined {
+                        self.settle(cx, &place);
+                    }
+                }
             }
         }
     }
@@ -448,6 +458,10 @@ impl GenServer for GroupServer {
         self.on_news(cx, news);
         self.finish(cx);
         Next::Wait
+    }
+
+    fn inspect(&self, _: Instant, overview: &mut Overview) {
+        overview.groups = Some(Groups::new(self.counts(), self.sizes.all()));
     }
 
     /// Says that the processes of this node are in no group any more.

@@ -9,6 +9,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
+use bytes::Bytes;
+
 use super::news::{CourierNews, Run, Stamp, Way};
 use super::{MAX_TOPICS, Publication, TopicName};
 use crate::interface::{Lane, Send};
@@ -31,7 +33,8 @@ pub(super) struct Audiences {
     /// The topics that may have unconfirmed publications.
     active: BTreeSet<TopicName>,
     feeds: u64,
-    pub(super) has_published: bool,
+    /// The number of publications of this node.
+    pub(super) published: u64,
 }
 
 /// The couriers of one topic.
@@ -70,6 +73,10 @@ struct Feed {
 impl Audiences {
     pub(super) fn len(&self) -> usize {
         self.by_topic.len()
+    }
+
+    pub(super) const fn has_published(&self) -> bool {
+        self.published > 0
     }
 
     pub(super) fn contains(&self, topic: &TopicName) -> bool {
@@ -120,7 +127,7 @@ impl Audiences {
         way: Way,
         mut each: impl FnMut(ProcessId, Lane, &mut Feed),
     ) -> Lane {
-        self.has_published = true;
+        self.published += 1;
         let Some(audience) = self.by_topic.get_mut(topic) else { return Lane::default() };
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
@@ -172,11 +179,11 @@ impl Audiences {
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let Publication { topic, channel, event } = publication;
         self.stamp(topic, Way { channel: *channel, is_direct: false }, |courier, lane, feed| {
-            send(cx, courier, lane, &CourierNews::Publication(feed.take(), event));
+            send(cx, courier, lane, CourierNews::Publication(feed.take()).write_before(event));
             feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
                 (feed.bytes, feed.awaited) = (0, feed.next.number);
-                send(cx, courier, lane, &CourierNews::Tally(feed.next));
+                send(cx, courier, lane, CourierNews::Tally(feed.next).write());
             }
         });
     }
@@ -203,7 +210,7 @@ impl Audiences {
                     let has_paused = core::mem::replace(&mut feed.at_tick, number) == number;
                     if has_paused && !(way.is_direct && audience.is_sending) {
                         let lane = Lane { channel: way.channel, key: Some(audience.key) };
-                        send(cx, courier, lane, &CourierNews::Tally(feed.next));
+                        send(cx, courier, lane, CourierNews::Tally(feed.next).write());
                     }
                 }
             }
@@ -241,8 +248,7 @@ impl Feed {
     }
 }
 
-fn send(cx: &mut ActorContext<'_>, courier: ProcessId, lane: Lane, news: &CourierNews<'_>) {
+fn send(cx: &mut ActorContext<'_>, courier: ProcessId, lane: Lane, payload: Bytes) {
     let (Lane { channel, key }, destination) = (lane, Destination::of(&courier.into()));
-    let (to, payload) = (courier.node, news.write());
-    cx.send_with(Send { to, channel, key, destination, relay: true, payload });
+    cx.send_with(Send { to: courier.node, channel, key, destination, relay: true, payload });
 }

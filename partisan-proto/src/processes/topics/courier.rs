@@ -1,23 +1,31 @@
 //! The process that passes the publications of one topic on to its subscribers on one node.
 
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::news::{CourierNews, Run, ServerNews, Stamp, Way};
-use super::{TopicEvent, TopicName, TopicServer, WhenFull};
+use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning};
 use crate::interface::Signal;
+use crate::processes::description::{Description, Payload};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
-use crate::types::{ChannelId, NodeId, Serial, read_flat};
+use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial};
 
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
-const MAX_FEEDS: usize = 1 << 16;
+pub(super) const MAX_FEEDS: usize = 1 << 16;
+/// How long a courier collects losses before it reports them to its server.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// The courier of one topic.
 #[derive(Debug)]
 pub(super) struct Courier {
+    server: ProcessId,
+    /// The monitor on the server, which cannot end its couriers when it is killed.
+    monitor: u64,
     topic: TopicName,
     subscribers: BTreeMap<Serial, Subscriber>,
     /// For each way of each publishing node: its feed, and the number that comes next.
@@ -25,6 +33,15 @@ pub(super) struct Courier {
     /// The copies of the last publication that wait for room.
     blocked: Vec<Offer>,
     retry: Retry,
+    unreported: Unreported,
+}
+
+/// What all subscribers together have lost since the last report to the server.
+#[derive(Debug, Default)]
+struct Unreported {
+    missed: u64,
+    gaps: u64,
+    timer: Option<u64>,
 }
 
 /// A subscriber, and what it must be told before its next publication.
@@ -36,22 +53,30 @@ struct Subscriber {
 }
 
 impl Courier {
-    pub(super) fn new(topic: TopicName) -> Self {
-        let (subscribers, feeds) = (BTreeMap::new(), BTreeMap::new());
-        Self { topic, subscribers, feeds, blocked: Vec::new(), retry: Retry::default() }
+    pub(super) fn new(server: ProcessId, topic: TopicName) -> Self {
+        Self {
+            server,
+            monitor: 0,
+            topic,
+            subscribers: BTreeMap::new(),
+            feeds: BTreeMap::new(),
+            blocked: Vec::new(),
+            retry: Retry::default(),
+            unreported: Unreported::default(),
+        }
     }
 
     fn on_message(
         &mut self,
         cx: &mut ActorContext<'_>,
         from: (NodeId, ChannelId),
-        payload: &Bytes,
+        mut payload: Bytes,
     ) {
-        let Ok(news) = read_flat(payload) else { return };
+        let Some(news) = CourierNews::take(&mut payload) else { return };
         match news {
-            CourierNews::Publication(stamp, event) => {
+            CourierNews::Publication(stamp) => {
                 if self.count(cx, stamp, 1) {
-                    self.deliver(cx, from, &payload.slice_ref(event));
+                    self.deliver(cx, from, &payload);
                 }
             }
             CourierNews::Tally(stamp) => {
@@ -63,7 +88,7 @@ impl Courier {
             CourierNews::Add(process, when_full) => {
                 self.subscribers.entry(process).or_default().when_full = when_full;
                 let added = ServerNews::Added(self.topic.clone(), cx.me().serial);
-                cx.send(TopicServer::on(from.0).target(), added.write());
+                cx.send(&self.server.into(), added.write());
             }
             CourierNews::Remove(process) => _ = self.subscribers.remove(&process),
             CourierNews::Gap => self.on_loss(cx, None),
@@ -84,11 +109,12 @@ impl Courier {
             }
             // The courier may have forgotten this feed, so the number says nothing.
             None => {
-                if self.feeds.len() >= MAX_FEEDS {
+                let is_full = self.feeds.len() >= MAX_FEEDS;
+                if is_full {
                     self.feeds.clear();
                 }
                 self.feeds.insert((run, way), next);
-                (number == 0).then_some(0)
+                (number == 0 && !is_full).then_some(0)
             }
         };
         if missed != Some(0) {
@@ -102,6 +128,7 @@ impl Courier {
         for subscriber in self.subscribers.values_mut() {
             subscriber.missed = subscriber.missed.saturating_add(missed.unwrap_or(0));
             subscriber.has_gap |= missed.is_none();
+            self.unreported.add(cx, missed);
         }
         self.catch_up(cx);
     }
@@ -113,7 +140,10 @@ impl Courier {
                 continue;
             }
             match subscriber.when_full {
-                WhenFull::Miss => subscriber.missed = subscriber.missed.saturating_add(1),
+                WhenFull::Miss => {
+                    subscriber.missed = subscriber.missed.saturating_add(1);
+                    self.unreported.add(cx, Some(1));
+                }
                 WhenFull::Wait => {
                     self.blocked.push(copy());
                     self.retry.on_progress();
@@ -136,23 +166,75 @@ impl Courier {
             false => self.retry.set(cx),
         }
     }
+
+    fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
+        if self.retry.on_timer(number) {
+            self.catch_up(cx);
+        } else if self.unreported.timer == Some(number) {
+            let Unreported { missed, gaps, .. } = core::mem::take(&mut self.unreported);
+            let lost = ServerNews::Lost { topic: self.topic.clone(), missed, gaps };
+            cx.send(&self.server.into(), lost.write());
+        }
+    }
+
+    fn on_server_down(&self, cx: &mut ActorContext<'_>) {
+        let ended = self.topic.notice(&TopicEvent::Ended);
+        for serial in self.subscribers.keys().copied() {
+            cx.send(&ProcessId { serial, ..self.server }.into(), ended.clone());
+        }
+        cx.end(ExitReason::Shutdown);
+    }
 }
 
 impl Actor for Courier {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        self.monitor = cx.monitor(self.server);
+    }
+
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Message { from, channel, payload } => {
-                self.on_message(cx, (from, channel), &payload);
+                self.on_message(cx, (from, channel), payload);
             }
-            Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
-                self.catch_up(cx);
-            }
+            Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
+            Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),
             Input::Signal(_) | Input::Request { .. } => {}
         }
     }
 
+    fn takes_runs(&self) -> bool {
+        true
+    }
+
     fn is_full(&self) -> bool {
         !self.blocked.is_empty()
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        number == self.monitor
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        format!("topic {}", self.topic).into()
+    }
+
+    fn describe(&self) -> Description {
+        Description::library().unpacking(|payload| {
+            let Payload::Message(message) = payload else { return Vec::new() };
+            match postcard::take_from_bytes(message) {
+                Ok((CourierNews::Publication(_), event)) => meaning(event).into_iter().collect(),
+                _ => Vec::new(),
+            }
+        })
+    }
+}
+
+impl Unreported {
+    /// One subscriber has missed this many publications, or an unknown number.
+    fn add(&mut self, cx: &mut ActorContext<'_>, missed: Option<u64>) {
+        self.missed = self.missed.saturating_add(missed.unwrap_or(0));
+        self.gaps += u64::from(missed.is_none());
+        self.timer.get_or_insert_with(|| cx.send_after(REPORT_DELAY, cx.me(), Bytes::new()));
     }
 }
 

@@ -39,12 +39,21 @@
 //! to them. So a publication is a plain message, and the flow control of a courier's mailbox holds
 //! up the publishers of one topic and no others. The price is one process for each topic and node.
 //!
+//! A courier takes all publications that wait for it in one step, and passes each on without copying it.
+//! A driver can publish without the server's mailbox, by a [`Draft`]. So a publication costs little
+//! more than a plain message.
+//!
+//! A node that is lost leaves a gap in every topic, also in those to which it has never published. A
+//! subscriber cannot tell a crash from a cut, and a node that is cut off can publish to any topic. To
+//! announce each new topic first would not help: its publisher would have to wait for the cut to end.
+//!
 //! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. The price: a new
 //! topic costs a message to each node with topics, and under a partial view most of them are relayed.
 
 mod audiences;
 mod courier;
 mod directory;
+mod draft;
 mod interests;
 mod news;
 mod peer;
@@ -53,7 +62,7 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 
-pub use news::Stamp;
+pub use draft::Draft;
 pub use server::TopicServer;
 
 use alloc::string::String;
@@ -65,6 +74,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::description::{Meaning, MessageKind};
 use super::marked::Mark;
 use crate::types::{ChannelId, NotWritten, ProcessId, append, read_whole};
 
@@ -90,6 +100,8 @@ pub const MAX_WAITING: usize = 1 << 16;
 pub const MAX_WAITING_BYTES: usize = 64 << 20;
 
 const EVENT_MARK: Mark = Mark::new(*b"te");
+/// The first byte of a [`TopicEvent::Message`].
+const MESSAGE: u8 = 0;
 
 /// The name of a topic: any text of at most [`MAX_TOPIC_NAME`] bytes. Cloning it is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -114,17 +126,12 @@ impl TopicName {
         &self.0
     }
 
-    /// Encodes a message in the form that subscribers get, into a buffer whose content is replaced.
-    /// For drivers: see [`TopicServer::begin_publication`].
-    ///
-    /// # Errors
-    /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
-    pub fn write(
+    /// Encodes a message in the form that subscribers get, at the end of a buffer.
+    fn append(
         &self,
-        mut buffer: Vec<u8>,
+        buffer: Vec<u8>,
         message: &(impl Serialize + ?Sized),
     ) -> Result<Vec<u8>, TopicRefusal> {
-        buffer.clear();
         let buffer = EVENT_MARK.append(buffer, &(self, TopicEvent::Message(())));
         let head = buffer.len();
         let buffer = append(buffer, message).map_err(TopicRefusal::Encode)?;
@@ -182,8 +189,19 @@ impl<T: DeserializeOwned> TopicEvent<T> {
     #[must_use]
     pub fn read(payload: &[u8]) -> Option<(&str, Self)> {
         let (topic, event) = EVENT_MARK.split(payload)?;
-        Some((topic, read_whole(event).unwrap_or(Self::Unreadable)))
+        let event = match event {
+            // Without the level of the variant, since `T` may need all that a value can have.
+            [MESSAGE, message @ ..] => read_whole(message).map(Self::Message),
+            _ => read_whole(event),
+        };
+        Some((topic, event.unwrap_or(Self::Unreadable)))
     }
+}
+
+/// The publication in a message to a subscriber.
+pub(super) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
+    let (topic, [MESSAGE, message @ ..]) = EVENT_MARK.split(payload)? else { return None };
+    Some(Meaning::new(MessageKind::Publication, message).about(topic))
 }
 
 /// What happens to a publication while the mailbox of a subscriber is full.
@@ -228,7 +246,7 @@ impl TopicCall {
         channel: ChannelId,
         message: &(impl Serialize + ?Sized),
     ) -> Result<Self, TopicRefusal> {
-        let event = topic.write(Vec::new(), message)?;
+        let event = topic.append(Vec::new(), message)?;
         Ok(Self::Publish(Publication { topic: topic.clone(), channel, event }))
     }
 }

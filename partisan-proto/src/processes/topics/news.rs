@@ -8,8 +8,8 @@
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use bytes::{Buf, Bytes};
+use serde::{Deserialize, Serialize};
 
 use super::{TopicName, WhenFull};
 use crate::processes::marked::Mark;
@@ -29,6 +29,9 @@ pub(super) enum ServerNews {
     Confirmed(TopicName, Stamp),
     /// A courier of the same node has added a subscriber.
     Added(TopicName, Serial),
+    /// From a courier of the same node, for operators: its subscribers together have missed this many
+    /// publications and had this many gaps.
+    Lost { topic: TopicName, missed: u64, gaps: u64 },
 }
 
 impl ServerNews {
@@ -68,9 +71,9 @@ pub(super) struct Batch {
 
 /// A message to a courier. It has no mark, since a courier gets no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum CourierNews<'a> {
-    /// A publication, in the form that subscribers get.
-    Publication(Stamp, #[serde(serialize_with = "as_bytes")] &'a [u8]),
+pub(super) enum CourierNews {
+    /// A publication. The rest of the message is the event, in the form that subscribers get.
+    Publication(Stamp),
     /// A feed has sent as many publications as the number of this stamp says.
     Tally(Stamp),
     /// From its own server: a process subscribes.
@@ -83,29 +86,41 @@ pub(super) enum CourierNews<'a> {
     Forget(Run),
 }
 
-impl CourierNews<'_> {
+impl CourierNews {
     pub(super) fn write(&self) -> Bytes {
-        postcard::to_allocvec(self).unwrap_or_default().into()
+        self.write_before(&[])
+    }
+
+    pub(super) fn write_before(&self, rest: &[u8]) -> Bytes {
+        let mut bytes = postcard::to_allocvec(self).unwrap_or_default();
+        bytes.extend_from_slice(rest);
+        bytes.into()
+    }
+
+    /// Returns the part of the buffer that is written.
+    #[inline]
+    pub(super) fn write_to<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
+        postcard::to_slice(self, buffer).unwrap_or_default()
+    }
+
+    /// Decodes the beginning of a message, and removes it.
+    #[inline]
+    pub(super) fn take(payload: &mut Bytes) -> Option<Self> {
+        let (news, rest) = postcard::take_from_bytes(payload).ok()?;
+        payload.advance(payload.len() - rest.len());
+        Some(news)
     }
 }
 
 /// The place of a publication among those that one node sends to one courier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub(super) struct Stamp {
     pub(super) run: Run,
     pub(super) way: Way,
     /// Grows when the sender begins to count anew.
     pub(super) feed: u64,
     /// Counts from zero.
     pub(super) number: u64,
-}
-
-impl Stamp {
-    /// The message for the courier. `event` is what [`TopicName::write`] returned.
-    #[must_use]
-    pub fn on(self, event: &[u8]) -> impl Serialize + Sync {
-        CourierNews::Publication(self, event)
-    }
 }
 
 /// Identifies one run of a server in few bytes.
@@ -127,8 +142,4 @@ pub(super) struct Way {
     pub(super) channel: ChannelId,
     /// If true, the driver sends the publications. If false, the server does.
     pub(super) is_direct: bool,
-}
-
-fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
 }

@@ -16,14 +16,15 @@ use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp};
 use super::peer::Peer;
 use super::subscriptions::Subscriptions;
 use super::{
-    MAX_TOPICS, MAX_WAITING, MAX_WAITING_BYTES, Publication, TOPIC_SERVER, TopicCall, TopicCounts,
-    TopicName, TopicRefusal, TopicReply,
+    Draft, MAX_TOPICS, MAX_WAITING, MAX_WAITING_BYTES, Publication, TOPIC_SERVER, TopicCall,
+    TopicCounts, TopicName, TopicRefusal, TopicReply,
 };
 use crate::interface::{Lane, NodeFilter, Signal};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
+use crate::processes::overview::{Losses, Overview, Topics};
 use crate::types::{
     ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
 };
@@ -56,6 +57,7 @@ pub struct TopicServer {
     is_ready: bool,
     awaiting_ready: Vec<Caller<TopicReply>>,
     queue: Queue,
+    losses: Losses,
     tick: Option<u64>,
     repeat: Option<u64>,
 }
@@ -100,10 +102,10 @@ impl TopicServer {
     }
 
     /// Begins a publication that passes no mailbox on this node; for a driver that keeps its server
-    /// behind a lock. Adds each courier to `copies`, and returns their lane. Returns `None` if the
-    /// driver must first call [`TopicCall::AwaitReady`].
+    /// behind a lock. Stamps a copy of the written draft for each courier, and returns their lane.
+    /// Returns `None` if the driver must first call [`TopicCall::AwaitReady`].
     ///
-    /// The driver sends each courier [`Stamp::on`], relayed where necessary. Then it calls
+    /// The driver sends the copies ([`Draft::send`]), relayed where necessary. Then it calls
     /// [`TopicServer::end_publication`], also if it gave up, and only then begins the next
     /// publication of this topic. Subscribers are told of a copy that it did not send.
     #[inline]
@@ -111,9 +113,9 @@ impl TopicServer {
         &mut self,
         topic: &TopicName,
         channel: ChannelId,
-        copies: &mut Vec<(ProcessId, Stamp)>,
+        draft: &mut Draft,
     ) -> Option<Lane> {
-        self.is_ready.then(|| self.audiences.begin(topic, channel, copies))
+        self.is_ready.then(|| self.audiences.begin(topic, channel, &mut draft.copies))
     }
 
     /// Ends what [`TopicServer::begin_publication`] began.
@@ -123,14 +125,13 @@ impl TopicServer {
     }
 
     /// Returns the reply, unless it comes later.
-    fn serve(
+    pub(super) fn serve(
         &mut self,
         cx: &mut ActorContext<'_>,
         call: TopicCall,
         caller: Caller<TopicReply>,
     ) -> Result<Option<TopicReply>, TopicRefusal> {
         let me = cx.me();
-        let waiting = self.subscriptions.waiting + self.queue.count + self.awaiting_ready.len();
         match call {
             TopicCall::Identify => return Ok(Some(TopicReply::Server(me))),
             TopicCall::Counts => return Ok(Some(TopicReply::Counts(self.counts()))),
@@ -151,7 +152,7 @@ impl TopicServer {
                 self.audiences.publish(cx, &publication);
                 return Ok(Some(TopicReply::Done));
             }
-            _ if waiting >= MAX_WAITING => return Err(TopicRefusal::Busy),
+            _ if self.waiting() >= MAX_WAITING => return Err(TopicRefusal::Busy),
             TopicCall::Subscribe(topic, process, when_full) => {
                 let request = (topic, process, when_full);
                 self.subscriptions.subscribe(cx, &mut self.audiences, request, caller)?;
@@ -169,6 +170,11 @@ impl TopicServer {
             TopicCall::AwaitReady => self.awaiting_ready.push(caller),
         }
         Ok(None)
+    }
+
+    /// The number of requests without an answer.
+    fn waiting(&self) -> usize {
+        self.subscriptions.waiting + self.queue.count + self.awaiting_ready.len()
     }
 
     fn can_publish(&self, me: NodeId, topic: &TopicName) -> bool {
@@ -250,7 +256,7 @@ impl TopicServer {
             }
             if peer.is_due(cx.now(), interests) {
                 let batch = peer.next_batch(cx.now(), interests);
-                let link = peer.link(cx.me(), self.audiences.has_published);
+                let link = peer.link(cx.me(), self.audiences.has_published());
                 cx.relay(&(*server).into(), ServerNews::Sync(link, batch).write());
             }
         }
@@ -278,7 +284,7 @@ impl TopicServer {
         let is_due = peer.is_due(cx.now(), interests);
         if is_due || heard.needs_answer {
             let batch = is_due.then(|| peer.next_batch(cx.now(), interests)).flatten();
-            let link = peer.link(cx.me(), self.audiences.has_published);
+            let link = peer.link(cx.me(), self.audiences.has_published());
             cx.relay(&server.into(), ServerNews::Sync(link, batch).write());
         }
     }
@@ -308,6 +314,9 @@ impl TopicServer {
             }
             Some(ServerNews::Added(topic, courier)) if is_local => {
                 self.subscriptions.on_added(cx, &topic, courier);
+            }
+            Some(ServerNews::Lost { topic, missed, gaps }) if is_local => {
+                self.losses.note(cx.now(), topic.as_str(), missed, gaps);
             }
             None if is_local => {
                 if let Some(found) = self.directory.on_message(payload) {
@@ -479,6 +488,13 @@ impl GenServer for TopicServer {
         Next::Wait
     }
 
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        let (published, sizes) = (self.audiences.published, self.subscriptions.sizes());
+        let topics =
+            Topics::new(self.counts(), published, self.waiting(), sizes, &self.losses, now);
+        overview.topics = Some(topics);
+    }
+
     /// Tells the other servers how many publications their couriers must have got.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.is_ready = false;
@@ -486,7 +502,7 @@ impl GenServer for TopicServer {
         for (server, peer) in &self.peers {
             let tallies = unconfirmed.remove(server).unwrap_or_default();
             if tallies.len() <= MAX_TALLIES {
-                let link = peer.link(cx.me(), self.audiences.has_published);
+                let link = peer.link(cx.me(), self.audiences.has_published());
                 cx.relay(&(*server).into(), ServerNews::Goodbye(link, tallies).write());
             }
         }

@@ -58,6 +58,11 @@ impl Subscriptions {
         self.topics.len()
     }
 
+    /// Each topic with the number of its subscribers.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.topics.iter().map(|(name, topic)| (name.as_str(), topic.subscribers.len()))
+    }
+
     pub(super) fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
@@ -80,7 +85,8 @@ impl Subscriptions {
             return Err(TopicRefusal::TooManyTopics);
         }
         let topic = self.topics.entry(name.clone()).or_insert_with(|| {
-            let (courier, monitor) = cx.spawn_monitor(Box::new(Courier::new(name.clone())));
+            let courier = Box::new(Courier::new(cx.me(), name.clone()));
+            let (courier, monitor) = cx.spawn_monitor(courier);
             self.monitors.insert(monitor, Monitored::Courier(name.clone()));
             audiences.set(cx.me(), name.clone(), Some(courier.serial));
             Topic::new(courier, monitor, self.interests.add(name.clone(), courier.serial))
@@ -212,7 +218,7 @@ impl Subscriptions {
         &self,
         cx: &mut ActorContext<'_>,
         (after, last): (u64, u64),
-        news: &CourierNews<'_>,
+        news: &CourierNews,
     ) {
         let topics = self.interests.added(after, last).filter_map(|name| self.topics.get(name));
         let payload = news.write();

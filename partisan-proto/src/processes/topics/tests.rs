@@ -3,17 +3,18 @@
 use alloc::string::ToString;
 use alloc::vec;
 
-use super::TopicEvent::{Gap, Message, Missed};
+use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::audiences::Audiences;
-use super::courier::Courier;
+use super::courier::{Courier, MAX_FEEDS};
 use super::interests::Interests;
-use super::news::{Batch, CourierNews, Link, Run, ServerNews, Way};
+use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp, Way};
 use super::peer::Peer;
 use super::subscriptions::Subscriptions;
 use super::*;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
-use crate::processes::testing::{Bench, hex};
+use crate::processes::description::Payload;
+use crate::processes::testing::{Bench, assert_golden};
 use crate::processes::{Actor, Effect, Input, Solo};
 use crate::types::{CallError, Duration, Failure, Incarnation, Instant, NodeId, Serial, read_flat};
 
@@ -31,26 +32,45 @@ fn stamp(feed: u64, number: u64) -> Stamp {
     Stamp { run: Run::default(), way: Way { channel: ChannelId(1), is_direct: true }, feed, number }
 }
 
+/// The copy that a driver sends.
+fn publication(stamp: Stamp, message: &impl Serialize) -> Bytes {
+    let mut draft = Draft::default();
+    draft.write(&topic("t"), message).unwrap();
+    draft.copies.push((process(1, 1), stamp));
+    draft.send(|_, _| false).remove(0).1
+}
+
 /// A courier whose subscribers have the serials 7, 8 and so on.
 struct Delivery(Courier, Bench);
 
 impl Delivery {
     fn new(subscribers: &[WhenFull]) -> Self {
-        let mut delivery = Self(Courier::new(topic("t")), Bench::new());
+        let mut delivery = Self(Courier::new(process(1, 2), topic("t")), Bench::new());
         for (serial, when_full) in (7..).zip(subscribers) {
             delivery.tell(1, &CourierNews::Add(Serial(serial), *when_full));
         }
         delivery
     }
 
-    fn tell(&mut self, node: u64, news: &CourierNews<'_>) {
-        let (from, payload) = (NodeId::from_u64(node), news.write());
-        self.1.handle(&mut self.0, Input::Message { from, channel: CHANNEL, payload });
+    fn tell(&mut self, node: u64, news: &CourierNews) {
+        self.put(node, news.write());
     }
 
     fn publish(&mut self, feed: u64, number: u64) {
-        let event = topic("t").write(Vec::new(), &number).unwrap();
-        self.tell(2, &CourierNews::Publication(stamp(feed, number), &event));
+        self.put(2, publication(stamp(feed, number), &number));
+    }
+
+    fn put(&mut self, node: u64, payload: Bytes) {
+        let from = NodeId::from_u64(node);
+        self.1.handle(&mut self.0, Input::Message { from, channel: CHANNEL, payload });
+    }
+
+    /// Takes the payloads of the messages that are effects.
+    fn sent(&mut self) -> Vec<Bytes> {
+        let sends = self.1.effects.extract_if(.., |effect| matches!(effect, Effect::Send(_)));
+        let payload =
+            |effect| if let Effect::Send(send) = effect { Some(send.payload) } else { None };
+        sends.filter_map(payload).collect()
     }
 
     fn events(&mut self, serial: u64) -> Vec<TopicEvent<u64>> {
@@ -68,6 +88,8 @@ fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_misse
     delivery.1.full.clear();
     delivery.1.fire(&mut delivery.0);
     assert_eq!(delivery.events(7), [Missed(3)], "it needs no later publication");
+    let lost = ServerNews::Lost { topic: topic("t"), missed: 3, gaps: 0 };
+    assert_eq!(delivery.sent().last(), Some(&lost.write()));
     delivery.publish(1, 3);
     assert_eq!(delivery.events(7), [Message(3)]);
 }
@@ -110,6 +132,48 @@ fn a_courier_takes_orders_only_from_its_node() {
     delivery.tell(1, &CourierNews::Remove(Serial(7)));
     delivery.publish(1, 0);
     assert_eq!(delivery.events(7), [Gap]);
+}
+
+#[test]
+fn a_courier_that_forgets_its_feeds_tells_of_a_gap() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss]);
+    for serial in 0..=MAX_FEEDS as u64 {
+        assert_eq!(delivery.events(7), []);
+        let stamp = Stamp { run: Run::of(process(2, serial)), ..stamp(1, 0) };
+        delivery.tell(2, &CourierNews::Tally(stamp));
+    }
+    assert_eq!(delivery.events(7), [Gap]);
+}
+
+#[test]
+fn a_courier_ends_with_its_server_and_tells_the_subscribers() {
+    let mut delivery = Delivery::new(&[WhenFull::Wait; 2]);
+    let down = delivery.1.start_watcher(&mut delivery.0);
+    delivery.1.handle(&mut delivery.0, down);
+    assert_eq!(delivery.sent(), [(); 2].map(|()| topic("t").notice(&Ended)));
+    assert!(matches!(delivery.1.effects[..], [Effect::End(_)]));
+}
+
+#[test]
+fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
+    let longest = Stamp {
+        way: Way { channel: ChannelId(u8::MAX), is_direct: true },
+        ..stamp(u64::MAX, u64::MAX)
+    };
+    let (mut draft, stamps) = (Draft::default(), [stamp(1, 0), longest, stamp(1, 300)]);
+    let description = Delivery::new(&[]).0.describe();
+    for text in ["a long one", "", &"x".repeat(5_000), "short"] {
+        draft.write(&topic("t"), text).unwrap();
+        draft.copies.extend(stamps.map(|stamp| (process(2, 9), stamp)));
+        let event = topic("t").append(Vec::new(), text).unwrap();
+        let copies =
+            stamps.map(|it| (process(2, 9), CourierNews::Publication(it).write_before(&event)));
+        assert_eq!(draft.send(|_, _| false), copies);
+        let meaning = description.meanings(Payload::Message(&copies[0].1))[0];
+        assert_eq!((meaning.subject, read_whole(meaning.value)), (Some("t"), Ok(text)));
+    }
+    let tally = CourierNews::Tally(longest).write();
+    assert!(description.meanings(Payload::Message(&tally))[0].is_library);
 }
 
 /// The tallies that were sent.
@@ -295,6 +359,22 @@ fn publications_wait_for_a_silent_node_within_bounds() {
 }
 
 #[test]
+fn the_bytes_of_waiting_publications_are_bounded() {
+    let (mut server, mut bench) = (TopicServer::default(), Bench::new());
+    let caller = Caller::new(connected().0.request(""));
+    let mut publish = |bytes| {
+        let publication =
+            Publication { topic: topic("t"), channel: CHANNEL, event: vec![0; bytes] };
+        bench.step(|cx| server.serve(cx, TopicCall::Publish(publication), caller))
+    };
+    (1..MAX_WAITING_BYTES / MAX_PUBLICATION)
+        .for_each(|_| assert_eq!(publish(MAX_PUBLICATION), Ok(None)));
+    assert_eq!(publish(MAX_PUBLICATION + 1), Err(TopicRefusal::Busy));
+    assert_eq!(publish(MAX_PUBLICATION), Ok(None), "the refused one took no room");
+    assert_eq!(publish(1), Err(TopicRefusal::Busy));
+}
+
+#[test]
 fn names_and_messages_are_bounded() {
     let longest = "ü \n".repeat(MAX_TOPIC_NAME / 4) + "xyz";
     assert!(TopicName::new(&longest).is_ok() && TopicName::new("").is_ok());
@@ -302,10 +382,10 @@ fn names_and_messages_are_bounded() {
         TopicName::new(&(longest + "x")),
         Err(TopicRefusal::NameTooLong(MAX_TOPIC_NAME + 1))
     );
-    let write = |bytes| topic("t").write(Vec::new(), &"x".repeat(bytes)).map(drop);
+    let write = |bytes| topic("t").append(Vec::new(), &"x".repeat(bytes)).map(drop);
     assert_eq!(write(MAX_PUBLICATION - 3), Ok(()));
     assert_eq!(write(MAX_PUBLICATION - 2), Err(TopicRefusal::MessageTooLong(MAX_PUBLICATION + 1)));
-    let event = topic("t").write(Vec::new(), "text").unwrap();
+    let event = topic("t").append(Vec::new(), "text").unwrap();
     assert_eq!(TopicEvent::<bool>::read(&event), Some(("t", TopicEvent::Unreadable)));
     assert_eq!(TopicEvent::<bool>::read(b"other"), None);
 }
@@ -352,19 +432,20 @@ fn the_messages_between_nodes_never_change() {
     let changes = vec![(t.clone(), Some(Serial(9))), (t.clone(), None)];
     let batch = Batch { after: 7, last: 8, has_more: false, changes };
     let stamp = Stamp { run: Run::of(from), ..stamp(10, 300) };
-    let stamped = "5fe628ca97c3133d01010aac02";
-    for (news, bytes) in [
-        (ServerNews::Sync(link, Some(batch)), ["000201030405010601", "010708000201740109017400"]),
-        (ServerNews::Goodbye(link, vec![(Serial(9), stamp)]), ["0102010304050106010109", stamped]),
-        (ServerNews::Confirmed(t.clone(), stamp), ["020174", stamped]),
-    ] {
-        assert_eq!(hex(&news.write()), ["ff746e019dc4e7b1", &bytes.concat()].concat());
-        assert_eq!(ServerNews::read(&news.write()), Some(news));
-    }
-    let event = t.write(Vec::new(), &7_u8).unwrap();
-    let publication = crate::types::write_whole(&stamp.on(&event)).unwrap();
-    assert_eq!(hex(&publication), ["00", stamped, "0cff7465019dc4e7b101740007"].concat());
-    assert_eq!(hex(&CourierNews::Tally(stamp).write()), ["01", stamped].concat());
-    assert_eq!(hex(&ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()), "0000");
-    assert_eq!(hex(&Caller::write(&TopicReply::Server(from)).unwrap()), "00020103");
+    let news = [
+        ServerNews::Sync(link, Some(batch)),
+        ServerNews::Goodbye(link, vec![(Serial(9), stamp)]),
+        ServerNews::Confirmed(t, stamp),
+    ];
+    assert!(news.iter().all(|news| ServerNews::read(&news.write()).as_ref() == Some(news)));
+    let payloads = [
+        ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
+        ("server", Caller::write(&TopicReply::Server(from)).unwrap()),
+        ("sync", news[0].write()),
+        ("goodbye", news[1].write()),
+        ("confirmed", news[2].write()),
+        ("publication", publication(stamp, &7_u8)),
+        ("tally", CourierNews::Tally(stamp).write()),
+    ];
+    assert_golden(include_str!("../../../../tests/vectors/topics.txt"), &payloads);
 }

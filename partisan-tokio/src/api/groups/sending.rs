@@ -43,9 +43,23 @@ impl Group {
     ) -> Result<SendOutcome, GroupError> {
         let payload = self.write(message, options)?;
         let recipients = self.recipients(MemberRequest::Recipients(self.name.clone())).await?;
-        let copies = recipients.iter().map(|recipient| (*recipient, payload.clone())).collect();
-        let mut outcome = SendOutcome::default();
-        for (recipient, is_sent) in self.send_copies(copies, options).await {
+        let (node, mut outcome, mut copies) =
+            (self.server.node(), SendOutcome::default(), Vec::new());
+        for recipient in recipients {
+            let destination = Destination::of(&recipient.process.into());
+            let may_go = !node.could_overtake(&destination);
+            let options = options.clone().with_destination(destination);
+            match may_go && node.try_send_bytes(recipient.process.node, &payload, &options).is_ok()
+            {
+                true => outcome.on_sent(&recipient, true),
+                false => copies.push((recipient, payload.clone())),
+            }
+        }
+        if copies.is_empty() {
+            return Ok(outcome);
+        }
+        // On the heap because it is rare, and would be copied with each message.
+        for (recipient, is_sent) in Box::pin(self.send_copies(copies, options)).await {
             outcome.on_sent(&recipient, is_sent);
         }
         Ok(outcome)

@@ -17,7 +17,7 @@ use crate::processes::groups::records::{Change, Records};
 use crate::processes::groups::sending::{Courier, Couriers, offer_to_all};
 use crate::processes::groups::values::Values;
 use crate::processes::groups::*;
-use crate::processes::testing::{Bench, hex};
+use crate::processes::testing::{Bench, assert_golden};
 use crate::processes::{Actor, Effect, Input, Offer, Solo};
 use crate::types::ChannelId;
 
@@ -216,7 +216,7 @@ fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
     side.0.change(at(0), &change("a", process(1, 8), true));
     followers.on_change(&member(8), false, true);
     bench.full.clear();
-    followers.on_timer(bench.timer());
+    followers.on_timer(bench.timers()[0]);
     bench.step(|cx| followers.tell(cx, &side.0, &side.1));
     let told = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
     let expected = [
@@ -258,13 +258,17 @@ fn a_node_with_a_courier_gets_one_copy_and_any_other_one_for_each_member() {
     let (mut server, a) = (server(), name("a"));
     let members = |node| [7, 8].map(|serial| change("a", process(node, serial), true)).to_vec();
     let place = courier_name(NodeId::from_u64(3), GroupDigest::of(&a));
-    let courier = Change { place, process: process(3, 9), joined: true };
+    let announced = Change { place, process: process(3, 9), joined: true };
     tell(&mut server, 2, &members(2));
-    tell(&mut server, 3, &[members(3), vec![courier]].concat());
+    tell(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
     let member = |serial| Recipient { process: process(2, serial), members: 1, is_member: true };
     let courier = Recipient { process: process(3, 9), members: 2, is_member: false };
     let expected = MemberReply::Recipients(vec![member(7), member(8), courier]);
-    assert_eq!(request(&mut server, MemberRequest::Recipients(a)), expected);
+    assert_eq!(request(&mut server, MemberRequest::Recipients(a.clone())), expected);
+    let ended = Change { joined: false, ..announced.clone() };
+    tell(&mut server, 3, &[members(3), vec![announced, ended]].concat());
+    let reply = request(&mut server, MemberRequest::Recipients(a));
+    assert!(matches!(reply, MemberReply::Recipients(all) if all.len() == 4));
 }
 
 #[test]
@@ -299,6 +303,28 @@ fn a_courier_waits_for_a_full_member_and_keeps_the_sender() {
 }
 
 #[test]
+fn a_courier_ends_with_its_server() {
+    let (mut bench, mut courier) =
+        (Bench::new(), Courier::new(process(1, 2), name("a"), [].into()));
+    let down = bench.start_watcher(&mut courier);
+    bench.handle(&mut courier, down);
+    assert!(matches!(bench.effects[..], [Effect::End(_)]));
+}
+
+#[test]
+fn followers_are_bounded() {
+    let (mut server, mut bench) = (GroupServer::default(), Bench::new());
+    server.followers = Followers::idle(&name("a"), MAX_JOINED - 1);
+    let mut serve = |request| bench.step(|cx| server.serve_members(cx, request));
+    let follow = |serial| MemberRequest::Follow(name("b"), process(1, serial));
+    assert_eq!(serve(follow(7)), MemberReply::Done);
+    assert_eq!(serve(follow(8)), MemberReply::Full);
+    assert_eq!(serve(follow(7)), MemberReply::Done, "it follows already");
+    serve(MemberRequest::Unfollow(name("b"), process(1, 7)));
+    assert_eq!(serve(follow(8)), MemberReply::Done);
+}
+
+#[test]
 fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
     let (mut bench, members) = (Bench::new(), [7, 8, 9].map(|serial| process(1, serial)));
     bench.full.insert(Serial(8));
@@ -310,7 +336,6 @@ fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
     assert!(outcome.on_message(members[0].node, &receipt));
     let (passed_over, unconfirmed) = (vec![members[1]], BTreeSet::new());
     assert_eq!(outcome, SendOutcome { sent: 2, passed_over, unconfirmed });
-    assert_eq!(hex(&receipt), "ff6772019dc4e7b10201010108");
 }
 
 /// Nodes of different releases exchange these.
@@ -321,24 +346,32 @@ fn the_messages_between_servers_never_change() {
     let asked = ValuesAsked { server, known: 300, after: 4 };
     let member = MemberValue { group: a.clone(), process: Serial(5), joined: 6, value: value("v") };
     let offer = MemberNews::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
-    for (news, bytes) in [
-        (MemberNews::AskValues(asked), "00010203ac0204"),
-        (
-            MemberNews::Values { asked, last: 7, values: vec![member] },
-            "01010203ac0204070101610506020176",
-        ),
-        (offer, "0201610701080109"),
-    ] {
-        assert_eq!(hex(&news.write()), ["ff676e019dc4e7b1", bytes].concat());
-        assert_eq!(MemberNews::read(&news.write()), Some(news));
-    }
-    let names =
-        [news::offers_name(node), values_name(node), courier_name(node, GroupDigest::of(&a))];
-    let expected = [
-        "partisan.offers.00000000000000ab",
-        "partisan.values.00000000000000ab",
-        // The first 32 digits of `printf a | sha256sum`.
-        "partisan.courier.00000000000000ab.ca978112ca1bbdcafac231b39a23dc4d",
+    let news = [
+        MemberNews::AskValues(asked),
+        MemberNews::Values { asked, last: 7, values: vec![member] },
+        offer,
     ];
-    assert_eq!(names, expected.map(|text| Place::Name(name(text))));
+    assert!(news.iter().all(|news| MemberNews::read(&news.write()).as_ref() == Some(news)));
+    let [ask, values, offer] = news.map(|news| news.write());
+    let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
+    assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
+    let mut bench = Bench::new();
+    bench.full.insert(Serial(8));
+    let (members, message) = ([7, 8, 9].map(|it| process(1, it)), Bytes::new());
+    let message = Offer::new(Serial(0), node, ChannelId::DEFAULT, message);
+    let text = |place| match place {
+        Place::Name(name) => Bytes::copy_from_slice(name.as_str().as_bytes()),
+        Place::Group(_) => Bytes::new(),
+    };
+    let payloads = [
+        ("ask values", ask.clone()),
+        ("values", values),
+        ("offer", offer.clone()),
+        ("receipt", bench.step(|cx| offer_to_all(cx, members.into_iter(), &message))),
+        ("name for offers", text(news::offers_name(node))),
+        ("name for values", text(values_name(node))),
+        // It ends with the first 32 digits of `printf a | sha256sum`.
+        ("name of a courier", text(courier_name(node, GroupDigest::of(&a)))),
+    ];
+    assert_golden(include_str!("../../../../../tests/vectors/presence.txt"), &payloads);
 }

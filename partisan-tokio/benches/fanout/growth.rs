@@ -1,0 +1,163 @@
+//! The time and the memory at ten times as many topics, and at ten times as many members.
+//!
+//! Each size runs in a process of its own, since an allocator keeps memory that was freed. There are
+//! two nodes, and the figures are those of both together.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream};
+use partisan_tokio::{Group, Node, SpawnOptions, TopicEvent};
+
+use crate::process::{cpu, memory};
+use crate::{Bench, Plan, on};
+
+/// The option with which this program runs itself. The kind and the count follow it.
+pub(crate) const ONE_SIZE: &str = "--one-size";
+/// The kinds, each with its larger count.
+const KINDS: [(&str, usize); 2] = [("topics", 100_000), ("members", 65_000)];
+/// How many requests are under way at a time.
+const AT_ONCE: usize = 64;
+/// How many messages the whole group gets.
+const MESSAGES: usize = 10;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+pub(crate) fn growth(plan: &Plan) {
+    println!("\nGrowth: the CPU time of each step in ms, and the memory in MB");
+    for (kind, count) in KINDS {
+        let large = if plan.is_quick { count / 10 } else { count };
+        println!("{kind:<32} | {:>8} {large:>8} | ratio", large / 10);
+        let [small, large] = [large / 10, large].map(|count| run_alone(kind, count));
+        for ((step, small), (_, large)) in small.iter().zip(large) {
+            println!("  {step:<30} | {small:>8.1} {large:>8.1} | {:>5.1}", large / small);
+        }
+    }
+}
+
+/// Returns the figure of each step.
+fn run_alone(kind: &str, count: usize) -> Vec<(String, f64)> {
+    let mut program = Command::new(std::env::current_exe().expect("this program has a path"));
+    let output = program.args(["--bench", ONE_SIZE, kind, &count.to_string()]).output();
+    let output = output.expect("this program starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let figure = |line: &str| {
+        let (step, figure) = line.split_once('=')?;
+        Some((step.to_owned(), figure.parse().ok()?))
+    };
+    String::from_utf8_lossy(&output.stdout).lines().filter_map(figure).collect()
+}
+
+/// Prints a line for each step.
+pub(crate) fn one_size(kind: &str, count: usize) {
+    let bench = Bench::start(1);
+    let (here, there) = (bench.receivers[0].clone(), bench.sender.clone());
+    match kind {
+        "topics" => on(&bench.there, topics(here, there, count)),
+        _ => on(&bench.there, members(here, there, count)),
+    }
+    // To stop the nodes is no part of the measurement.
+    std::process::exit(0);
+}
+
+/// Each topic has one subscriber `here`, and gets one publication from `there`.
+async fn topics(here: Node, there: Node, count: usize) {
+    let topic = |node: &Node, number: usize| {
+        let node = node.clone();
+        async move { node.topic::<usize>(&format!("room {number}")).await.expect("a good name") }
+    };
+    topic(&there, 0).await;
+    let before = memory();
+    let subscribe = |number| {
+        let topic = topic(&here, number);
+        async { topic.await.subscribe().await.expect("room for all") }
+    };
+    let subscribing = stream::iter(0..count).map(subscribe).buffered(AT_ONCE);
+    let mut subscribers: Vec<_> = step("subscribe", subscribing.collect()).await;
+    step("publish to each, and receive", async {
+        for number in 0..count {
+            topic(&there, number).await.publish(&number).await.expect("sent");
+        }
+        for (number, subscriber) in subscribers.iter_mut().enumerate() {
+            assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
+        }
+    })
+    .await;
+    print_memory(before);
+    step("end the subscribers", async {
+        drop(subscribers);
+        until(|| there.topic_counts().topics == 0).await;
+    })
+    .await;
+}
+
+/// All members of one group run `here`, and have a value.
+async fn members(here: Node, there: Node, count: usize) {
+    let (near, far) = (&group(&here).await, &group(&there).await);
+    let (followed, before) = (far.follow().await.expect("room for one"), memory());
+    let join = |number: usize| {
+        let here = &here;
+        async move {
+            let member = here.attach(SpawnOptions::default()).await.expect("room for all");
+            near.join_with(member.id(), &number).await.expect("room for all");
+            member
+        }
+    };
+    let mut members = step("join, followed by another node", async {
+        let members: Vec<_> = stream::iter(0..count).map(join).buffered(AT_ONCE).collect().await;
+        until(|| followed.borrow().len() == count).await;
+        members
+    })
+    .await;
+    step("pick each", async {
+        for _ in 0..count {
+            far.pick().await.expect("the server runs").expect("a member");
+        }
+    })
+    .await;
+    step("follow the changes", async {
+        let changes = far.changes().await.expect("room for one");
+        assert_eq!(changes.take(count).count().await, count);
+    })
+    .await;
+    step("send to all, and receive", async {
+        for number in 0..MESSAGES {
+            assert_eq!(far.send(&number).await.expect("sent"), count);
+            for member in &mut members {
+                member.receive().await.expect("the node runs");
+            }
+        }
+    })
+    .await;
+    print_memory(before);
+    step("leave, all at once", async {
+        // Identifiers, since a closure over references to the members would not be `Send`.
+        let members: Vec<_> = members.iter().map(|member| member.id()).collect();
+        let leaving = stream::iter(members).map(|member| near.leave(member));
+        leaving.buffer_unordered(count / 4).for_each(async |left| left.expect("it leaves")).await;
+        until(|| followed.borrow().is_empty()).await;
+    })
+    .await;
+}
+
+async fn group(node: &Node) -> Group {
+    node.group("members").await.expect("the server starts")
+}
+
+async fn step<T>(name: &str, work: impl Future<Output = T>) -> T {
+    let before = cpu();
+    let result = work.await;
+    println!("{name}={}", (cpu() - before).as_secs_f64() * 1e3);
+    result
+}
+
+fn print_memory(before: u64) {
+    println!("memory={}", memory().saturating_sub(before) as f64 / 1e6);
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_done() {
+        assert!(Instant::now() < deadline, "the nodes agree in time");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
