@@ -15,6 +15,8 @@ use crate::network::latency::Latency;
 use crate::run::fault::{Fault, FaultClass, draw_faults};
 use crate::run::story::Story;
 use crate::run::workload::{Bootstrap, Load, Sends, Work, draw_relays, draw_work};
+use crate::world::naming::NodeNames;
+use crate::world::node_name;
 use crate::world::trace::Trace;
 use crate::world::{Wire, World, WorldOptions};
 
@@ -287,7 +289,6 @@ impl Scenario {
     pub fn run_watched(&self, progress: &mut dyn FnMut(&World)) -> Report {
         let began = time::Instant::now();
         let mut report = Report::default();
-        let mut trace = None;
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let before = self.memory.map_or(0, |memory| {
                 (memory.reset)();
@@ -312,7 +313,7 @@ impl Scenario {
                 world.check_end();
             }
             self.fill(&mut report, &world);
-            trace = world.trace.take();
+            name_nodes(&mut report, &world);
         }));
         if let Err(panic) = outcome {
             let text = panic
@@ -324,7 +325,6 @@ impl Scenario {
             report.violations.push(panic);
         }
         report.wall_seconds = began.elapsed().as_secs_f64();
-        report.trace = trace.iter().flat_map(Trace::lines).map(str::to_owned).collect();
         report
     }
 
@@ -426,20 +426,30 @@ impl Scenario {
     /// The command line that repeats this run.
     #[must_use]
     pub fn command(&self, binary_arguments: &str) -> String {
-        let list = |name: &str, items: &[usize]| match items {
-            [] => String::new(),
-            items => {
-                let items: Vec<_> = items.iter().map(usize::to_string).collect();
-                format!(" --drop-{name} {}", items.join(","))
-            }
-        };
-        format!(
-            "partisan-sim replay --seed {} --nodes {}{binary_arguments}{}{}",
-            self.seed,
-            self.nodes,
-            list("faults", &self.without_faults),
-            list("work", &self.without_work),
-        )
+        let mut command = format!(
+            "partisan-sim replay --seed {} --nodes {}{binary_arguments}",
+            self.seed, self.nodes
+        );
+        if !self.without_faults.is_empty() || !self.without_work.is_empty() {
+            let plan = self.plan();
+            command += &shrink::selection("faults", plan.faults.len(), &self.without_faults);
+            command += &shrink::selection("work", plan.work.len(), &self.without_work);
+        }
+        command
+    }
+}
+
+/// Adds the trace to a report. Trace and violations call each node by its number.
+fn name_nodes(report: &mut Report, world: &World) {
+    if world.trace.is_none() && report.violations.is_empty() {
+        return;
+    }
+    let name = |number| (node_name(number).id(), format!("node {number}"));
+    let names = NodeNames::new((0..world.hosts().len()).map(name));
+    report.trace =
+        world.trace.iter().flat_map(Trace::lines).map(|line| names.apply(line)).collect();
+    for violation in &mut report.violations {
+        violation.explanation = names.apply(&violation.explanation);
     }
 }
 

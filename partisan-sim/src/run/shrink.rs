@@ -1,5 +1,7 @@
 //! Shrinks failing runs: leaves out faults and work as long as the run still fails in the same way.
 
+use std::collections::BTreeSet;
+
 use crate::check::ViolationKind;
 use crate::run::Scenario;
 
@@ -34,7 +36,29 @@ pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario,
 }
 
 fn complement(count: usize, of: &[usize]) -> Vec<usize> {
+    let of: BTreeSet<_> = of.iter().collect();
     (0..count).filter(|number| !of.contains(number)).collect()
+}
+
+/// The flag of `partisan-sim replay` that leaves these of `count` planned items out. It lists either
+/// those or the others, whichever is shorter.
+pub(super) fn selection(what: &str, count: usize, without: &[usize]) -> String {
+    if without.is_empty() {
+        return String::new();
+    }
+    let kept = complement(count, without);
+    let flag = |verb, numbers: &[usize]| format!(" --{verb}-{what} {}", list(numbers));
+    std::cmp::min_by_key(flag("only", &kept), flag("drop", &complement(count, &kept)), String::len)
+}
+
+/// Lists ascending numbers, as in `1,4-9`.
+fn list(numbers: &[usize]) -> String {
+    let item = |run: &[usize]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    let items: Vec<_> = numbers.chunk_by(|one, next| one + 1 == *next).map(item).collect();
+    if items.is_empty() { "none".into() } else { items.join(",") }
 }
 
 /// Returns a subset of `items` for which `fails` returns `true` and from which no single item can
@@ -80,6 +104,15 @@ mod tests {
         });
         assert_eq!(found, needed);
         assert!(runs < 200, "{runs} runs");
+    }
+
+    #[test]
+    fn a_command_lists_the_kept_or_the_dropped_items_whichever_is_shorter() {
+        let keeping = |kept: &[usize]| selection("work", 5_000, &complement(5_000, kept));
+        assert_eq!(keeping(&[7, 8, 9, 4_000]), " --only-work 7-9,4000");
+        assert_eq!(keeping(&[]), " --only-work none");
+        assert_eq!(selection("faults", 50, &[9, 3]), " --drop-faults 3,9");
+        assert_eq!(selection("faults", 50, &[]), "");
     }
 
     #[test]

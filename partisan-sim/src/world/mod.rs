@@ -6,6 +6,7 @@ mod checker;
 pub(crate) mod growth;
 mod interposition;
 mod mishaps;
+pub(crate) mod naming;
 pub mod node_host;
 mod plans;
 pub mod process_host;

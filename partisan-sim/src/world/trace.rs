@@ -37,8 +37,8 @@ impl Trace {
         let mut line = format!("{now} ");
         match node {
             // Writing to a string cannot fail.
-            Some(node) => _ = write!(line, "n{node:<4}"),
-            None => line.push_str("     "),
+            Some(node) => _ = write!(line, "node {node:<3}"),
+            None => line.push_str("        "),
         }
         let text: String = text.chars().take(240).collect();
         _ = write!(line, " {mark} {text}");

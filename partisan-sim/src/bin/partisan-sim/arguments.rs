@@ -74,12 +74,8 @@ pub(crate) enum Command {
         seed: u64,
         #[command(flatten)]
         cluster: Cluster,
-        /// Planned faults to leave out, by number.
-        #[arg(long, value_delimiter = ',')]
-        drop_faults: Vec<usize>,
-        /// Planned work to leave out, by number.
-        #[arg(long, value_delimiter = ',')]
-        drop_work: Vec<usize>,
+        #[command(flatten)]
+        selection: Selection,
         /// Print the last events before the end.
         #[arg(long)]
         trace: bool,
@@ -174,6 +170,55 @@ impl Command {
                 false
             }
         }
+    }
+}
+
+/// The planned faults and work that a replay leaves out.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Selection {
+    /// Planned faults to leave out, by number, as in `1,4-9`.
+    #[arg(long, value_delimiter = ',', value_parser = numbers)]
+    drop_faults: Vec<Range<usize>>,
+    /// Planned work to leave out, by number.
+    #[arg(long, value_delimiter = ',', value_parser = numbers)]
+    drop_work: Vec<Range<usize>>,
+    /// Leave out all planned faults but these; `none` leaves out all.
+    #[arg(long, value_delimiter = ',', value_parser = numbers)]
+    only_faults: Vec<Range<usize>>,
+    /// Leave out all planned work but this; `none` leaves out all.
+    #[arg(long, value_delimiter = ',', value_parser = numbers)]
+    only_work: Vec<Range<usize>>,
+}
+
+impl Selection {
+    pub(crate) fn apply(&self, scenario: Scenario) -> Scenario {
+        let without = |count: usize, drop: &[Range<usize>], only: &[Range<usize>]| {
+            let has = |list: &[Range<usize>], number| list.iter().any(|it| it.contains(&number));
+            (0..count).filter(|it| has(drop, *it) || !(only.is_empty() || has(only, *it))).collect()
+        };
+        let lists = [&self.drop_faults, &self.drop_work, &self.only_faults, &self.only_work];
+        // The whole plan of a large run takes much memory.
+        if lists.iter().all(|list| list.is_empty()) {
+            return scenario;
+        }
+        let plan = scenario.plan();
+        Scenario {
+            without_faults: without(plan.faults.len(), &self.drop_faults, &self.only_faults),
+            without_work: without(plan.work.len(), &self.drop_work, &self.only_work),
+            ..scenario
+        }
+    }
+}
+
+/// Reads `7`, `4-9` with both ends, or `none`.
+fn numbers(text: &str) -> Result<Range<usize>, String> {
+    if text == "none" {
+        return Ok(0..0);
+    }
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse::<usize>(), last.parse::<usize>()) {
+        (Ok(first), Ok(last)) if first <= last => Ok(first..last.saturating_add(1)),
+        _ => Err("write a number, a range such as `4-9`, or `none`".into()),
     }
 }
 
@@ -452,6 +497,29 @@ mod tests {
             assert!(seeds(empty).unwrap_err().contains("empty"));
         }
         assert!(seeds("7").is_err());
+    }
+
+    #[test]
+    fn the_command_of_a_shrunk_run_is_short_and_selects_the_same_faults_and_work() {
+        let parse = |command: &str| match Arguments::parse_from(command.split(' ')).command {
+            Command::Replay { seed, cluster, selection, .. } => {
+                selection.apply(cluster.scenario(seed, &(5..6)))
+            }
+            other => panic!("{other:?}"),
+        };
+        let given = " --faults all --load traffic";
+        let whole = parse(&format!("partisan-sim replay --seed 3{given}"));
+        let work = whole.plan().work.len();
+        assert!(work > 100 && whole.without_work.is_empty());
+        let without_work = (0..work).filter(|number| ![5, 6, 70].contains(number)).collect();
+        let small = Scenario { without_faults: vec![1], without_work, ..whole };
+        let command = small.command(given);
+        assert!(command.ends_with("--drop-faults 1 --only-work 5-6,70"), "{command}");
+        let again = parse(&command);
+        assert_eq!((again.without_faults, again.without_work), (vec![1], small.without_work));
+        let released = parse("partisan-sim replay --drop-work 2,0 --drop-work 9");
+        assert_eq!(released.without_work, [0, 2, 9]);
+        assert!(["9-3", "-1", "x", ""].iter().all(|bad| numbers(bad).is_err()));
     }
 
     #[test]

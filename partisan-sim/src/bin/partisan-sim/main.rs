@@ -40,13 +40,9 @@ fn main() -> ExitCode {
     let (code, object) = match command {
         Command::Run { seed, cluster } => run(seed, &cluster),
         Command::Sweep { seeds, cluster, jobs, twice } => sweeps(seeds, &cluster, jobs, twice),
-        Command::Replay { seed, cluster, drop_faults, drop_work, trace, lines, node, shrink } => {
-            let scenario = Scenario {
-                without_faults: drop_faults,
-                without_work: drop_work,
-                trace: trace.then_some((lines, node)),
-                ..cluster.scenario(seed, &(5..6))
-            };
+        Command::Replay { seed, cluster, selection, trace, lines, node, shrink } => {
+            let trace = trace.then_some((lines, node));
+            let scenario = selection.apply(Scenario { trace, ..cluster.scenario(seed, &(5..6)) });
             let given = cluster.as_given();
             if shrink { shrunk(&scenario, &given) } else { replay(&scenario, &given) }
         }
