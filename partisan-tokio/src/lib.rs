@@ -100,7 +100,7 @@ pub use driver::shared::NodeCounters;
 pub use driver::view::View;
 pub use io::files::disk::Disk;
 pub use io::files::store::Recovered;
-pub use io::simulated::{NetworkEvent, SimulatedNetwork};
+pub use io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
 pub use io::tls::{CertificateStatus, EncryptionMode, TlsConfig};
 #[cfg(feature = "http")]
 pub use telemetry::http::{HttpOptions, HttpServer};

@@ -82,7 +82,12 @@ impl Driver {
             SendPath::Local => {
                 let (lane, destination) =
                     (PeerLane::local(to, envelope.channel), &envelope.header.destination);
-                let delivered = self.mailboxes.deliver_local(lane, destination, payload.to_bytes());
+                let deliver = |payload| self.mailboxes.deliver_local(lane, destination, payload);
+                let delivered = self.machine.observe_delivery(
+                    || destination.clone(),
+                    payload.to_bytes(),
+                    deliver,
+                );
                 delivered.map_err(SendBlocked::MailboxFull)
             }
             SendPath::Monotonic => Err(SendBlocked::Monotonic),

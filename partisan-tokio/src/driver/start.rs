@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::readiness::Readiness;
 use partisan_proto::{
@@ -21,7 +22,7 @@ use crate::io::files::claim::Claim;
 use crate::io::files::store::{self, Loaded, Store};
 use crate::io::network::reach::advertised;
 use crate::io::network::stream::Listener;
-use crate::io::{TaskKind, tls};
+use crate::io::{NodeActivity, TaskKind, tls};
 use crate::types::error::StartError;
 
 /// A node that has started.
@@ -84,6 +85,9 @@ pub(crate) async fn start(
     let spec = Arc::clone(core.spec());
     let helpers = spawn_helpers(&driver, listeners, &spec);
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
+    let (machine, birth) = (driver.machine.clone(), driver.mailboxes.birth());
+    machine.observe(NodeActivity::Started(birth, &driver.config));
+    let running = running.map(move |()| machine.observe(NodeActivity::Stopped(birth)));
     tokio::spawn(driver.machine.task(TaskKind::Node, running.in_current_span()));
     drop(span);
 

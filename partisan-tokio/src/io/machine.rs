@@ -5,14 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use futures_util::future::Either;
 use partisan_proto::types::Seed;
+use partisan_proto::wire::Destination;
 use partisan_proto::{Address, NodeName, OpenError};
 
 use super::files::disk::Disk;
 use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
-use super::simulated::{Program, SimulatedNetwork, TaskKind};
+use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
 
 /// How long the reading of both clocks may take.
@@ -117,6 +119,26 @@ impl Machine {
             None => Either::Left(task),
             Some((network, node)) => Either::Right(network.with_pauses(node.id(), kind, task)),
         }
+    }
+
+    /// Tells a simulation what the node does, for the report of a failed run.
+    #[inline]
+    pub(crate) fn observe(&self, activity: NodeActivity<'_>) {
+        if let Some((network, node)) = &self.0 {
+            network.on_activity(node.id(), activity);
+        }
+    }
+
+    /// Calls `deliver` with a message within the node. Tells a simulation if that succeeds.
+    #[inline]
+    pub(crate) fn observe_delivery<E>(
+        &self,
+        to: impl FnOnce() -> Destination,
+        payload: Bytes,
+        deliver: impl FnOnce(Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some((network, node)) = &self.0 else { return deliver(payload) };
+        deliver(payload.clone()).inspect(|()| network.on_message(node.id(), &to(), &payload))
     }
 
     /// Notes a program that has started, so that it ends when the machine is killed or crashes.

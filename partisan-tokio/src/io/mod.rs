@@ -13,4 +13,4 @@ pub(crate) mod simulated;
 pub(crate) mod tls;
 
 pub(crate) use machine::Machine;
-pub(crate) use simulated::TaskKind;
+pub(crate) use simulated::{NodeActivity, TaskKind};

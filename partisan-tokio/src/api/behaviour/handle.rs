@@ -12,6 +12,7 @@ use partisan_proto::processes::behaviour::{
     Caller, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
 use partisan_proto::types::write_whole;
+use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, ExitReason, ProcessId, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -164,7 +165,11 @@ impl<P: Protocol> ServerHandle<P> {
             && !self.node.is_behind()
             && let Some(mailbox) = self.mailbox()
         {
-            match mailbox.push_local(connections::PeerLane::local(self.node.id, channel), payload) {
+            let (driver, lane) =
+                (&self.node.driver, connections::PeerLane::local(self.node.id, channel));
+            let at = |serial| ProcessAt { birth: driver.mailboxes.birth(), serial };
+            let to = || mailbox.owner.map(at).map(Destination::Process).unwrap_or_default();
+            match driver.machine.observe_delivery(to, payload, |it| mailbox.push_local(lane, it)) {
                 Ok(()) => return Ok(()),
                 Err(unsent) => payload = unsent,
             }

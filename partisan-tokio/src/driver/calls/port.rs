@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::driver::connections::{Outgoing, QueuePermit};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
+use crate::io::NodeActivity;
 
 /// Where the outcome of a call goes.
 #[derive(Debug)]
@@ -89,6 +90,7 @@ impl CallDriver for Port<'_> {
 
     #[inline]
     fn serve(&mut self, request: Request) -> Result<(), Failure> {
+        self.driver.machine.observe(NodeActivity::Request(&request));
         match (&request.servant, &mut self.actions) {
             (Servant::Process(_), _) => {
                 let mailbox = self.mailbox.as_ref().ok_or(Failure::NoProcess)?;
@@ -106,6 +108,7 @@ impl CallDriver for Port<'_> {
 
     #[inline]
     fn complete(&mut self, caller: Caller, call: ReplyTo, result: Result<Bytes, CallError>) {
+        self.driver.machine.observe(NodeActivity::Outcome(call, &result));
         match caller {
             // This fails when the task ignores the answer.
             Caller::Task(task) => _ = task.send(result),

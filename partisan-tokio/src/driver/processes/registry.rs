@@ -20,7 +20,7 @@ use super::{Operation, ProcessState, QueuedOperation, Spawn, Start};
 use crate::driver::calls::Ended;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailboxes::name_error;
-use crate::io::TaskKind;
+use crate::io::{NodeActivity, TaskKind};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 
@@ -178,6 +178,9 @@ impl EventLoop {
                 self.refuse(spawn.start, name_error(name.as_str(), refused));
                 return None;
             }
+            if let Some(name) = name {
+                self.driver.machine.observe(NodeActivity::Named(name, Some(process)));
+            }
         }
         let entry = ProcessEntry { state: Arc::clone(&spawn.state), task: None, held: None };
         self.processes.entries.insert(process, entry);
@@ -231,6 +234,7 @@ impl EventLoop {
     fn update_name(&self, name: &ProcessName) {
         let holder = self.core.whereis(name).map(|process| process.serial);
         self.driver.mailboxes.directory.write().update(name, holder);
+        self.driver.machine.observe(NodeActivity::Named(name, holder));
     }
 
     fn spawned(&mut self, Spawn { state, start, .. }: Spawn, done: Result<(), NodeError>) {
@@ -285,6 +289,7 @@ impl EventLoop {
         let ProcessEntry { state, task, .. } = entry;
         self.driver.mailboxes.directory.write().remove(process);
         state.end();
+        self.driver.machine.observe(NodeActivity::Ended(state.id, reason));
         self.ended.push(Ended::Process(process, reason.clone()));
         if let Some(task) = task {
             task.abort();

@@ -1,5 +1,6 @@
 //! A network within one process, for tests in virtual time.
 
+mod activity;
 mod pause;
 mod running;
 mod stream;
@@ -17,6 +18,8 @@ use partisan_proto::{Address, Host, NodeId, NodeName};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use self::activity::NodeObserver;
+pub use self::activity::{Disturbance, NodeActivity};
 use self::pause::Pauses;
 pub(crate) use self::pause::TaskKind;
 pub(crate) use self::running::Program;
@@ -87,7 +90,8 @@ struct State {
     numbers: u64,
     /// One direction of each connection.
     pipes: Vec<Weak<Mutex<Pipe>>>,
-    observer: Option<Observer>,
+    observers: Vec<Observer>,
+    node_observers: Vec<NodeObserver>,
 }
 
 /// The machine of one node. The first one has the address 10.0.0.1, the next one 10.0.0.2.
@@ -171,7 +175,8 @@ impl SimulatedNetwork {
             slow: BTreeMap::new(),
             numbers: 0,
             pipes: Vec::new(),
-            observer: None,
+            observers: Vec::new(),
+            node_observers: Vec::new(),
         })))
     }
 
@@ -200,6 +205,7 @@ impl SimulatedNetwork {
         let mut state = self.0.lock();
         let cut = (state.address(from), state.address(to));
         state.cuts.push(cut);
+        state.on_disturbance(from, Disturbance::Cut(to), true);
     }
 
     /// Ends one cut from one node to another. If there were several, the others go on.
@@ -208,6 +214,9 @@ impl SimulatedNetwork {
         let cut = (state.address(from), state.address(to));
         if let Some(place) = state.cuts.iter().position(|other| *other == cut) {
             state.cuts.swap_remove(place);
+        }
+        if !state.cuts.contains(&cut) {
+            state.on_disturbance(from, Disturbance::Cut(to), false);
         }
         drop(state);
         self.wake();
@@ -221,13 +230,21 @@ impl SimulatedNetwork {
             Some(speed) => state.slow.insert(link, speed.max(1)),
             None => state.slow.remove(&link),
         };
+        state.on_disturbance(from, Disturbance::Slow(to), bytes_per_second.is_some());
     }
 
     /// Ends all cuts, and makes slow links fast again.
     pub fn heal(&self) {
         let mut state = self.0.lock();
-        state.cuts.clear();
-        state.slow.clear();
+        let cuts = std::mem::take(&mut state.cuts);
+        let slow = std::mem::take(&mut state.slow).into_keys().collect();
+        for (links, kind) in [(cuts, Disturbance::Cut as fn(_) -> _), (slow, Disturbance::Slow)] {
+            for (from, to) in links {
+                if let Some((from, to)) = state.node_at(from).zip(state.node_at(to)) {
+                    state.on_disturbance(from, kind(to), false);
+                }
+            }
+        }
         drop(state);
         self.wake();
     }
@@ -241,6 +258,7 @@ impl SimulatedNetwork {
     /// Breaks all connections between two nodes. They can connect again at once.
     pub fn reset(&self, one: NodeId, other: NodeId) {
         let mut state = self.0.lock();
+        state.on_activity(one, NodeActivity::Reset(other));
         let (one, other) = (state.address(one), state.address(other));
         drop(state);
         for pipe in self.pipes() {
@@ -259,6 +277,7 @@ impl SimulatedNetwork {
         let host = state.host(node);
         host.is_off = true;
         host.disk.crash();
+        state.on_activity(node, NodeActivity::LostPower);
         drop(state);
         for pipe in self.pipes() {
             let mut pipe = pipe.lock();
@@ -278,6 +297,7 @@ impl SimulatedNetwork {
         let (programs, name) = (std::mem::take(&mut host.programs), host.name.clone());
         if let Some(name) = &name {
             state.emit(NetworkEvent::Stopped(name));
+            state.on_activity(node, NodeActivity::Killed);
         }
         drop(state);
         programs.iter().for_each(|program| program.abort());
@@ -312,7 +332,7 @@ impl SimulatedNetwork {
     /// Calls a function for everything that happens in the network from now on, with the time since
     /// its beginning. The function must not use the network.
     pub fn observe(&self, observer: impl FnMut(Duration, NetworkEvent<'_>) + Send + 'static) {
-        self.0.lock().observer = Some(Observer(Box::new(observer)));
+        self.0.lock().observers.push(Observer(Box::new(observer)));
     }
 
     fn pipes(&self) -> Vec<Arc<Mutex<Pipe>>> {
@@ -358,14 +378,16 @@ impl SimulatedNetwork {
             Some(last) if last.0 == at => *last = now,
             _ => state.history.push(now),
         }
-        let [sender, receiver] = [from, to].map(|ip| state.node_at(ip));
-        if let (Some(from), Some(to)) = (sender, receiver) {
-            state.emit(NetworkEvent::Sent { direction, from, to, data });
-        }
+        state.emit_sent(direction, (from, to), data);
         let transfer = state.slow.get(&(from, to)).map_or(Duration::ZERO, |speed| {
             Duration::from_secs_f64(data.len() as f64 / *speed as f64)
         });
         (Instant::now() + state.delay()).max(earliest) + transfer
+    }
+
+    /// Notes what a node sends on a connection whose other end has lost its power.
+    fn lose(&self, direction: u64, link: (IpAddr, IpAddr), data: &[u8]) {
+        self.0.lock().emit_sent(direction, link, data);
     }
 
     fn received(&self, direction: u64, length: usize) {
@@ -502,10 +524,15 @@ impl State {
         min + self.random.up_to(max - min)
     }
 
+    fn emit_sent(&mut self, direction: u64, (from, to): (IpAddr, IpAddr), data: &[u8]) {
+        if let Some((from, to)) = self.node_at(from).zip(self.node_at(to)) {
+            self.emit(NetworkEvent::Sent { direction, from, to, data });
+        }
+    }
+
     fn emit(&mut self, event: NetworkEvent<'_>) {
-        let at = self.began.elapsed();
-        if let Some(Observer(observer)) = &mut self.observer {
-            observer(at, event);
+        for Observer(observer) in &mut self.observers {
+            observer(self.began.elapsed(), event.clone());
         }
     }
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use partisan_proto::{NodeId, Serial};
 
-use super::SimulatedNetwork;
+use super::{Disturbance, SimulatedNetwork};
 use crate::types::sync::Mutex;
 
 /// What a task runs. This decides which pauses apply to it.
@@ -31,6 +31,8 @@ pub(super) struct Pauses {
     pub(super) receivers: Vec<Serial>,
     /// The tasks that were woken during a pause.
     pub(super) waiting: Vec<Waker>,
+    /// The task that is being polled.
+    pub(super) running: Option<TaskKind>,
 }
 
 impl Pauses {
@@ -57,8 +59,11 @@ impl<F: Future> Future for Pausable<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let mut pauses = self.pauses.lock();
         if !pauses.holds(self.kind) {
+            let outer = pauses.running.replace(self.kind);
             drop(pauses);
-            return self.task.as_mut().poll(cx);
+            let polled = self.task.as_mut().poll(cx);
+            self.pauses.lock().running = outer;
+            return polled;
         }
         pauses.waiting.push(cx.waker().clone());
         Poll::Pending
@@ -120,6 +125,8 @@ impl SimulatedNetwork {
         let pauses = Arc::clone(&state.host(node).pauses);
         let mut pauses = pauses.lock();
         change(&mut pauses);
+        state.on_disturbance(node, Disturbance::Pause, pauses.of_machine > 0);
+        state.on_disturbance(node, Disturbance::ReceiverPause, pauses.of_receivers > 0);
         let mut waiting = std::mem::take(&mut pauses.waiting);
         for last in (1..waiting.len()).rev() {
             waiting.swap(last, state.random.below(last + 1));

@@ -225,12 +225,13 @@ impl AsyncWrite for SimulatedStream {
             return Poll::Pending;
         }
         pipe.bytes += fits;
+        let data = &data[..fits];
         if pipe.is_lost {
+            self.network.lose(pipe.number, (pipe.from, pipe.to), data);
             return Poll::Ready(Ok(fits));
         }
         // Bytes do not overtake each other.
         let earliest = pipe.flying.back().map_or_else(Instant::now, |(last, _)| *last);
-        let data = &data[..fits];
         let at = self.network.send(pipe.number, (pipe.from, pipe.to), data, earliest);
         pipe.flying.push_back((at, Bytes::copy_from_slice(data)));
         pipe.reader.take().into_iter().for_each(Waker::wake);
