@@ -11,6 +11,8 @@ mod layout;
 mod overlay;
 pub(crate) mod page;
 pub mod report;
+#[cfg(feature = "services")]
+pub(crate) mod sequence;
 mod space_time;
 mod tree;
 

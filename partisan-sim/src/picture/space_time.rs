@@ -207,7 +207,7 @@ impl Seen {
             let mut group = Group::new().add(hint(text)).add(stroke);
             if message.arrived.is_some() {
                 let fill = format!("f{}", color(&message.name));
-                group = group.add(head(from, to).set("class", fill));
+                group = group.add(head(from, to, 6.0).set("class", fill));
             }
             picture.add(group);
         }
@@ -276,10 +276,10 @@ impl Axis {
 }
 
 /// The head of an arrow.
-fn head(from: (f64, f64), to: (f64, f64)) -> Polygon {
+pub(super) fn head(from: (f64, f64), to: (f64, f64), size: f64) -> Polygon {
     let (dx, dy) = (to.0 - from.0, to.1 - from.1);
     let length = (dx * dx + dy * dy).sqrt().max(1e-9);
-    let (dx, dy) = (dx / length * 6.0, dy / length * 6.0);
+    let (dx, dy) = (dx / length * size, dy / length * size);
     let (base_x, base_y) = (to.0 - dx, to.1 - dy);
     let corners =
         [to, (base_x - dy / 2.5, base_y + dx / 2.5), (base_x + dy / 2.5, base_y - dx / 2.5)];

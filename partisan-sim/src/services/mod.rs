@@ -31,14 +31,17 @@
 //! the network and the disk.
 
 mod machines;
+mod notes;
 mod panics;
 mod recording;
+mod report;
 mod service_faults;
 mod sweep;
 mod trouble;
 
+pub use report::{Failure, FailureKind};
 pub use service_faults::ServiceFault;
-pub use sweep::{Failure, FailureKind, Sweep};
+pub use sweep::Sweep;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +51,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::machines::Machines;
+use self::recording::Recorder;
 use self::trouble::Faults;
 
 /// One run of a test: its seed, and the network that follows from it.
@@ -61,6 +65,7 @@ struct Inner {
     network: SimulatedNetwork,
     machines: Machines,
     faults: Faults,
+    recorder: Recorder,
 }
 
 impl Simulation {
@@ -77,6 +82,7 @@ impl Simulation {
             network: SimulatedNetwork::new(seed),
             machines: Machines::new(failed),
             faults: Faults::new(only),
+            recorder: Recorder::default(),
         }))
     }
 

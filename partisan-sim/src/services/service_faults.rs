@@ -18,7 +18,7 @@ const MAX_LINKS: usize = 4;
 /// The length of one message of bulk data.
 const BULK_MESSAGE: usize = 16 << 10;
 /// The mailbox that takes bulk data and drops it.
-const BULK_SINK: &str = "simulation.bulk";
+pub(super) const BULK_SINK: &str = "simulation.bulk";
 
 /// A class of faults for [`Simulation::trouble_with`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

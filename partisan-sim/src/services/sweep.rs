@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
@@ -12,17 +13,23 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::recording::Recording;
-use super::{Simulation, panics};
-use crate::picture::Picture;
+use super::recording::{Recording, Scope};
+use super::report::{Narrator, Verdict};
+use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
 
 /// The variable that selects one seed of a sweep.
 const SEED: &str = "PARTISAN_SIM_SEED";
 /// The variable with the name of the file for a picture of the failed run.
 const PICTURE: &str = "PARTISAN_SIM_PICTURE";
-/// How many lines of the conversation are printed with a failure: the last ones.
-const LINES: usize = 20;
+/// The variable with the number of events in a report.
+const LINES: &str = "PARTISAN_SIM_LINES";
+/// The variable that adds the messages of the library to a report.
+const LIBRARY: &str = "PARTISAN_SIM_LIBRARY";
+/// How many events a recording keeps at least.
+const EVENTS_MIN: usize = 60;
+/// How many events a report shows at most.
+const EVENTS_MAX: usize = 10_000;
 /// How often a run is repeated for its report, if its seed does not always give the same run.
 const ATTEMPTS: usize = 8;
 /// What a report says about two runs that differ.
@@ -40,48 +47,8 @@ pub struct Sweep {
     seeds: Range<u64>,
     deadline: Duration,
     compares: bool,
-}
-
-/// A run that failed.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Failure {
-    /// The seed that repeats the run.
-    pub seed: u64,
-    /// How the run failed.
-    pub kind: FailureKind,
-    /// When it failed, from the beginning of the run.
-    pub at: Duration,
-    /// What is wrong: the returned error, or the text of the panic.
-    pub explanation: String,
-    /// The faults without which the run does not fail in the same way, with their times.
-    pub faults: Vec<String>,
-    /// The last messages of the application, one a line, with their times in seconds.
-    pub conversation: String,
-    /// The same messages as a space-time diagram.
-    pub picture: Picture,
-}
-
-/// How a run failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum FailureKind {
-    /// The test or a program returned an error.
-    Error,
-    /// The test or a program panicked.
-    Panic,
-    /// The test did not end in time.
-    Deadline,
-    /// Two runs with one seed were not the same.
-    Difference,
-}
-
-/// How and when a run failed, and why.
-#[derive(Clone, Debug, PartialEq)]
-struct Verdict {
-    kind: FailureKind,
-    at: Duration,
-    explanation: String,
+    lines: usize,
+    has_library: bool,
 }
 
 /// What is wrong with a seed.
@@ -104,7 +71,7 @@ struct Run {
     simulation: Simulation,
     /// `None` if it was a success.
     verdict: Option<Verdict>,
-    /// Empty if nothing was recorded.
+    /// Empty if the run was not recorded.
     recording: Recording,
 }
 
@@ -121,14 +88,20 @@ struct Mode {
 /// A test, and all that it is run with except the seed.
 struct Runner<'a, F> {
     test: &'a F,
-    deadline: Duration,
+    sweep: &'a Sweep,
 }
 
 impl Sweep {
     /// A sweep through these seeds. A run may take ten minutes of virtual time.
     #[must_use]
     pub const fn new(seeds: Range<u64>) -> Self {
-        Self { seeds, deadline: Duration::from_secs(600), compares: true }
+        Self {
+            seeds,
+            deadline: Duration::from_secs(600),
+            compares: true,
+            lines: 20,
+            has_library: false,
+        }
     }
 
     /// Runs each seed once. This halves the time of a long sweep, which then finds no
@@ -146,12 +119,30 @@ impl Sweep {
         self
     }
 
+    /// Sets how many of the last events the report and the picture of a failure show: 20 by default,
+    /// and at most 10,000.
+    #[must_use]
+    pub const fn lines(mut self, lines: usize) -> Self {
+        self.lines = if lines < EVENTS_MAX { lines } else { EVENTS_MAX };
+        self
+    }
+
+    /// Lets the report and the picture show the messages of the library too: membership, votes for
+    /// leases, and so on.
+    #[must_use]
+    pub const fn with_library_messages(mut self) -> Self {
+        self.has_library = true;
+        self
+    }
+
     /// Runs the test with each seed.
     ///
     /// # Panics
     /// If a run fails. The message says why, and how to repeat that run: with its seed in the
     /// environment variable `PARTISAN_SIM_SEED`, which replaces the seeds of all sweeps. If
     /// `PARTISAN_SIM_PICTURE` is the name of a file, the run is drawn there as SVG.
+    /// `PARTISAN_SIM_LINES` is [`Sweep::lines`], and `PARTISAN_SIM_LIBRARY=1` is
+    /// [`Sweep::with_library_messages`].
     #[track_caller]
     pub fn run<F, T, E>(&self, test: F)
     where
@@ -160,10 +151,13 @@ impl Sweep {
         E: fmt::Display,
     {
         let mut sweep = self.clone();
-        if let Ok(seed) = std::env::var(SEED) {
-            let seed = seed.parse().unwrap_or_else(|_| panic!("{SEED}={seed} is not a number"));
+        if let Some(seed) = number_in::<u64>(SEED) {
             sweep.seeds = seed..seed + 1;
         }
+        if let Some(lines) = number_in(LINES) {
+            sweep = sweep.lines(lines);
+        }
+        sweep.has_library |= number_in::<u8>(LIBRARY).is_some_and(|flag| flag > 0);
         if let Some(failure) = sweep.first_failure(test) {
             if let Some(file) = std::env::var_os(PICTURE) {
                 let written = std::fs::write(&file, failure.picture.standalone());
@@ -171,7 +165,8 @@ impl Sweep {
             }
             let thread = thread::current();
             let name = thread.name().unwrap_or_default();
-            panic!("{failure}again: {SEED}={} cargo test {name}", failure.seed);
+            let more = format!("for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1");
+            panic!("{failure}again: {SEED}={} cargo test {name}\n{more}", failure.seed);
         }
     }
 
@@ -183,7 +178,7 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        let runner = Runner { test: &test, deadline: self.deadline };
+        let runner = Runner { test: &test, sweep: self };
         let next = AtomicU64::new(self.seeds.start);
         let first: Mutex<Option<Finding>> = Mutex::new(None);
         let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
@@ -241,10 +236,9 @@ where
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
-        let Verdict { kind, at, explanation } = verdict;
-        let faults = run.simulation.0.faults.struck();
-        let (conversation, picture) = (run.recording.conversation(), run.recording.picture());
-        Failure { seed, kind, at, explanation, faults, conversation, picture }
+        let (narrator, faults) = (Narrator::new(&run.recording), run.simulation.0.faults.struck());
+        // Decoding runs code of the application, whose panics are not printed.
+        panics::listen(|| narrator.failure(seed, verdict, faults, self.sweep.lines)).0
     }
 
     /// Finds the few faults that matter, and repeats the run with them alone.
@@ -271,7 +265,8 @@ where
         let (mut kept, mut difference) = (recorded(), None);
         for _ in 0..ATTEMPTS {
             let other = recorded();
-            difference = difference.or_else(|| kept.recording.first_difference(&other.recording));
+            difference =
+                difference.or_else(|| Narrator::new(&kept.recording).difference(&other.recording));
             if !repeats(&kept) && repeats(&other) {
                 kept = other;
             }
@@ -299,13 +294,19 @@ where
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
         let (tell, failed) = mpsc::unbounded_channel();
         let simulation = runtime.block_on(async { Simulation::new(seed, mode.only, tell) });
-        let recording = mode.records.then(|| Recording::of(simulation.network(), mode.compares));
-        let ((outcome, at), mut panics) = panics::listen(|| {
+        let (events, has_library) = (self.sweep.lines.max(EVENTS_MIN), self.sweep.has_library);
+        let scope = Scope { events, has_library, compares: mode.compares };
+        if mode.records {
+            simulation.0.recorder.begin(simulation.network(), scope);
+        }
+        let ((outcome, at, recording), mut panics) = panics::listen(|| {
             let run = Box::pin(self.outcome(simulation.clone(), failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
+            let recording = simulation.0.recorder.end();
             let at = runtime.block_on(async { simulation.elapsed() });
             drop(runtime);
-            (outcome.unwrap_or_else(|_| Some((FailureKind::Panic, "the test".into()))), at)
+            let panicked = |_| Some((FailureKind::Panic, "the test".into()));
+            (outcome.unwrap_or_else(panicked), at, recording)
         });
         let verdict = outcome.map(|(kind, mut explanation)| {
             if kind == FailureKind::Panic {
@@ -316,10 +317,7 @@ where
             }
             Verdict { kind, at, explanation }
         });
-        let recording = recording.map(|recording| {
-            std::mem::take(&mut *recording.lock().unwrap_or_else(|lock| lock.into_inner()))
-        });
-        Run { simulation, verdict, recording: recording.unwrap_or_default() }
+        Run { simulation, verdict, recording: recording.unwrap_or_else(|| Recording::new(scope)) }
     }
 
     /// How the test fails, or a program that it started. `None` if the test succeeds.
@@ -331,7 +329,7 @@ where
         tokio::select! {
             biased;
             Some(failure) = failed.recv() => Some(failure),
-            outcome = timeout(self.deadline, (self.test)(simulation)) => match outcome {
+            outcome = timeout(self.sweep.deadline, (self.test)(simulation)) => match outcome {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some((FailureKind::Error, error.to_string())),
                 Err(_) => Some((FailureKind::Deadline, "the test has not ended".into())),
@@ -340,17 +338,9 @@ where
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, at, explanation, faults, conversation, .. } = self;
-        writeln!(f, "seed {seed} fails after {at:?}: {explanation}")?;
-        for fault in faults {
-            writeln!(f, "fault at {fault}")?;
-        }
-        let lines = conversation.lines().count();
-        conversation
-            .lines()
-            .skip(lines.saturating_sub(LINES))
-            .try_for_each(|line| writeln!(f, "{line}"))
-    }
+/// The number in an environment variable, if that is set.
+#[track_caller]
+fn number_in<T: FromStr>(variable: &str) -> Option<T> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
 }

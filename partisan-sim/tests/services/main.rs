@@ -6,6 +6,7 @@ mod faults;
 mod flow;
 mod keyed;
 mod machines;
+mod reports;
 mod runner;
 mod service_faults;
 mod whole_api;

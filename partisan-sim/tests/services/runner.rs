@@ -42,8 +42,9 @@ fn a_race_is_found_and_its_seed_repeats_it() {
     let found = Sweep::new(0..100).first_failure(no_update_is_lost).unwrap();
     assert_eq!(found.kind, FailureKind::Error);
     assert_eq!(found.explanation, "two additions, but the count is 1");
-    assert!(found.conversation.contains("n2 -> n1: Request write [01]"), "{found}");
-    assert!(found.picture.inline().contains("n3 to n1: Request write [01]"), "{found}");
+    let write = "n2@127.0.0.1 -> n1@127.0.0.1  call write: [01]";
+    assert!(found.conversation.contains(write), "{found}");
+    assert!(found.picture.inline().contains("call write: [01]"), "{found}");
     let again = Sweep::new(found.seed..found.seed + 1).first_failure(no_update_is_lost).unwrap();
     assert_eq!((again.at, again.to_string()), (found.at, found.to_string()));
     assert!(Sweep::new(0..found.seed).first_failure(no_update_is_lost).is_none());
@@ -87,7 +88,8 @@ fn a_program_whose_runs_differ_is_told_from_when_on() {
     let found = Sweep::new(0..1).first_failure(differs).unwrap();
     assert_eq!(found.kind, FailureKind::Difference);
     assert!(found.at > MINUTE && found.at < MINUTE + Duration::from_secs(2), "{found}");
-    let shown = found.explanation.lines().filter(|line| line.contains("n1 -> n2: Message ["));
+    let shown =
+        found.explanation.lines().filter(|line| line.contains("n2@127.0.0.1  send to inbox: ["));
     assert_eq!(shown.count(), 2, "{found}");
 }
 

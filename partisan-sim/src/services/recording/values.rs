@@ -1,0 +1,137 @@
+//! What a message carries, as it is kept during the run and as text after it.
+
+use std::panic::catch_unwind;
+
+use partisan_proto::processes::description::{Decoder, Meaning, MessageKind};
+
+use crate::picture::sequence::Tone;
+
+/// The longest value that is kept whole, in bytes. Longer ones are not decoded.
+const MAX_VALUE: usize = 16 << 10;
+/// How many bytes of a value of an unknown type are shown.
+const SHOWN: usize = 32;
+
+/// What one message carries.
+#[derive(Debug)]
+pub(in crate::services) struct Content {
+    pub(in crate::services) tone: Tone,
+    /// What is done, and to which receiver.
+    words: String,
+    value: Option<Value>,
+    /// What else the reader must know, in parentheses after the value.
+    remark: Option<String>,
+}
+
+#[derive(Debug)]
+struct Value {
+    kind: MessageKind,
+    /// The name by which a test gives its type.
+    receiver: String,
+    /// Only the first ones if the value is too long.
+    bytes: Vec<u8>,
+    length: usize,
+    decoder: Option<Decoder>,
+}
+
+/// The types that a test has given for the receivers whose names have some prefix.
+#[derive(Debug, Default)]
+pub(in crate::services) struct Types(Vec<(MessageKind, String, Decoder)>);
+
+impl Content {
+    /// A value for the receiver with this name.
+    pub(super) fn of(meaning: &Meaning<'_>, receiver: &str) -> Self {
+        let Meaning { kind, value, decoder, .. } = *meaning;
+        let (verb, tone) = match kind {
+            MessageKind::Call => ("call", Tone::Call),
+            MessageKind::Reply => ("reply of", Tone::Reply),
+            MessageKind::Cast => ("cast to", Tone::Message),
+            MessageKind::Publication => ("publish to", Tone::Message),
+            MessageKind::Broadcast => ("broadcast to", Tone::Message),
+            _ => ("send to", Tone::Message),
+        };
+        let receiver = meaning.subject.unwrap_or(receiver).to_owned();
+        let kept = if value.len() > MAX_VALUE { &value[..SHOWN] } else { value };
+        let content =
+            Self::words(tone, format!("{verb} {receiver}")).of_library_if(meaning.is_library);
+        let value = Value { kind, receiver, bytes: kept.to_vec(), length: value.len(), decoder };
+        Self { value: Some(value), ..content }
+    }
+
+    /// The error with which a function refuses a call. Its type is given like that of a message.
+    pub(super) fn refusal(error: &[u8], function: &str) -> Self {
+        let content = Self::of(&Meaning::new(MessageKind::Message, error), function);
+        Self { tone: Tone::Reply, words: format!("error of {function}"), ..content }
+    }
+
+    /// A message without a value.
+    pub(super) const fn words(tone: Tone, words: String) -> Self {
+        Self { tone, words, value: None, remark: None }
+    }
+
+    pub(super) fn of_library_if(self, is_library: bool) -> Self {
+        if is_library { Self { tone: Tone::Library, ..self } } else { self }
+    }
+
+    pub(super) fn with_remark(self, remark: Option<String>) -> Self {
+        Self { remark, ..self }
+    }
+
+    /// The text, with the value decoded if its type is known. This runs code of the application.
+    pub(in crate::services) fn text(&self, types: &Types) -> String {
+        self.text_with(self.value.as_ref().and_then(|value| value.decoded(types)))
+    }
+
+    /// The text, with the value as its bytes.
+    pub(super) fn undecoded(&self) -> String {
+        self.text_with(None)
+    }
+
+    fn text_with(&self, decoded: Option<String>) -> String {
+        let value = decoded.or_else(|| self.value.as_ref().and_then(Value::undecoded));
+        let value = value.map(|value| format!(": {value}")).unwrap_or_default();
+        let remark = self.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
+        format!("{}{value}{remark}", self.words)
+    }
+}
+
+impl Value {
+    fn decoded(&self, types: &Types) -> Option<String> {
+        let mut decoders = self.decoder.into_iter().chain(types.of(self.kind, &self.receiver));
+        let bytes = (self.bytes.len() == self.length).then_some(&self.bytes[..])?;
+        // A type whose `Debug` panics must not cost the report.
+        decoders.find_map(|decoder| catch_unwind(|| decoder.decode(bytes)).ok().flatten())
+    }
+
+    /// As a string if the bytes are one, as a byte string if most are letters, else in hexadecimal.
+    fn undecoded(&self) -> Option<String> {
+        let shown = self.bytes.get(..self.length.min(SHOWN)).filter(|shown| !shown.is_empty())?;
+        let string = Decoder::of::<String>().decode(&self.bytes);
+        if let Some(string) = string.filter(|string| self.length > 2 && !string.contains('\\')) {
+            return Some(string);
+        }
+        let letters = shown.iter().filter(|byte| (b' '..=b'~').contains(byte)).count();
+        let text = if letters > 2 && 2 * letters > shown.len() {
+            format!("b\"{}\"", shown.escape_ascii())
+        } else {
+            let bytes: Vec<_> = shown.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!("[{}]", bytes.join(" "))
+        };
+        Some(if self.length > SHOWN { format!("{text}… {} bytes", self.length) } else { text })
+    }
+}
+
+impl Types {
+    /// Adds a type for calls, for replies, or with [`MessageKind::Message`] for all other kinds.
+    pub(in crate::services) fn add(&mut self, kind: MessageKind, prefix: &str, decoder: Decoder) {
+        self.0.push((kind, prefix.to_owned(), decoder));
+    }
+
+    fn of(&self, kind: MessageKind, receiver: &str) -> impl Iterator<Item = Decoder> {
+        let is_call = matches!(kind, MessageKind::Call | MessageKind::Reply);
+        let kind = if is_call { kind } else { MessageKind::Message };
+        // The courier of a group has the label "group NAME".
+        let names = [receiver, receiver.strip_prefix("group ").unwrap_or(receiver)];
+        let fits = move |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
+        self.0.iter().filter(move |it| it.0 == kind && fits(&it.1)).map(|it| it.2)
+    }
+}

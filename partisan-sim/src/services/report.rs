@@ -1,0 +1,264 @@
+//! The report of a failed run, as text and as a picture.
+//!
+//! All texts of the application pass [`printable`] here, so none can move the cursor of a terminal,
+//! begin a line of its own, or make an SVG file invalid.
+
+use std::fmt::{self, Write};
+use std::time::Duration;
+
+use partisan_proto::NodeId;
+
+use super::recording::{Arrival, Event, LinkChange, Links, Recording, SentFrame, What};
+use crate::picture::Picture;
+use crate::picture::sequence::{Condition, Row, Sequence, Shape, Tone, cut};
+use crate::world::naming::NodeNames;
+
+/// The most letters of the text of an event.
+pub(super) const MAX_TEXT: usize = 300;
+
+/// A run that failed. Its `Display` form is the report.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The seed that repeats the run.
+    pub seed: u64,
+    /// How the run failed.
+    pub kind: FailureKind,
+    /// When it failed, from the beginning of the run.
+    pub at: Duration,
+    /// What is wrong: the returned error, or the text of the panic.
+    pub explanation: String,
+    /// The faults without which the run does not fail in the same way, with their times.
+    pub faults: Vec<String>,
+    /// The last events, one a line, with their times in seconds: the messages of the application,
+    /// notes and faults. It has up to 60 of them, or as many as [`Sweep::lines`](super::Sweep::lines).
+    pub conversation: String,
+    /// The events of the report as a sequence diagram.
+    pub picture: Picture,
+    report: String,
+}
+
+/// How a run failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// The test or a program returned an error.
+    Error,
+    /// The test or a program panicked.
+    Panic,
+    /// The test did not end in time.
+    Deadline,
+    /// Two runs with one seed were not the same.
+    Difference,
+}
+
+/// How and when a run failed, and why.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Verdict {
+    pub(super) kind: FailureKind,
+    pub(super) at: Duration,
+    pub(super) explanation: String,
+}
+
+/// Puts a recording into words.
+pub(super) struct Narrator<'a> {
+    recording: &'a Recording,
+    names: NodeNames,
+}
+
+/// An event in words.
+struct Line<'a> {
+    event: &'a Event,
+    /// The node, or the sender and the receiver.
+    place: String,
+    text: String,
+    tone: Tone,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.report)
+    }
+}
+
+impl<'a> Narrator<'a> {
+    pub(super) fn new(recording: &'a Recording) -> Self {
+        let names = recording.nodes.iter().map(|name| (name.id(), name.to_string()));
+        Self { recording, names: NodeNames::new(names) }
+    }
+
+    /// The failure, with the last `shown` events in its report and its picture.
+    pub(super) fn failure(
+        &self,
+        seed: u64,
+        Verdict { kind, at, explanation }: Verdict,
+        faults: Vec<String>,
+        shown: usize,
+    ) -> Failure {
+        let heading = format!("seed {seed} fails after {at:?}: {explanation}");
+        let mut heading: Vec<_> = heading.lines().map(|line| self.clean(line)).collect();
+        heading.extend(faults.iter().map(|fault| self.clean(&format!("fault at {fault}"))));
+        let lines: Vec<_> = self.recording.events.iter().map(|event| self.line(event)).collect();
+        let last = &lines[lines.len().saturating_sub(shown)..];
+        let all = self.recording.dropped + lines.len();
+        let mut report = heading.join("\n") + "\n";
+        if last.len() < all {
+            // Writing to a string does not fail.
+            _ = writeln!(report, "the last {} of {all} events:", last.len());
+        }
+        report += &table(last);
+        // Runs that differ go on after their difference.
+        let end = last.last().map_or(at, |line| line.event.at.max(at));
+        let picture = self.sequence(heading, (last, all - last.len()), end).picture();
+        Failure {
+            seed,
+            kind,
+            at,
+            explanation,
+            faults,
+            conversation: table(&lines),
+            picture,
+            report,
+        }
+    }
+
+    /// When two runs first send different frames, and these frames in two lines.
+    pub(super) fn difference(&self, other: &Recording) -> Option<(Duration, String)> {
+        let frames = self.recording.first_difference(other);
+        let at = frames.iter().flatten().map(|frame| frame.at).min()?;
+        let [one, other] = frames.map(|frame| match frame {
+            Some(SentFrame { at, from, to, text, .. }) => {
+                self.clean(&format!("{}  {from} -> {to}  {text}", seconds(*at)))
+            }
+            None => "nothing".into(),
+        });
+        let content = if one == other { ", with other content" } else { "" };
+        Some((at, format!("  one run sends:   {one}\n  the other sends: {other}{content}")))
+    }
+
+    fn clean(&self, text: &str) -> String {
+        printable(&self.names.apply(text))
+    }
+
+    fn line(&self, event: &'a Event) -> Line<'a> {
+        let (place, text, tone) = match &event.what {
+            What::Sent { from, to, content, .. } => {
+                let place = if from == to { from.to_string() } else { format!("{from} -> {to}") };
+                (place, content.text(&self.recording.types), content.tone)
+            }
+            What::Happened { node, tone, text } => {
+                (node.map(|node| node.to_string()).unwrap_or_default(), text.clone(), *tone)
+            }
+            What::Links(change, links) => {
+                let (words, tone) = match change {
+                    LinkChange::Cut => ("links are cut", Tone::Fault),
+                    LinkChange::Healed => ("links are healed", Tone::Change),
+                    LinkChange::Slow => ("links are slow", Tone::Fault),
+                    LinkChange::Fast => ("links are fast again", Tone::Change),
+                    LinkChange::Reset => ("connections break", Tone::Fault),
+                };
+                (String::new(), format!("{words}: {}", list(links, *change)), tone)
+            }
+        };
+        Line { event, place: self.clean(&place), text: cut(&self.clean(&text), MAX_TEXT), tone }
+    }
+
+    /// The diagram of these lines, of which the first has the number `first`.
+    fn sequence(
+        &self,
+        heading: Vec<String>,
+        (lines, first): (&[Line<'_>], usize),
+        end: Duration,
+    ) -> Sequence {
+        let is_shown = |node: NodeId| {
+            let has_trouble = |line: &Line<'_>| line.event.conditions.contains_key(&node);
+            lines.iter().any(|line| nodes_of(line.event).contains(&node) || has_trouble(line))
+        };
+        let nodes: Vec<_> = self.recording.nodes.iter().filter(|it| is_shown(it.id())).collect();
+        let column = |node| nodes.iter().position(|name| name.id() == node);
+        let row = |Line { event, text, tone, .. }: &Line<'_>| {
+            let columns: Vec<_> = nodes_of(event).into_iter().filter_map(column).collect();
+            let shape = match (&event.what, &columns[..]) {
+                (What::Sent { arrival, .. }, &[from, to]) if from != to => {
+                    Shape::Arrow { from, to, arrival: arrival.map(|it| row_of(it, first)) }
+                }
+                _ => Shape::Dots(columns),
+            };
+            let condition = |node| event.conditions.get(&node).copied().unwrap_or(Condition::Well);
+            let conditions = nodes.iter().map(|name| condition(name.id())).collect();
+            Row { time: seconds(event.at), text: text.clone(), shape, tone: *tone, conditions }
+        };
+        let failure = Row {
+            time: seconds(end),
+            text: "the test fails".into(),
+            shape: Shape::Dots(Vec::new()),
+            tone: Tone::Failure,
+            conditions: Vec::new(),
+        };
+        let rows = lines.iter().map(row).chain([failure]).collect();
+        Sequence {
+            heading,
+            nodes: nodes.iter().map(|name| printable(name.as_str())).collect(),
+            rows,
+        }
+    }
+}
+
+/// One line for each event, in columns.
+fn table(lines: &[Line<'_>]) -> String {
+    let width = lines.iter().map(|line| line.place.chars().count()).max().unwrap_or_default();
+    let mut table = String::new();
+    for Line { event, place, text, .. } in lines {
+        let arrival = match &event.what {
+            What::Sent { arrival: Some(it), .. } => format!("  (arrives at {})", seconds(it.at)),
+            What::Sent { from, to, .. } if from != to => "  (has not arrived)".into(),
+            _ => String::new(),
+        };
+        // Writing to a string does not fail.
+        _ = writeln!(table, "{:>9}  {place:<width$}  {text}{arrival}", seconds(event.at));
+    }
+    table
+}
+
+/// The row of an arrival: below the event before it, and below earlier arrivals.
+fn row_of(Arrival { after, rank, .. }: Arrival, first: usize) -> f64 {
+    after.saturating_sub(first) as f64 + 0.9 - 0.5 / (rank + 1) as f64
+}
+
+fn nodes_of(event: &Event) -> Vec<NodeId> {
+    match &event.what {
+        What::Sent { from, to, .. } => vec![*from, *to],
+        What::Happened { node, .. } => node.iter().copied().collect(),
+        What::Links(_, links) => links.iter().flat_map(|(from, to)| [*from, *to]).collect(),
+    }
+}
+
+/// Lists links. Both directions between two nodes are one entry.
+fn list(links: &Links, change: LinkChange) -> String {
+    let entry = |(place, (from, to)): (usize, &(NodeId, NodeId))| match links
+        .iter()
+        .position(|link| *link == (*to, *from))
+    {
+        Some(back) if back < place => None,
+        None if change != LinkChange::Reset => Some(format!("{from} -> {to}")),
+        _ => Some(format!("{from} <-> {to}")),
+    };
+    links.iter().enumerate().filter_map(entry).collect::<Vec<_>>().join(", ")
+}
+
+fn seconds(at: Duration) -> String {
+    format!("{:.3}", at.as_secs_f64())
+}
+
+/// Escapes control characters, and others that are not seen or that change the direction of writing.
+fn printable(text: &str) -> String {
+    // `escape_debug` would escape these too, although they are printable.
+    let is_quoted = |letter| matches!(letter, '"' | '\'' | '\\');
+    let mut printable = String::with_capacity(text.len());
+    for piece in text.split_inclusive(is_quoted) {
+        let plain = piece.trim_end_matches(is_quoted);
+        printable.extend(plain.escape_debug());
+        printable += &piece[plain.len()..];
+    }
+    printable
+}
