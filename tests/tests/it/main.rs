@@ -6,6 +6,7 @@ mod drivers;
 mod endpoint;
 mod examples;
 mod golden;
+mod guide;
 mod house_rules;
 mod overlay;
 mod papers;
