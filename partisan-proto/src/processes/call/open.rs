@@ -1,22 +1,18 @@
 //! The open calls: found by their address, by their server and by their deadline.
 //!
 //! Most calls end within microseconds, and nothing asks for their order. So a new call enters only
-//! a hash table. It moves to the ordered containers when a question needs an order, or when it has
-//! outlived many later calls.
+//! the slot that its address names. It moves to the ordered containers when a question needs an order,
+//! or when a later call needs its slot. Addresses that a peer has chosen to collide only cost that move.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
-
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 
 use super::{CallRoute, Deadline};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Incarnation, Instant, NodeId, ProcessId, ReplyTo, RequestId, Serial};
 
-/// The most calls in the hash table. This also bounds the harm of colliding addresses from a peer.
-const MAX_RECENT: usize = 1024;
+/// The most slots.
+const MAX_SLOTS: usize = 1024;
 
 /// The smallest address.
 const FIRST: ReplyTo = ReplyTo {
@@ -39,9 +35,8 @@ pub(super) struct OpenCall<C> {
 
 #[derive(Debug)]
 pub(super) struct OpenCalls<C> {
-    recent: HashMap<ReplyTo, OpenCall<C>, FixedState>,
-    /// The keys of `recent`, and some of calls that have ended.
-    recent_keys: Vec<ReplyTo>,
+    /// The slots. Their number is zero or a power of two.
+    recent: Vec<Option<(ReplyTo, OpenCall<C>)>>,
     ordered: OrderedMap<ReplyTo, OpenCall<C>>,
     by_server: OrderedSet<(Serial, ReplyTo)>,
     by_deadline: OrderedSet<(Deadline, ReplyTo)>,
@@ -50,41 +45,37 @@ pub(super) struct OpenCalls<C> {
 impl<C> OpenCalls<C> {
     pub(super) fn new() -> Self {
         Self {
-            recent: HashMap::default(),
-            recent_keys: Vec::new(),
+            recent: Vec::new(),
             ordered: OrderedMap::new(),
             by_server: OrderedSet::new(),
             by_deadline: OrderedSet::new(),
         }
     }
 
+    #[inline]
     pub(super) fn contains(&self, address: &ReplyTo) -> bool {
-        self.recent.contains_key(address) || self.is_ordered(address)
+        matches!(self.recent.get(self.slot(address)), Some(Some((other, _))) if other == address)
+            || (!self.ordered.is_empty() && self.ordered.contains_key(address))
     }
 
-    /// Adds a call. Does nothing and returns `false` if the address is in use.
+    /// Adds a call whose address is not in use.
     #[inline]
-    pub(super) fn insert(&mut self, address: ReplyTo, call: OpenCall<C>) -> bool {
-        if self.recent.is_empty() {
-            self.recent_keys.clear();
-        } else if self.recent_keys.len() == MAX_RECENT {
-            self.recent_keys.retain(|key| self.recent.contains_key(key));
-            if self.recent_keys.len() > MAX_RECENT / 2 {
-                self.order();
-            }
+    pub(super) fn insert(&mut self, address: ReplyTo, call: OpenCall<C>) {
+        if !matches!(self.recent.get(self.slot(&address)), Some(None)) {
+            self.free_slot(&address);
         }
-        if self.is_ordered(&address) {
-            return false;
-        }
-        let Entry::Vacant(entry) = self.recent.entry(address) else { return false };
-        entry.insert(call);
-        self.recent_keys.push(address);
-        true
+        let slot = self.slot(&address);
+        self.recent[slot] = Some((address, call));
     }
 
     #[inline]
     pub(super) fn remove(&mut self, address: &ReplyTo) -> Option<OpenCall<C>> {
-        self.recent.remove(address).or_else(|| self.remove_ordered(address))
+        let slot = self.slot(address);
+        let slot = self.recent.get_mut(slot);
+        match slot.and_then(|slot| slot.take_if(|(other, _)| other == address)) {
+            Some((_, call)) => Some(call),
+            None => self.remove_ordered(address),
+        }
     }
 
     /// The calls for which `wanted` is true.
@@ -133,15 +124,31 @@ impl<C> OpenCalls<C> {
 
     /// Hashes all calls, without their callers.
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let recent = self.recent_keys.iter().filter_map(|key| self.recent.get_key_value(key));
+        let recent = self.recent.iter().flatten().map(|(address, call)| (address, call));
         for (address, call) in self.ordered.iter().chain(recent) {
             (address, call.route, call.server, call.deadline).hash(hasher);
         }
     }
 
+    /// Calls of one caller with consecutive numbers get consecutive slots.
     #[inline]
-    fn is_ordered(&self, address: &ReplyTo) -> bool {
-        !self.ordered.is_empty() && self.ordered.contains_key(address)
+    fn slot(&self, ReplyTo { node, request, .. }: &ReplyTo) -> usize {
+        let caller = (node.as_u64() ^ request.owner.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+        request.number.wrapping_add(caller) as usize & self.recent.len().wrapping_sub(1)
+    }
+
+    /// Doubles the slots, up to their limit, and orders the call that still has this slot.
+    #[cold]
+    fn free_slot(&mut self, address: &ReplyTo) {
+        let slots = self.recent.len();
+        if slots < MAX_SLOTS {
+            self.recent.resize_with((2 * slots).max(1), || None);
+            for old in 0..slots {
+                let new = self.recent[old].as_ref().map_or(old, |(other, _)| self.slot(other));
+                self.recent.swap(old, new);
+            }
+        }
+        self.order_slot(self.slot(address));
     }
 
     fn remove_ordered(&mut self, address: &ReplyTo) -> Option<OpenCall<C>> {
@@ -157,15 +164,53 @@ impl<C> OpenCalls<C> {
 
     /// Moves the recent calls to the ordered containers.
     fn order(&mut self) {
-        for address in self.recent_keys.drain(..) {
-            let Some(call) = self.recent.remove(&address) else { continue };
-            if let Some(server) = call.server {
-                self.by_server.insert((server, address));
+        (0..self.recent.len()).for_each(|slot| self.order_slot(slot));
+        self.recent.clear();
+    }
+
+    fn order_slot(&mut self, slot: usize) {
+        let Some((address, call)) = self.recent[slot].take() else { return };
+        if let Some(server) = call.server {
+            self.by_server.insert((server, address));
+        }
+        if let Some(deadline) = call.deadline {
+            self.by_deadline.insert((deadline, address));
+        }
+        self.ordered.insert(address, call);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// Numbers that are a multiple of `MAX_SLOTS` apart always want the same slot.
+        #[test]
+        fn a_call_is_found_whichever_slot_it_shares(
+            steps in prop::collection::vec((0..3u64, 0..8u64, 0..3u64, 0..20), 0..200),
+        ) {
+            let (mut calls, mut model) = (OpenCalls::new(), BTreeSet::new());
+            for (owner, low, high, chance) in steps {
+                let number = low + high * MAX_SLOTS as u64;
+                let address = ReplyTo { request: RequestId { owner: Serial(owner), number }, ..FIRST };
+                prop_assert_eq!(calls.contains(&address), model.contains(&address));
+                if model.remove(&address) {
+                    prop_assert_eq!(calls.remove(&address).unwrap().caller, Some(address));
+                } else {
+                    prop_assert!(calls.remove(&address).is_none());
+                    let caller = Some(address);
+                    calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None });
+                    model.insert(address);
+                }
+                if chance == 0 {
+                    prop_assert_eq!(calls.filter(|_| true), Vec::from_iter(model.iter().copied()));
+                }
             }
-            if let Some(deadline) = call.deadline {
-                self.by_deadline.insert((deadline, address));
-            }
-            self.ordered.insert(address, call);
         }
     }
 }

@@ -107,24 +107,21 @@ impl<C> CallTable<C> {
         fault: Option<CallError>,
     ) -> Result<(), Refused<C>> {
         let (is_made, is_remote) = (call.caller.is_some(), call.route.is_some());
+        if self.open.contains(&address) {
+            return Err(Refused::Duplicate);
+        }
+        self.counters.asked += u64::from(is_made);
         if let Some(error) = fault.or_else(|| self.excess(address.node, is_made, is_remote)) {
-            if self.open.contains(&address) {
-                return Err(Refused::Duplicate);
-            }
-            self.counters.asked += u64::from(is_made);
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
         }
-        if !self.open.insert(address, call) {
-            return Err(Refused::Duplicate);
-        }
+        self.open.insert(address, call);
         if is_made {
             self.made += 1;
             self.local += usize::from(!is_remote);
         } else {
             *self.incoming.entry(address.node).or_default() += 1;
         }
-        self.counters.asked += u64::from(is_made);
         self.counters.served += u64::from(!is_made || !is_remote);
         Ok(())
     }

@@ -16,9 +16,11 @@ use crate::types::sync::Mutex;
 /// The number of tables for the calls of tasks to local processes.
 const SHARDS: u64 = 16;
 
-/// The numbers of those calls begin here, and their remainder by [`SHARDS`] names the table. All other
-/// numbers begin at 1.
+/// The numbers of those calls begin here. All other numbers begin at 1.
 const FIRST_SHARDED: u64 = 1 << 63;
+
+/// Each of those tables has a range of so many numbers.
+const NUMBERS: u64 = FIRST_SHARDED / SHARDS;
 
 /// How soon the event loop starts a [`Deadline::After`].
 const TICK: Duration = Duration::from_millis(100);
@@ -52,7 +54,7 @@ impl CallTables {
     pub(crate) fn new(limits: CallConfig) -> Self {
         let shard = |limits, index| Shard {
             table: Mutex::new(CallTable::new(limits)),
-            next_number: AtomicU64::new(FIRST_SHARDED + index as u64),
+            next_number: AtomicU64::new(FIRST_SHARDED + index as u64 * NUMBERS),
         };
         let unlimited = || CallConfig { max_asked: usize::MAX, max_served: usize::MAX };
         Self {
@@ -105,7 +107,7 @@ impl CallTables {
     #[inline]
     pub(super) fn of_request(&self, request: RequestId) -> &Shard {
         match request.number {
-            number @ FIRST_SHARDED.. => &self.shards[(number % SHARDS) as usize],
+            number @ FIRST_SHARDED.. => &self.shards[(number / NUMBERS % SHARDS) as usize],
             _ => &self.main,
         }
     }
@@ -137,6 +139,6 @@ impl Shard {
     /// A new number for a call in this table.
     #[inline]
     pub(super) fn number(&self) -> u64 {
-        self.next_number.fetch_add(SHARDS, Relaxed)
+        self.next_number.fetch_add(1, Relaxed)
     }
 }
