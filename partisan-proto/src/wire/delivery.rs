@@ -1,12 +1,14 @@
 //! Reliable messages, messages of monotonic channels, and their acknowledgements. The sender of a
 //! reliable message repeats it until the receiver acknowledges it.
 
+use alloc::vec::Vec;
+
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
-use super::header::{Header, Output, read_narrow};
+use super::header::Header;
 use super::{Bounded, DecodeError, Destination, read_whole};
-use crate::types::{Incarnation, Instance, LabelId, NodeId};
+use crate::types::{Instance, LabelId};
 
 /// The most dependencies that a causal message may carry.
 pub const MAX_DEPENDENCIES: usize = 1_024;
@@ -94,17 +96,17 @@ impl Terms {
         }
     }
 
-    pub(super) fn encode(&self, out: &mut impl Output) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
         if self.are_none() {
             return;
         }
         let after = self.order.and_then(|order| order.after);
         let flag = |is_some: bool, flag: u8| if is_some { flag } else { 0 };
         let order = flag(self.order.is_some(), ORDER) | flag(after.is_some(), AFTER);
-        out.bytes(&[order | flag(self.id.is_some(), ID)]);
-        self.order.into_iter().for_each(|order| out.bytes(&order.order.to_be_bytes()));
-        after.into_iter().for_each(|after| out.bytes(&after.to_be_bytes()));
-        self.id.into_iter().for_each(|id| out.bytes(&id.to_be_bytes()));
+        out.push(order | flag(self.id.is_some(), ID));
+        self.order.into_iter().for_each(|order| out.extend_from_slice(&order.order.to_be_bytes()));
+        after.into_iter().for_each(|after| out.extend_from_slice(&after.to_be_bytes()));
+        self.id.into_iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
     }
 
     /// Reads the terms of message `sequence` from the front of `rest`.
@@ -156,20 +158,14 @@ impl<'a> arbitrary::Arbitrary<'a> for ReliableHeader {
     }
 }
 
-/// Without the destination, which follows the header.
 impl Header for ReliableHeader {
-    fn write(&self, out: &mut impl Output) {
-        out.number(self.sequence);
-        out.number(self.floor);
-        self.causal.write(out);
-        self.terms.encode(out);
+    fn terms(&self) -> Terms {
+        self.terms
     }
 
-    #[inline]
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        let (sequence, floor, causal) = (u64::read(rest)?, u64::read(rest)?, Option::read(rest)?);
-        let terms = if rest.is_empty() { Terms::default() } else { Terms::decode(rest, sequence)? };
-        Ok(Self { sequence, floor, causal, terms, destination: Destination::Inbox })
+    fn read_terms(&mut self, rest: &mut &[u8]) -> Result<(), DecodeError> {
+        self.terms = Terms::decode(rest, self.sequence)?;
+        Ok(())
     }
 }
 
@@ -189,21 +185,6 @@ pub struct CausalHeader {
     pub elsewhere: Bounded<Elsewhere, MAX_DEPENDENCIES>,
 }
 
-impl Header for CausalHeader {
-    fn write(&self, out: &mut impl Output) {
-        out.number(self.label.as_u64());
-        out.number(self.number);
-        self.after.write(out);
-        self.elsewhere.write(out);
-    }
-
-    #[inline]
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        let (label, number) = (LabelId::from_u64(u64::read(rest)?), u64::read(rest)?);
-        Ok(Self { label, number, after: Bounded::read(rest)?, elsewhere: Bounded::read(rest)? })
-    }
-}
-
 /// A causal message that must be delivered before another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -212,30 +193,6 @@ pub struct Dependency {
     pub origin: Instance,
     /// The message's number among the sender's messages with the label.
     pub number: u64,
-}
-
-impl Header for Dependency {
-    fn write(&self, out: &mut impl Output) {
-        self.origin.write(out);
-        out.number(self.number);
-    }
-
-    #[inline]
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self { origin: Instance::read(rest)?, number: u64::read(rest)? })
-    }
-}
-
-impl Header for Instance {
-    fn write(&self, out: &mut impl Output) {
-        out.number(self.node.as_u64());
-        self.incarnation.write(out);
-    }
-
-    #[inline]
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        Ok(Self { node: NodeId::from_u64(u64::read(rest)?), incarnation: Incarnation::read(rest)? })
-    }
 }
 
 /// A causal message to another node than the receiver of the header.
@@ -248,19 +205,6 @@ pub struct Elsewhere {
     pub message: Dependency,
     /// How long ago the message was sent, in milliseconds.
     pub age: u32,
-}
-
-impl Header for Elsewhere {
-    fn write(&self, out: &mut impl Output) {
-        self.to.write(out);
-        self.message.write(out);
-        out.number(self.age.into());
-    }
-
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        let (to, message) = (Instance::read(rest)?, Dependency::read(rest)?);
-        Ok(Self { to, message, age: read_narrow(rest)? })
-    }
 }
 
 /// The header before the payload of a message of a monotonic channel, encoded as that of a reliable
@@ -279,18 +223,7 @@ pub struct NewestHeader {
     pub destination: Destination,
 }
 
-/// Without the destination, which follows the header.
-impl Header for NewestHeader {
-    fn write(&self, out: &mut impl Output) {
-        out.number(self.place);
-        out.number(self.number);
-    }
-
-    fn read(rest: &mut &[u8]) -> Result<Self, DecodeError> {
-        let (place, number) = (u64::read(rest)?, u64::read(rest)?);
-        Ok(Self { place, number, destination: Destination::Inbox })
-    }
-}
+impl Header for NewestHeader {}
 
 /// States which messages of the receiver the sender has delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
