@@ -158,7 +158,9 @@ impl Description {
                 Meaning { is_library, decoder, ..Meaning::new(MessageKind::Reply, reply) }
             }
         };
-        vec![Meaning { is_library: meaning.is_library || self.is_library, ..meaning }]
+        // A value for a topic or a group is the application's, whichever process passes it on.
+        let is_library = meaning.is_library || (self.is_library && meaning.subject.is_none());
+        vec![Meaning { is_library, ..meaning }]
     }
 
     fn of_message<'a>(&self, message: &'a [u8]) -> Meaning<'a> {
@@ -290,5 +292,7 @@ mod tests {
             meanings.iter().map(|it| (it.is_library, it.value[0])).eq([(false, 5), (false, 6)])
         );
         assert!(read(&courier, Payload::Message(&[1, 5])).1);
+        let event = Mark::new(*b"te").write(&("news", topics::TopicEvent::Message(7_u8)));
+        assert!(!read(&Description::library(), Payload::Message(&event)).1);
     }
 }
