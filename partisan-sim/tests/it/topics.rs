@@ -7,23 +7,30 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_proto::processes::behaviour::{Pending, ServerProcess};
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
+};
 use partisan_proto::processes::groups::{
-    GroupServer, MemberChange, MemberProtocol, MemberReply, MemberRequest, Value,
+    GROUP_HANDLER, GroupCall, GroupNews, GroupReply, GroupServer, MemberChange, MemberProtocol,
+    MemberReply, MemberRequest, Place, RecordChange, RecordPart, RecordState, ServerRun, Value,
 };
 use partisan_proto::processes::topics::{
     TOPIC_SERVER, TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::wire::Frame;
-use partisan_proto::{ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal};
+use partisan_proto::{
+    Broadcast, ChannelId, Duration, ExitReason, HandlerId, Instant, ProcessId, ProcessName, Serial,
+    Signal,
+};
 use partisan_sim::applications::{Application, ask_all, broken, groups, process};
 use partisan_sim::check::broadcast;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
-use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
+use partisan_sim::{InFlight, Restart, Scenario, Verdict, World, WorldOptions};
 
 const SECOND: Duration = Duration::from_secs(1);
+const RESTART: Restart = Restart { keep_state: true, new_address: false };
 
 /// A publisher, and the number of one of its publications.
 type Publication = (ProcessId, u64);
@@ -245,13 +252,13 @@ impl Ledger {
                 other => return Some(format!("{other:?} in {events:?}")),
             }
         }
-        let runs: BTreeSet<_> = alive.iter().map(|it| (it.node, it.birth)).collect();
+        let runs: BTreeMap<_, _> = alive.iter().map(|it| (it.node, it.birth)).collect();
         let of_topic = self.published.iter().filter(|(_, (_, other))| other == topic);
         let lost = of_topic.filter(|(it, (at, _))| {
-            // A node that is still there has told of its gap at the end of it.
-            let is_told = match runs.contains(&(it.0.node, it.0.birth)) {
-                true => gap >= Some(*at),
-                false => gap.is_some() || !last.contains_key(&it.0),
+            // A node that is back has told of its gap at the end of it.
+            let is_told = match runs.get(&it.0.node) {
+                Some(run) if *run == it.0.birth || last.contains_key(&it.0) => gap >= Some(*at),
+                _ => gap.is_some() || !last.contains_key(&it.0),
             };
             *at > since && !got.contains(*it) && !is_told
         });
@@ -338,4 +345,121 @@ fn the_loss_of_the_last_publications_is_told_and_the_checker_notices_until_it_is
     let ledger = trial.ledger();
     let last = ledger.subscribers.values().filter_map(|it| Some(it.events.last()?.1.clone()));
     assert_eq!(last.collect::<Vec<_>>(), [TopicEvent::Missed(2), TopicEvent::Missed(2)]);
+}
+
+#[test]
+fn a_gap_follows_what_a_node_published_while_it_was_cut_off_although_it_has_restarted() {
+    for subscriber_restarts in [false, true] {
+        let (mut world, trial) = subscribed();
+        world.partition(&[&[0], &[1, 2]]);
+        world.run_for(200 * SECOND);
+        if subscriber_restarts {
+            world.crash(1);
+            world.restart(1, RESTART);
+            trial.spawn(&mut world, 1, [0, 0], 0, false);
+        }
+        world.run_for(10 * SECOND);
+        trial.spawn(&mut world, 0, [1, 0], 1, false);
+        world.run_for(SECOND);
+        world.crash(0);
+        let crashed = world.now();
+        world.restart(0, RESTART);
+        world.heal();
+        world.run_for(60 * SECOND);
+        let ledger = trial.ledger();
+        let here = world.processes(1).into_iter().filter_map(|it| ledger.subscribers.get(&it));
+        let last: Vec<_> = here.map(|it| it.events.last().cloned()).collect();
+        let is_told = |it: &Option<_>| matches!(it, Some((at, TopicEvent::Gap)) if *at > crashed);
+        assert!(!last.is_empty() && last.iter().all(is_told), "{subscriber_restarts}: {last:?}");
+    }
+}
+
+/// The group server of a released node: it has two members, and knows only the released messages.
+/// It keeps all others.
+#[derive(Debug)]
+struct Released(Arc<Mutex<Vec<Info>>>);
+
+impl Protocol for Released {
+    type Call = GroupCall;
+    type Reply = GroupReply;
+    type Cast = GroupNews;
+}
+
+impl GenServer for Released {
+    type Continue = ();
+
+    fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
+        let ProcessId { node, birth, serial } = cx.me();
+        let server = ServerRun { term: 0, birth, serial };
+        let joined =
+            |it| RecordChange { place: Place::Group(room()), process: Serial(it), joined: true };
+        let (state, changes) = (
+            RecordState { node, server, beat: 1, version: 2 },
+            vec![(1, joined(70)), (2, joined(71))],
+        );
+        let news = GroupNews::Record(RecordPart { state, after: 0, anew: false, changes });
+        let payload = ServerRef::<Self>::write_cast(&news).unwrap();
+        let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());
+        cx.subscribe(handler);
+        cx.broadcast(Broadcast { handler, key: Vec::new().into(), payload });
+        Init::Run(Next::Wait)
+    }
+
+    fn handle_call(
+        &mut self,
+        _: GroupCall,
+        _: Caller<GroupReply>,
+        _: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        CallResult::reply(GroupReply::Done)
+    }
+
+    fn handle_cast(&mut self, _: GroupNews, _: &mut ActorContext<'_>) -> Next<Self> {
+        Next::Wait
+    }
+
+    fn handle_info(&mut self, info: Info, _: &mut ActorContext<'_>) -> Next<Self> {
+        self.0.lock().unwrap().push(info);
+        Next::Wait
+    }
+}
+
+#[test]
+fn a_released_node_gets_one_call_about_topics_from_each_node_and_no_message_that_it_cannot_read() {
+    let ((mut world, trial), frames) = (subscribed(), Rc::new(Cell::new(0)));
+    let (counted, unknown) = (frames.clone(), Arc::default());
+    world.rule(move |flying: &InFlight<'_>| {
+        let is_for_topics = flying.to == 3
+            && (is_publication(flying) || format!("{:?}", flying.frame).contains(TOPIC_SERVER));
+        counted.set(counted.get() + u32::from(is_for_topics));
+        Verdict::Pass
+    });
+    world.set_program(Rc::new(|_, _| Vec::new()));
+    let old = world.add_node();
+    world.join(old, 0);
+    world.run_for(10 * SECOND);
+    let (actor, options) =
+        process(groups::server_name(), ServerProcess::new(Released(Arc::clone(&unknown))));
+    let server = world.spawn_with(old, actor, options).unwrap();
+    [0, 0].into_iter().for_each(|node| trial.spawn(&mut world, node, [1, 0], 3, false));
+    world.run_for(30 * SECOND);
+    assert_eq!((frames.get(), world.processes(old).contains(&server)), (3, true));
+    assert!(unknown.lock().unwrap().is_empty(), "{unknown:?}");
+
+    for request in [MemberRequest::Recipients(room()), MemberRequest::OfferRecipients(room())] {
+        let known =
+            ask_all::<MemberProtocol>(&mut world, &groups::server_name(), &request.into(), SECOND);
+        let MemberReply::Recipients(recipients) = &known[&1] else { panic!("{known:?}") };
+        let mut copies: Vec<_> = recipients
+            .iter()
+            .map(|it| (it.process.node == server.node, it.is_member, it.members))
+            .collect();
+        copies.sort_unstable();
+        assert_eq!(copies, [(false, false, 2), (true, true, 1), (true, true, 1)]);
+    }
+    let ledger = trial.ledger();
+    assert!(ledger.subscribers.values().all(|it| it.since.is_some()));
+    let events = ledger.subscribers.values().flat_map(|it| &it.events);
+    let is_message = events.map(|(_, it)| matches!(it, TopicEvent::Message(_)));
+    assert_eq!(is_message.collect::<Vec<_>>(), [true; 12]);
 }

@@ -14,7 +14,8 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
 use crate::processes::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
 use crate::types::{
-    CallError, CommandError, Duration, Failure, NodeId, ProcessId, ProcessName, read_flat,
+    CallError, CommandError, Duration, Failure, Incarnation, Instance, NodeId, ProcessId,
+    ProcessName, read_flat,
 };
 
 /// How long a server waits for an answer before it asks again.
@@ -23,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    connected: BTreeSet<NodeId>,
+    connected: BTreeMap<NodeId, Incarnation>,
     /// The connected nodes that must say whether they have a server: its address, and the open call.
     unidentified: BTreeMap<NodeId, (ServerRef<TopicServer>, Option<Pending<TopicReply>>)>,
     /// The members of the group.
@@ -45,7 +46,12 @@ pub(super) enum Found {
 
 impl Directory {
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
-        self.connected.contains(&node)
+        self.connected.contains_key(&node)
+    }
+
+    /// The run of a connected node.
+    pub(super) fn run_of(&self, node: NodeId) -> Option<Incarnation> {
+        self.connected.get(&node).copied()
     }
 
     pub(super) fn is_listed(&self, server: ProcessId) -> bool {
@@ -65,8 +71,9 @@ impl Directory {
         self.monitor.is_some()
     }
 
-    pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        self.connected.insert(node);
+    pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
+        let Instance { node, incarnation } = instance;
+        self.connected.insert(node, incarnation);
         self.doubt(TopicServer::on(node));
         self.ask(cx);
     }

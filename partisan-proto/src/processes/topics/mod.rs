@@ -25,8 +25,8 @@
 //!   Later publications of these nodes arrive. The answer waits 300 ms for nodes that are not
 //!   connected; they learn of the subscription in time.
 //! - A subscriber misses nothing untold. It gets [`TopicEvent::Missed`] where the number is known,
-//!   and [`TopicEvent::Gap`] where it is not. This holds for each node whose server has been in
-//!   touch with that of the subscriber, before the publication or after it.
+//!   and [`TopicEvent::Gap`] where it is not. A node that is cut off leaves a gap when it is given up,
+//!   and another one when it is back or is no member any more. Until then it may publish unnoticed.
 //! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
 //!   chose [`WhenFull::Wait`].
 //!
@@ -50,6 +50,7 @@
 //! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. The price: a new
 //! topic costs a message to each node with topics, and under a partial view most of them are relayed.
 
+mod absent;
 mod audiences;
 mod courier;
 mod directory;
@@ -176,7 +177,7 @@ pub enum TopicEvent<T> {
     /// their way.
     Missed(u64),
     /// The subscriber may have missed publications, and their number is not known: a node with topics
-    /// has crashed, or was out of touch.
+    /// has crashed, is out of touch, or is back.
     Gap,
     /// A publication that does not decode as `T`.
     Unreadable,

@@ -3,13 +3,15 @@
 //! One rule tells of the losses that no number shows: when another server learns of a topic that
 //! has a subscriber already, and its node has published anything, the subscriber gets a gap. That
 //! covers a node that was out of touch, and one that a subscription did not wait for. A server that
-//! is gone without a goodbye leaves a gap in every topic.
+//! is gone without a goodbye leaves a gap in every topic, and so does the return of its node
+//! ([`Absent`]).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::absent::Absent;
 use super::audiences::Audiences;
 use super::directory::{Directory, Found};
 use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp};
@@ -26,7 +28,8 @@ use crate::processes::behaviour::{
 };
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::types::{
-    ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
+    ChannelId, Duration, ExitReason, Incarnation, Instant, Member, NodeId, ProcessId, ProcessName,
+    Serial,
 };
 
 /// How long publications wait for the interests of connected nodes: after the start of the server,
@@ -51,6 +54,7 @@ pub struct TopicServer {
     links: u64,
     /// The servers that are gone, by the number of their link.
     departed: BTreeMap<u64, Departed>,
+    absent: Absent,
     /// The end of the time in which publications wait for connected nodes. `None` until the server
     /// knows those that were connected at its start.
     catch_up: Option<Instant>,
@@ -72,7 +76,8 @@ struct Departed {
     confirmed: u64,
     /// The topics that were added after the first of these changes, up to the second, get a gap.
     gaps: (u64, u64),
-    tallies: Vec<(Serial, Stamp)>,
+    /// The tallies of its goodbye, if it has said one.
+    tallies: Option<Vec<(Serial, Stamp)>>,
 }
 
 /// The publications that wait in the server.
@@ -205,11 +210,29 @@ impl TopicServer {
     }
 
     /// Begins a link to a server, unless there is one.
-    fn meet(&mut self, server: ProcessId) {
-        self.peers.entry(server).or_insert_with(|| {
+    fn meet(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        if !self.peers.contains_key(&server) {
             self.links += 1;
-            Peer::new(self.links)
-        });
+            self.peers.insert(server, Peer::new(self.links));
+            let run = self.directory.run_of(server.node).unwrap_or(server.birth);
+            self.on_back(cx, server.node, run);
+        }
+    }
+
+    fn on_back(&mut self, cx: &mut ActorContext<'_>, node: NodeId, run: Incarnation) {
+        if self.absent.on_back(node, run) {
+            self.subscriptions.tell_all(cx, &CourierNews::Gap);
+        }
+    }
+
+    fn on_members(&mut self, cx: &mut ActorContext<'_>, members: &[Member]) {
+        let members = members.iter().map(|it| (it.spec.id(), it.incarnation)).collect();
+        let is_in_touch = |node| {
+            node == cx.me().node || self.directory.is_connected(node) || has_peer(&self.peers, node)
+        };
+        if self.absent.on_members(&members, is_in_touch) {
+            self.subscriptions.tell_all(cx, &CourierNews::Gap);
+        }
     }
 
     /// Gives up the servers that are gone.
@@ -221,7 +244,7 @@ impl TopicServer {
             self.audiences.forget(*server);
             self.directory.doubt(Self::on(server.node));
             let (server, (number, peer_number), due) = (*server, peer.numbers, now + TICK);
-            let (confirmed, tallies) = (peer.confirmed.unwrap_or(0), Vec::new());
+            let (confirmed, tallies) = (peer.confirmed.unwrap_or(0), None);
             let gaps = (0, self.subscriptions.interests.version);
             let departed = Departed { server, peer_number, due, confirmed, gaps, tallies };
             self.departed.insert(number, departed);
@@ -231,18 +254,20 @@ impl TopicServer {
 
     /// Tells the subscribers what they may have missed of the servers that are gone.
     fn settle_departed(&mut self, cx: &mut ActorContext<'_>) {
-        let (now, version) = (cx.now(), self.subscriptions.interests.version);
         self.departed.retain(|_, Departed { server, due, gaps, tallies, .. }| {
-            if now < *due {
+            if cx.now() < *due {
                 return true;
             }
-            let couriers = self.subscriptions.couriers();
-            for (serial, stamp) in tallies.iter().filter(|(serial, _)| couriers.contains(serial)) {
+            if tallies.is_none() && !has_peer(&self.peers, server.node) {
+                self.absent.on_lost(server.node);
+            }
+            let (couriers, tallies) = (self.subscriptions.couriers(), tallies.iter().flatten());
+            for (serial, stamp) in tallies.filter(|(serial, _)| couriers.contains(serial)) {
                 let courier = ProcessId { serial: *serial, ..cx.me() };
                 cx.send(&courier.into(), CourierNews::Tally(*stamp).write());
             }
             self.subscriptions.tell(cx, *gaps, &CourierNews::Gap);
-            self.subscriptions.tell(cx, (0, version), &CourierNews::Forget(Run::of(*server)));
+            self.subscriptions.tell_all(cx, &CourierNews::Forget(Run::of(*server)));
             false
         });
     }
@@ -266,7 +291,7 @@ impl TopicServer {
         let (server, version) = (link.from, self.subscriptions.interests.version);
         // Neither the group nor a session would tell of the end of any other server.
         if self.directory.is_connected(server.node) {
-            self.meet(server);
+            self.meet(cx, server);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return };
         self.directory.on_heard(server);
@@ -295,7 +320,7 @@ impl TopicServer {
             && (departed.server, departed.peer_number) == (link.from, link.number)
         {
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
-            departed.tallies = tallies;
+            departed.tallies = Some(tallies);
         }
     }
 
@@ -331,12 +356,16 @@ impl TopicServer {
         match found {
             Found::OnNode(node, present) => {
                 self.part(cx.now(), |server, _| server.node == node && Some(server) != present);
-                present.into_iter().for_each(|server| self.meet(server));
+                present.into_iter().for_each(|server| self.meet(cx, server));
+                if let Some(run) = self.directory.run_of(node) {
+                    self.on_back(cx, node, run);
+                }
             }
             Found::Listed(joined, left) => {
                 self.part(cx.now(), |server, _| left.contains(&server));
-                let others = joined.into_iter().filter(|server| server.node != cx.me().node);
-                others.for_each(|server| self.meet(server));
+                let me = cx.me().node;
+                let others = joined.into_iter().filter(|server| server.node != me);
+                others.for_each(|server| self.meet(cx, server));
             }
         }
         self.sync_all(cx);
@@ -362,13 +391,17 @@ impl TopicServer {
                     self.on_found(cx, found);
                 }
             }
-            // It comes behind the signals about the nodes that were connected at the start.
-            Signal::Members { .. } => self.catch_up = Some(now + CATCH_UP),
+            Signal::Members { version, members, .. } => {
+                // The first one comes behind the signals about the nodes that were connected at the start.
+                self.catch_up.get_or_insert(now + CATCH_UP);
+                self.on_members(cx, members);
+                cx.await_members(Some(*version));
+            }
             Signal::NodeUp { instance, .. } => {
                 if self.directory.is_alone() {
                     self.catch_up = self.catch_up.map(|_| now + CATCH_UP);
                 }
-                self.directory.on_node_up(cx, instance.node);
+                self.directory.on_node_up(cx, *instance);
             }
             Signal::NodeDown { instance, .. } => {
                 self.directory.on_node_down(instance.node);
@@ -508,4 +541,9 @@ impl GenServer for TopicServer {
         }
         self.subscriptions.end_all(cx, &mut self.audiences);
     }
+}
+
+fn has_peer(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> bool {
+    let first = ProcessId { node, birth: Incarnation(0), serial: Serial(0) };
+    peers.range(first..).next().is_some_and(|(server, _)| server.node == node)
 }

@@ -227,6 +227,10 @@ impl Subscriptions {
         }
     }
 
+    pub(super) fn tell_all(&self, cx: &mut ActorContext<'_>, news: &CourierNews) {
+        self.tell(cx, (0, self.interests.version), news);
+    }
+
     /// The couriers of all topics.
     pub(super) fn couriers(&self) -> BTreeSet<Serial> {
         self.topics.values().map(|topic| topic.courier.serial).collect()

@@ -4,6 +4,7 @@ use alloc::string::ToString;
 use alloc::vec;
 
 use super::TopicEvent::{Ended, Gap, Message, Missed};
+use super::absent::{Absent, MAX_ABSENT};
 use super::audiences::Audiences;
 use super::courier::{Courier, MAX_FEEDS};
 use super::interests::Interests;
@@ -270,6 +271,23 @@ fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
     assert!(!peer.on_sync(&link(6, 4, None), batch(5, 6), 9).needs_answer, "an older link");
     assert!(peer.on_sync(&link(8, 4, None), None, 9).is_anew);
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
+}
+
+#[test]
+fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
+    let (mut absent, node, run) = (Absent::default(), NodeId::from_u64, Incarnation);
+    let members = |nodes: &[u64]| nodes.iter().map(|it| (node(*it), run(1))).collect();
+    assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5, 6]), |it| it <= node(3)));
+    assert!(!absent.on_back(node(1), run(2)), "it was in touch");
+    assert!(!absent.on_back(node(4), run(1)), "the same run");
+    assert!(absent.on_back(node(5), run(2)));
+    assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5]), |_| false), "it was never in touch");
+    assert!(!absent.on_back(node(5), run(3)), "a member is absent only from its start");
+    [2, 3].into_iter().for_each(|it| absent.on_lost(node(it)));
+    assert_eq!([(); 2].map(|()| absent.on_back(node(2), run(1))), [true, false]);
+    assert!(absent.on_members(&members(&[1, 2]), |_| true), "a lost node has left");
+    (0..=MAX_ABSENT as u64).for_each(|it| absent.on_lost(node(it)));
+    assert!(!absent.on_back(node(0), run(1)) && absent.on_back(node(MAX_ABSENT as u64), run(1)));
 }
 
 type Server = Solo<ServerProcess<TopicServer>>;
