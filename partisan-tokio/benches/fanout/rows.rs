@@ -11,7 +11,7 @@ use partisan_tokio::{
 use crate::Arrivals;
 
 /// The name of the topic and of the group.
-const NAME: &str = "room 1";
+const NAME: &str = "room";
 const HANDLER: &str = "default";
 
 /// A way to reach all receivers. In each, a slow receiver slows the sender.
