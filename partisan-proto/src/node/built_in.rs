@@ -10,6 +10,7 @@
 //! | [`SPAWN`] | [`SpawnRequest`] | [`ProcessId`] |
 //! | [`TAGS`] | `()` | [`Tags`] |
 //! | [`BROADCAST_TREE`] | [`NodeId`] of the root | [`TreePart`] |
+//! | [`OVERVIEW`] | `()` | [`Overview`](crate::processes::overview::Overview) |
 //!
 //! A driver gives each request for a reserved name to [`serve`].
 
@@ -44,6 +45,8 @@ pub const SPAWN: &str = "partisan.spawn";
 pub const TAGS: &str = "partisan.tags";
 /// Returns the node's part of a broadcast tree.
 pub const BROADCAST_TREE: &str = "partisan.broadcast_tree";
+/// Returns what the application does on the node.
+pub const OVERVIEW: &str = "partisan.overview";
 
 /// The number of the monitor that a held process has on its spawner. Processes count from 1.
 const SPAWNER_MONITOR: u64 = 0;
@@ -58,6 +61,8 @@ pub enum Served {
     Answer(Bytes),
     /// Spawn a process, as [`RemoteSpawn`] says.
     Spawn(SpawnRequest),
+    /// Reply with the [`Overview`](crate::processes::overview::Overview) of the node.
+    Overview,
 }
 
 /// Runs a built-in function. `tags` are the present tags of the node, and `waiting` counts the messages
@@ -90,6 +95,7 @@ pub fn serve(
             write_whole(&TreePart { eager, lazy })
         }
         SPAWN => return read(payload).map(Served::Spawn),
+        OVERVIEW => return read(payload).map(|()| Served::Overview),
         _ => return Err(Failure::NoFunction),
     };
     answer.map(Served::Answer).map_err(|_| Failure::AnswerTooLarge)

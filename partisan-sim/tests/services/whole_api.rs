@@ -362,6 +362,7 @@ async fn services(task: &Task) -> Outcome {
             timeout(SECOND, topic.publish(&7)).await??;
             Ok::<_, Box<dyn Error + Send + Sync>>((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))
         }.await;
+        (node.overview().await.mailboxes.processes, node.overview_on(task.peer, SECOND).await.err());
         node.register_in_cluster("one", me.id()).await;
         node.whereis_in_cluster("one").await;
         node.unregister_in_cluster("one", me.id()).await;

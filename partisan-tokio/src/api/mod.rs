@@ -10,6 +10,7 @@ pub(crate) mod groups;
 pub(crate) mod keyed;
 pub(crate) mod leases;
 mod node;
+mod overview;
 pub mod process;
 pub(crate) mod reliable;
 pub(crate) mod rpc;

@@ -337,6 +337,7 @@ where
         let run = run.clone();
         Ok(Box::new(move |driver, requests, state| {
             let process = Process::new(Node::new(driver, requests), state);
+            process.state().mailbox.set_label(|| std::any::type_name::<F>().into());
             run_to_exit(process, move |process| run(process, argument))
         }))
     })

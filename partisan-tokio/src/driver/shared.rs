@@ -24,6 +24,7 @@ use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
+use crate::driver::overview::Overviews;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
@@ -131,6 +132,7 @@ pub(crate) struct Driver {
     pub(crate) serials: AtomicU64,
     pub(crate) functions: Functions,
     pub(crate) services: Services,
+    pub(crate) overviews: Overviews,
     /// The present tags of the node.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,
@@ -207,6 +209,7 @@ impl Driver {
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
             services: Services::default(),
+            overviews: Overviews::default(),
             tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
             interception: Arc::new(Interception::new(limits.delayed_messages, started)),
             started,

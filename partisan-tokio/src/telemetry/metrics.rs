@@ -1,12 +1,15 @@
 //! The metrics of a node, for whatever format they are exported in.
 
+pub(super) mod application;
+
 use std::borrow::Cow;
 use std::slice;
 use std::time::UNIX_EPOCH;
 
+use partisan_proto::processes::overview::Overview;
+
 use super::counters;
 use super::sample::{Peer, Sample};
-use crate::driver::messaging::mailboxes::Waiting;
 use crate::driver::traffic::ChannelTraffic;
 
 /// The value of the label `peer` that stands for all peers without a name of their own here. It has a
@@ -50,13 +53,13 @@ impl Metric {
     }
 }
 
-/// All metrics of a sample. At most `named` peers get values of their own.
-pub(crate) fn metrics(sample: &Sample, named: usize) -> Vec<Metric> {
+/// All metrics but the [lists](application::lists). At most `named` peers get values of their own.
+pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec<Metric> {
     let mut all = node(sample);
     all.extend(security(sample));
     all.extend(channels(sample));
     all.extend(peers(sample, named));
-    all.extend(mailboxes(sample));
+    all.extend(application::sums(overview));
     let failures = counters::failures(&sample.counters);
     let reason = |(reason, _, count): (&'static str, _, u64)| {
         (vec![("reason", Cow::Borrowed(reason))], count as f64)
@@ -191,19 +194,5 @@ fn peers(sample: &Sample, named: usize) -> Vec<Metric> {
         metric("peer_failed_dials", "Dials that failed since the peer's last session.", |peers| {
             Some(peers.iter().map(|peer| f64::from(peer.failures)).sum())
         }),
-    ]
-}
-
-fn mailboxes(sample: &Sample) -> Vec<Metric> {
-    let metric = |name, help, value: fn(&Waiting) -> usize| {
-        let values = sample.mailboxes.iter().map(|(kind, waiting)| {
-            (vec![("mailbox", Cow::Borrowed(*kind))], value(waiting) as f64)
-        });
-        Metric::new(Kind::Gauge, name, help, values.collect())
-    };
-    vec![
-        metric("mailboxes", "Mailboxes that exist.", |waiting| waiting.mailboxes),
-        metric("mailbox_messages", "Messages that wait in mailboxes.", |waiting| waiting.messages),
-        metric("mailbox_bytes", "Bytes that wait in mailboxes.", |waiting| waiting.bytes),
     ]
 }

@@ -2,7 +2,9 @@
 //!
 //! Nothing here is on the path of a message, except that the task of each connection adds up what it
 //! writes and reads. Everything else is read from the published state when it is asked
-//! for, and from the event loop, which is asked once for each sample.
+//! for, and from the event loop, which is asked once for each sample. Metrics and the page add the
+//! [overview](crate::Node::overview) of the application. Health checks take none, so their time does
+//! not follow the number of processes.
 
 mod counters;
 mod health;

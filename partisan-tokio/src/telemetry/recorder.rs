@@ -15,8 +15,8 @@ impl Node {
     /// Records all metrics of the node in the installed recorder of the crate `metrics`. Call this as
     /// often as the values should be renewed.
     ///
-    /// The metrics are those of [`Node::metrics_text`], but all peers share one value: a recorder
-    /// forgets no label, and peers come and go. Round trips are rounded up to the next of
+    /// The metrics are those of [`Node::metrics_text`], but a recorder forgets no label. So all peers
+    /// share one value, and no mailbox, group or topic is named. Round trips are rounded up to the next of
     /// [`RoundTrips::BOUNDS`], and longer ones down to the last.
     ///
     /// ```
@@ -29,9 +29,9 @@ impl Node {
     /// # }
     /// ```
     pub async fn record_metrics(&self) {
-        let sample = Sample::take(self).await;
+        let (sample, overview) = (Sample::take(self).await, self.overview().await);
         let node = sample.view.spec.name().to_string();
-        for Metric { name, help, kind, values } in metrics_of(&sample, 0) {
+        for Metric { name, help, kind, values } in metrics_of(&sample, &overview, 0) {
             match kind {
                 Kind::Counter => describe_counter!(name.clone(), help),
                 Kind::Gauge => describe_gauge!(name.clone(), help),

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::processes::overview::{Mailboxes, Total};
 use partisan_proto::{ChannelId, ChannelName, Config, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::api::Node;
 use crate::driver::event_loop::LoopRequest;
-use crate::driver::messaging::mailboxes::Waiting;
 use crate::driver::shared::NodeCounters;
 use crate::driver::status::Status;
 use crate::driver::traffic::ChannelTraffic;
@@ -32,8 +32,6 @@ pub(crate) struct Sample {
     pub(crate) channels: Vec<(String, ChannelTraffic)>,
     /// All other members and all connected nodes, sorted by name.
     pub(crate) peers: Vec<Peer>,
-    /// By kind of mailbox.
-    pub(crate) mailboxes: [(&'static str, Waiting); 3],
     /// `None` if the event loop did not answer.
     pub(crate) status: Option<Status>,
     pub(crate) stopped: bool,
@@ -94,7 +92,6 @@ impl Sample {
             peers: peers(node, &view, others, status.as_ref(), &queued),
             counters: driver.counters(),
             uptime: driver.started.elapsed(),
-            mailboxes: driver.mailboxes.waiting(),
             status,
             stopped,
             is_stopping: driver.is_stopping(),
@@ -119,6 +116,11 @@ impl Node {
         self.send_to_loop(LoopRequest::Status(peers, reply)).await?;
         answer.await.map_err(|_| NodeError::Stopped)
     }
+}
+
+/// The sums of each kind of mailbox, with the name of the kind.
+pub(crate) fn by_kind(all: &Mailboxes) -> impl Iterator<Item = (&'static str, &Total)> {
+    [("inbox", &all.inbox), ("named", &all.named), ("process", &all.processes)].into_iter()
 }
 
 fn peers(

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use partisan_proto::RoundTrips;
 
-use super::metrics::{Kind, Label, Metric, ROUND_TRIPS, metrics};
+use super::metrics::{Kind, Label, Metric, ROUND_TRIPS, application, metrics};
 use super::sample::Sample;
 use crate::api::Node;
 
@@ -18,18 +18,16 @@ impl Node {
     /// Each value has the label `node`. The first 100 peers by name have values of their own, the rest
     /// share the label `peer="all others"`.
     pub async fn metrics_text(&self) -> String {
-        text(&Sample::take(self).await)
+        let (sample, overview) = (Sample::take(self).await, self.overview().await);
+        let mut text = Text { node: escaped(self.name().as_str()), text: String::new() };
+        let lists = application::lists(&overview);
+        // Writing to a string cannot fail.
+        for metric in metrics(&sample, &overview, NAMED_PEERS).iter().chain(&lists) {
+            let _ = text.metric(metric);
+        }
+        let _ = text.round_trips(&sample.counters.protocol.round_trips);
+        text.text
     }
-}
-
-pub(crate) fn text(sample: &Sample) -> String {
-    let mut text = Text { node: escaped(sample.view.spec.name().as_str()), text: String::new() };
-    // Writing to a string cannot fail.
-    for metric in metrics(sample, NAMED_PEERS) {
-        let _ = text.metric(&metric);
-    }
-    let _ = text.round_trips(&sample.counters.protocol.round_trips);
-    text.text
 }
 
 struct Text {

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::host::{Catch, NameRefused};
 use crate::processes::{Actor, Input};
-use crate::types::{Bounded, ExitReason, Failure, ProcessName, ReplyTo};
+use crate::types::{Bounded, ExitReason, Failure, ProcessName, ReplyTo, write_whole};
 
 /// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
 /// work belongs in a process, which can answer later.
@@ -118,6 +118,9 @@ impl ProcessHost {
         match built_in::serve(node, name, payload, &self.functions.tags, waiting)? {
             Served::Answer(answer) => Ok(Some(answer)),
             Served::Spawn(request) => self.spawn_requested(reply_to, &request).map(|()| None),
+            Served::Overview => {
+                write_whole(&self.overview(self.now)).map(Some).map_err(|_| Failure::AnswerTooLarge)
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! How the processes of a host start and end.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 
 use super::effects::Awaited;
@@ -30,6 +31,10 @@ struct NoActor;
 
 impl Actor for NoActor {
     fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+
+    fn label(&self) -> Cow<'static, str> {
+        "attached".into()
+    }
 }
 
 impl ProcessHost {
@@ -100,8 +105,9 @@ impl ProcessHost {
         {
             return self.refuse(process, spawner, refused.error(name.clone()));
         }
-        let runner = Runner::new(actor, id, name);
-        self.processes.insert(process, Process { runner, state, is_ready: false, deadline: None });
+        let (label, runner) = (actor.label(), Runner::new(actor, id, name));
+        let entry = Process { runner, label, state, is_ready: false, deadline: None };
+        self.processes.insert(process, entry);
         self.command(Command::Spawn { process, options }, Awaited::Spawn(process, spawner));
     }
 

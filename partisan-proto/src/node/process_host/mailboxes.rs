@@ -16,7 +16,7 @@ use crate::wire::Destination;
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     pub(super) directory: Directory<Key>,
-    all: BTreeMap<Key, Mailbox>,
+    pub(super) all: BTreeMap<Key, Mailbox>,
     last_named: u64,
     pub(super) flow: FlowControl,
     /// The effects to try again.
@@ -34,7 +34,7 @@ pub(super) enum Key {
 
 #[derive(Debug)]
 pub(super) struct Mailbox {
-    destination: Destination,
+    pub(super) destination: Destination,
     pub(super) admission: Admission,
     pub(super) entries: VecDeque<Entry>,
     /// The messages of this node's processes that wait for room, the longest first.

@@ -37,11 +37,13 @@ mod effects;
 mod functions;
 mod life;
 mod mailboxes;
+mod overview;
 #[cfg(test)]
 mod tests;
 
 pub use functions::{Function, Spawnable};
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -102,6 +104,7 @@ type Head = (Serial, Place);
 #[derive(Debug)]
 struct Process {
     runner: Runner,
+    label: Cow<'static, str>,
     state: State,
     /// Whether the driver has yet to run the process for the last [`HostEvent::Ready`].
     is_ready: bool,

@@ -320,3 +320,20 @@ fn a_stop_asks_processes_kills_late_ones_and_ends_services_last() {
     assert_eq!(rig.ended[1..], [(stubborn, ExitReason::Killed), (service, ExitReason::Shutdown)]);
     assert!(rig.is_stopped);
 }
+
+#[test]
+fn an_overview_names_the_fullest_mailboxes_and_reads_the_servers_that_run() {
+    let mut rig = Rig::new();
+    let [reader, sender] = [named("reader"), plain()].map(|options| rig.attach(options));
+    rig.act(sender, |cx| (0..LIMIT).for_each(|_| cx.send(&reader.into(), "x".into())));
+    let overview = rig.host.overview(rig.now);
+    let [row] = &overview.mailboxes.fullest[..] else { panic!("{overview:?}") };
+    assert_eq!((row.process, row.title(), row.messages), (Some(reader), "reader", LIMIT));
+    assert_eq!((row.is_full, &overview.groups, &overview.topics), (true, &None, &None));
+    assert_eq!(rig.call(sender, built_in::OVERVIEW, &()), Ok(overview));
+
+    let (actor, options) = Service::Groups.program();
+    rig.host.spawn(actor, options);
+    rig.settle();
+    assert!(rig.host.overview(rig.now).groups.is_some());
+}

@@ -10,6 +10,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::ops::Bound;
 
 use super::is_service;
 use super::stop::Role;
@@ -213,6 +214,25 @@ impl<M: Clone> Directory<M> {
     /// All processes, by number.
     pub fn processes(&self) -> impl Iterator<Item = (Serial, &M)> {
         self.processes.iter().map(|(process, listed)| (*process, &listed.mailbox))
+    }
+
+    /// The processes with a greater number, for a pass in several parts.
+    pub fn processes_after(&self, last: Serial) -> impl Iterator<Item = (Serial, &M)> {
+        let later = self.processes.range((Bound::Excluded(last), Bound::Unbounded));
+        later.map(|(process, listed)| (*process, &listed.mailbox))
+    }
+
+    /// The names that sort after this one, for a pass in several parts. Each has its mailbox if that is
+    /// one of the application.
+    pub fn names_after(&self, last: &str) -> impl Iterator<Item = (&str, Option<&M>)> {
+        let later = self.names.range::<str, _>((Bound::Excluded(last), Bound::Unbounded));
+        later.map(|(name, (process, mailbox))| (&**name, process.is_none().then_some(mailbox)))
+    }
+
+    /// The first name of a process. An alias does not count.
+    #[must_use]
+    pub fn name_of(&self, process: Serial) -> Option<&str> {
+        self.names_of(process).find(|name| !is_reserved(name))
     }
 
     /// The names of all processes, sorted, without aliases.

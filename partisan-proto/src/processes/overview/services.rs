@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -94,9 +95,9 @@ pub(crate) struct Losses {
 /// The leases of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Leases {
+pub struct Leases<N = NodeId> {
     /// All voters.
-    pub voters: Vec<Voter>,
+    pub voters: Vec<Voter<N>>,
     /// Whether this node is a voter that does not vote yet, or lacks its highest fencing number.
     pub is_starting: bool,
     /// The leases that processes of this node hold, including those of shards.
@@ -108,9 +109,9 @@ pub struct Leases {
 /// A node that votes on leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Voter {
+pub struct Voter<N = NodeId> {
     /// The node.
-    pub node: NodeId,
+    pub node: N,
     /// Whether it is this node or connected to it.
     pub is_connected: bool,
 }
@@ -118,7 +119,7 @@ pub struct Voter {
 /// One kind of keyed servers on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Keyed {
+pub struct Keyed<N = NodeId> {
     /// The name of the kind, such as `rooms`.
     pub kind: String,
     /// What this node does for the kind.
@@ -133,15 +134,15 @@ pub struct Keyed {
     /// The calls that the router of this node has failed since its start.
     pub failed: u64,
     /// The routers of this node and of the connected ones.
-    pub routers: Vec<Router>,
+    pub routers: Vec<Router<N>>,
 }
 
 /// The router of a node for one kind of keyed servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Router {
+pub struct Router<N = NodeId> {
     /// The node.
-    pub node: NodeId,
+    pub node: N,
     /// What it does for the kind.
     pub role: Role,
     /// The number of shards for which it is the proposed owner.
@@ -235,6 +236,14 @@ impl Losses {
 }
 
 impl Leases {
+    pub(super) fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Leases<N> {
+        let Self { voters, is_starting, held, waiting } = self;
+        let voter = |Voter { node, is_connected }| Voter { node: name(node), is_connected };
+        Leases { voters: voters.into_iter().map(voter).collect(), is_starting, held, waiting }
+    }
+}
+
+impl<N> Leases<N> {
     /// The number of voters that are this node or connected to it.
     #[must_use]
     pub fn connected(&self) -> usize {
@@ -246,5 +255,33 @@ impl Leases {
     #[must_use]
     pub fn has_majority(&self) -> bool {
         2 * self.connected() > self.voters.len()
+    }
+}
+
+impl Keyed {
+    pub(super) fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Keyed<N> {
+        let Self { kind, role, shards, servers, waiting, failed, routers } = self;
+        let router = |Router { node, role, proposed }| Router { node: name(node), role, proposed };
+        let routers = routers.into_iter().map(router).collect();
+        Keyed { kind, role, shards, servers, waiting, failed, routers }
+    }
+}
+
+impl<N> Keyed<N> {
+    /// The number of nodes that take shards. Without one, all calls wait and fail.
+    #[must_use]
+    pub fn hosts(&self) -> usize {
+        self.routers.iter().filter(|router| router.role == Role::Host).count()
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Host => "host",
+            Self::CutOff => "cut-off",
+            Self::Client => "client",
+            Self::Leaving => "leaving",
+        })
     }
 }

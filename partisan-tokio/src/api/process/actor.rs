@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use partisan_proto::processes::host::{Due, Intake, Place, Runner, Step, catch_panic};
+use partisan_proto::processes::host::{Due, Intake, Place, Runner, Step, catch_panic, is_service};
 use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::time::Sleep;
@@ -22,6 +22,7 @@ use crate::api::process::{Process, SpawnOptions};
 use crate::driver::Driver;
 use crate::driver::messaging::mailbox::Entry;
 use crate::driver::processes::spawn::{Task, task};
+use crate::io::NodeActivity;
 use crate::types::error::{NodeError, SendError};
 
 impl Node {
@@ -60,6 +61,8 @@ struct ActorTask {
     effects: Vec<Effect>,
     /// `None` while the output is idle.
     waits: Option<Box<Waits>>,
+    /// The backlog of the actor that its mailbox knows.
+    backlog: usize,
 }
 
 /// What the task awaits for the output of its actor.
@@ -87,10 +90,16 @@ pub(crate) fn actor_task(
     actor: Box<dyn Actor>,
     name: Option<&ProcessName>,
 ) -> Task {
+    process.node().driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor));
     process.state().set_actor();
+    process.state().mailbox.set_label(|| actor.label());
+    let actor = match name.is_some_and(|name| is_service(name.as_str())) {
+        true => process.node().driver.overviews.inspected(actor),
+        false => actor,
+    };
     let about = (process.id(), process.operations().clone());
     let runner = Runner::new(actor, process.id(), name);
-    let mut actor = ActorTask { process, runner, effects: Vec::new(), waits: None };
+    let mut actor = ActorTask { process, runner, effects: Vec::new(), waits: None, backlog: 0 };
     // Passes the actor one input after the other, and performs its effects after each.
     let code = async move {
         actor.step(Runner::start);
@@ -162,6 +171,7 @@ impl ActorTask {
         with_step(&driver, process.id(), effects, |step| {
             runner.handle_run(step, || next_input(process));
         });
+        self.note_backlog();
     }
 
     /// Waits until there is something to do.
@@ -259,6 +269,15 @@ impl ActorTask {
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Self { process, runner, effects, .. } = self;
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
+        self.note_backlog();
+    }
+
+    #[inline]
+    fn note_backlog(&mut self) {
+        let backlog = self.runner.actor().backlog();
+        if mem::replace(&mut self.backlog, backlog) != backlog {
+            self.process.state().mailbox.set_backlog(backlog);
+        }
     }
 }
 

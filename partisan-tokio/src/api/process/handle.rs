@@ -101,7 +101,7 @@ impl Process {
 
     /// The next input, if it was taken from the mailbox together with earlier ones.
     fn next_input(&mut self) -> Option<Input> {
-        while let Some(entry) = self.taken.pop_front() {
+        while let Some(entry) = self.next_taken() {
             let input = self.input_of(entry);
             if input.is_some() {
                 return input;
@@ -117,7 +117,7 @@ impl Process {
 
     /// The next entry, if it was taken from the mailbox together with earlier ones.
     pub(crate) fn next_taken(&mut self) -> Option<Entry> {
-        self.taken.pop_front()
+        self.state.mailbox.pop(&mut self.taken)
     }
 
     /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.

@@ -163,7 +163,11 @@ impl Node {
     }
 
     pub(crate) fn new_process(&self, serial: Serial, options: &SpawnOptions) -> Arc<ProcessState> {
-        self.driver.new_process(serial, options.mailbox)
+        let state = self.driver.new_process(serial, options.mailbox);
+        if let Some(label) = &options.label {
+            state.mailbox.set_label(|| label.clone());
+        }
+        state
     }
 
     pub(crate) async fn submit_spawn(&self, spawn: Spawn) -> Result<(), NodeError> {

@@ -1,5 +1,6 @@
 //! The options with which a process starts, and the values with which it ends.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use partisan_proto::{ExitReason, ProcessName, interface};
@@ -13,6 +14,7 @@ use crate::driver::processes::spawn::{Task, task};
 pub struct SpawnOptions {
     pub(crate) begin: interface::SpawnOptions,
     pub(crate) mailbox: Option<(usize, usize)>,
+    pub(crate) label: Option<Cow<'static, str>>,
 }
 
 impl SpawnOptions {
@@ -20,6 +22,15 @@ impl SpawnOptions {
     #[must_use]
     pub fn name(mut self, name: ProcessName) -> Self {
         self.begin.name = Some(name);
+        self
+    }
+
+    /// Names the process in [overviews](crate::Node::overview), as in `connection of ada`
+    /// (`proc_lib:set_label/1`). A label need not be unique. By default it names the type of the actor,
+    /// or the function of the task. A spawn on another node ignores it.
+    #[must_use]
+    pub fn label(mut self, label: impl Into<Cow<'static, str>>) -> Self {
+        self.label = Some(label.into());
         self
     }
 
@@ -82,6 +93,7 @@ where
     F: FnOnce(Process) -> Fut + Send + 'static,
     Fut: Future<Output: IntoExitReason> + Send + 'static,
 {
+    process.state().mailbox.set_label(|| std::any::type_name::<F>().into());
     let (id, operations) = (process.id(), process.operations().clone());
     let code = async move { run(process).await.into_exit_reason() };
     task((id, operations), Box::pin(code))

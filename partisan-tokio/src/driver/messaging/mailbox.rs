@@ -5,16 +5,19 @@
 
 mod entry;
 mod flow;
+mod overview;
 mod signals;
 
 pub(crate) use entry::{Entry, Taken};
 pub(crate) use flow::NodeFlow;
 pub(crate) use partisan_proto::processes::mailbox::Load;
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -111,7 +114,7 @@ impl Mailbox {
 
     fn next_taken(&mut self) -> Option<Message> {
         loop {
-            match self.taken.pop_front()? {
+            match self.queue.pop(&mut self.taken)? {
                 Entry::Message(message) => return Some(message),
                 // Only processes receive other entries.
                 Entry::Request(..) | Entry::Signal(_) => {}
@@ -137,6 +140,11 @@ pub(crate) struct MailboxQueue {
     flow: Arc<NodeFlow>,
     state: Mutex<State>,
     room: Notify,
+    label: OnceLock<Cow<'static, str>>,
+    /// About how many entries the receiver has taken together and not received.
+    taken: AtomicUsize,
+    /// The [backlog](partisan_proto::processes::Actor::backlog) of the receiver.
+    backlog: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -204,7 +212,8 @@ impl MailboxQueue {
             waits_for_signal: false,
             is_awaited: false,
         });
-        Self { owner, flow, state, room: Notify::new() }
+        let (label, taken, backlog) = Default::default();
+        Self { owner, flow, state, room: Notify::new(), label, taken, backlog }
     }
 
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the
@@ -338,6 +347,7 @@ impl MailboxQueue {
     ) -> Taken {
         let mut state = self.state.lock();
         mem::swap(&mut state.entries, taken);
+        self.set_taken(taken.len());
         state.waits_for_signal = false;
         let closed = state.admission.is_closed();
         if taken.is_empty() && state.admission.load() == held && !closed {
@@ -366,6 +376,7 @@ impl MailboxQueue {
 
     fn give_back(&self, taken: VecDeque<Entry>) {
         let mut state = self.state.lock();
+        self.set_taken(0);
         let mut load = state.admission.load();
         taken.iter().filter_map(Entry::bytes).for_each(|bytes| load.add(bytes));
         state.admission.set_load(load, &mut &*self.flow);

@@ -9,6 +9,7 @@ use partisan_proto::interface::Receivers;
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::host::{Directory, NameRefused};
 use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
+use partisan_proto::processes::overview::{self, Receiver};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{Incarnation, ProcessName, Serial, Target};
 
@@ -23,27 +24,6 @@ use crate::types::sync::RwLock;
 pub(crate) struct Arrived {
     pub(crate) destination: Destination,
     pub(crate) payload: Bytes,
-}
-
-/// What waits in all mailboxes of one kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Waiting {
-    pub(crate) mailboxes: usize,
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
-}
-
-impl Waiting {
-    fn of<'a>(queues: impl Iterator<Item = &'a Arc<MailboxQueue>>) -> Self {
-        queues.fold(Self::default(), |sum, queue| {
-            let Load { messages, bytes } = queue.load();
-            Self {
-                mailboxes: sum.mailboxes + 1,
-                messages: sum.messages + messages,
-                bytes: sum.bytes + bytes,
-            }
-        })
-    }
 }
 
 /// All mailboxes of a node, including those of its processes.
@@ -165,14 +145,9 @@ impl Mailboxes {
         queue.filter(|queue| queue.owner.is_some())
     }
 
-    /// What waits in the inbox, in all mailboxes with names, and in those of all processes.
-    pub(crate) fn waiting(&self) -> [(&'static str, Waiting); 3] {
-        let directory = self.directory.read();
-        [
-            ("inbox", Waiting::of([&self.inbox].into_iter())),
-            ("named", Waiting::of(directory.mailboxes())),
-            ("process", Waiting::of(directory.processes().map(|(_, queue)| queue))),
-        ]
+    /// Adds the inbox to the mailboxes of an overview.
+    pub(crate) fn count_inbox(&self, all: &mut overview::Mailboxes) {
+        self.inbox.count(Receiver::Inbox, &self.directory.read(), all);
     }
 
     /// The mailbox of the process with this number, if it belongs to this incarnation of the node.

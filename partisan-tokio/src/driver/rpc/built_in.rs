@@ -7,6 +7,8 @@ use partisan_proto::built_in::{self, RemoteSpawn, Served, SpawnRequest};
 use partisan_proto::interface::{Request, Servant};
 use partisan_proto::types::{Failure, ReplyTo};
 
+use super::functions::{Function, typed};
+use crate::driver::Driver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::{Spawn, Start};
 
@@ -23,6 +25,13 @@ impl EventLoop {
                 Ok(()) => return,
                 Err(failure) => Err(failure),
             },
+            Ok(Served::Overview) => {
+                let (driver, function) = (&self.driver, overview_of(&self.driver));
+                match driver.functions.start(&name, function, payload, reply_to, driver) {
+                    Ok(()) => return,
+                    Err(failure) => Err(failure),
+                }
+            }
             Err(failure) => Err(failure),
         };
         self.feedback.push(built_in::reply(reply_to, result));
@@ -42,4 +51,13 @@ impl EventLoop {
         self.spawn_later(Spawn::new(state, request.options(), Start::For(task, spawn)));
         Ok(())
     }
+}
+
+/// The function that takes an overview. It runs in a task, because it may take long.
+fn overview_of(driver: &Arc<Driver>) -> Function {
+    let driver = Arc::clone(driver);
+    typed(move |()| {
+        let driver = Arc::clone(&driver);
+        async move { Ok::<_, ()>(driver.overview().await) }
+    })
 }

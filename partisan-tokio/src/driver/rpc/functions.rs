@@ -90,6 +90,19 @@ impl Functions {
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let function = self.functions.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
+        self.start(name, function, payload, reply_to, driver)
+    }
+
+    /// As [`Functions::run`], for a function that is not registered.
+    #[inline]
+    pub(super) fn start(
+        &self,
+        name: &ProcessName,
+        function: Function,
+        payload: Bytes,
+        reply_to: ReplyTo,
+        driver: &Arc<Driver>,
+    ) -> Result<(), Failure> {
         let permit =
             Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
         self.runners.run(Job {

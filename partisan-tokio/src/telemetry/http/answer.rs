@@ -7,10 +7,9 @@ use hyper::header::{
 };
 use hyper::{Request, Response, StatusCode};
 
-use super::{Site, access, page, state};
+use super::{Site, access, overlay, page, shards, state};
 use crate::telemetry::health::HealthError;
 use crate::telemetry::sample::Sample;
-use crate::telemetry::text;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -38,23 +37,25 @@ async fn serve(site: &Site, path: &str) -> Response<String> {
     let sample = Sample::take(&site.node);
     match path {
         "/" => page::page(),
-        "/metrics" => content(PROMETHEUS, text::text(&sample.await)),
+        "/metrics" => content(PROMETHEUS, site.node.metrics_text().await),
         "/health" => verdict(sample.await.health(), "healthy"),
         "/live" => verdict(site.node.live().await, "live"),
         "/ready" => verdict(sample.await.ready(), "ready"),
-        "/state.json" => match state::state(&site.node, &sample.await, &site.recent).await {
-            Ok(state) => content("application/json", state),
-            Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        },
-        "/overlay.json" => match site.overlay.read(&site.node).await {
-            Ok(overlay) => content("application/json", overlay),
-            Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        },
+        "/state.json" => json(state::state(&site.node, &sample.await, &site.recent).await),
+        "/overlay.json" => json(site.overlay.read(overlay::ask(&site.node)).await),
+        "/shards.json" => json(site.shards.read(shards::ask(&site.node)).await),
         _ => {
-            let text =
-                "There are /, /metrics, /health, /ready, /live, /state.json and /overlay.json.";
+            let text = "There are /, /metrics, /health, /ready, /live, /state.json, /overlay.json \
+                        and /shards.json.";
             plain(StatusCode::NOT_FOUND, text.into())
         }
+    }
+}
+
+fn json(result: serde_json::Result<String>) -> Response<String> {
+    match result {
+        Ok(text) => content("application/json", text),
+        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 

@@ -2,9 +2,11 @@
 
 mod access;
 mod answer;
+mod cache;
 mod events;
 mod overlay;
 mod page;
+mod shards;
 mod state;
 
 use std::collections::BTreeMap;
@@ -27,8 +29,8 @@ use crate::api::events::NodeEvent;
 use crate::io::network::listener::bind;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
+use cache::Cache;
 use events::Recent;
-use overlay::Overlay;
 
 /// How many connections are served at a time by each listener. [`Pending`] says which one is closed
 /// to make room for another.
@@ -101,14 +103,15 @@ struct Site {
     /// The host names under which the node answers, in lower case.
     hosts: Vec<String>,
     recent: Recent,
-    overlay: Overlay,
+    overlay: Cache,
+    shards: Cache,
 }
 
 impl Node {
     /// Answers HTTP requests for `/metrics`, `/health`, `/ready` and a live page at `/`.
     ///
-    /// Anybody who reaches the address can read names, addresses and figures of the cluster, and
-    /// nobody can change anything.
+    /// Anybody who reaches the address can read names, addresses and figures of the cluster,
+    /// including some names of topics, groups and keys. Nobody can change anything.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -136,7 +139,8 @@ impl Node {
             node: self.clone(),
             hosts,
             recent: Recent::default(),
-            overlay: Overlay::default(),
+            overlay: Cache::default(),
+            shards: Cache::default(),
         };
         let site = Arc::new(site);
         let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());

@@ -3,7 +3,7 @@
 // ever set as text.
 
 const EVERY = 1000;
-const OVERLAY_EVERY = 5000;
+const PEERS_EVERY = 5000;  // for what the node must ask its peers
 const MANY = 60;  // with more peers the overlay has thin lines and few names
 const byId = (id) => document.getElementById(id);
 const svg = (tag) => document.createElementNS("http://www.w3.org/2000/svg", tag);
@@ -72,16 +72,7 @@ function showNumbers(state) {
     ["joins under way", count(state.joins)], ["up for", span(state.uptime_ms)],
     ["messages in mailboxes", count(state.mailboxes.reduce((sum, kind) => sum + kind.messages, 0))],
   ];
-  const create = () => {
-    const box = document.createElement("div");
-    box.append(document.createElement("dt"), document.createElement("dd"));
-    return box;
-  };
-  each(byId("numbers"), numbers, create, (box, [name, value, needsAttention]) => {
-    box.className = needsAttention ? "warn" : "";
-    setText(box.firstElementChild, name);
-    setText(box.lastElementChild, value);
-  });
+  showFigures(byId("numbers"), numbers);
 }
 
 function showChannels(state) {
@@ -388,6 +379,7 @@ function show(state) {
   setText(byId("about"), `cluster ${state.cluster}${at}, incarnation ${state.incarnation}${protection(state)}`);
   showHealth(state);
   showNumbers(state);
+  showApplication(state);
   showChannels(state);
   showPeers(state);
   showEvents(state);
@@ -398,16 +390,16 @@ function show(state) {
   last = state;
 }
 
-async function pollOverlay() {
+async function repeat(path, take) {
   if (!document.hidden) {
     try {
-      const answer = await fetch("overlay.json", { signal: AbortSignal.timeout(5000) });
-      if (answer.ok) seen = new Map((await answer.json()).map((node) => [node.name, node]));
+      const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
+      if (answer.ok) take(await answer.json());
     } catch {
       // `poll` tells that the node does not answer.
     }
   }
-  setTimeout(pollOverlay, OVERLAY_EVERY);
+  setTimeout(repeat, PEERS_EVERY, path, take);
 }
 
 async function poll() {
@@ -423,4 +415,4 @@ async function poll() {
   setTimeout(poll, EVERY);
 }
 poll();
-pollOverlay();
+repeat("overlay.json", (nodes) => seen = new Map(nodes.map((node) => [node.name, node])));

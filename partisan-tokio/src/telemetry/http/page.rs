@@ -9,7 +9,7 @@ use super::answer::content;
 
 const DOCUMENT: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = include_str!("page.js");
+const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("application.js"));
 
 /// The page. Browsers run only the style and the script that carry the random number of this answer,
 /// whatever else may get into the document.

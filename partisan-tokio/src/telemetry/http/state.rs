@@ -4,16 +4,17 @@ mod concerns;
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use partisan_proto::NodeId;
+use partisan_proto::processes::overview::{Leases, Loss, Mailbox, Overview, Total};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use self::concerns::{concerns, has_keys, is_missing};
 use super::events::Recent;
 use crate::api::Node;
-use crate::driver::messaging::mailboxes::Waiting;
 use crate::driver::traffic::ChannelTraffic;
 use crate::telemetry::counters;
-use crate::telemetry::sample::{Peer, Sample};
+use crate::telemetry::sample::{Peer, Sample, by_kind};
 
 /// How many peers the page shows.
 pub(super) const MAX_PEERS: usize = 500;
@@ -47,6 +48,18 @@ struct State<'a> {
     /// The reasons for which connections have failed.
     failures: Vec<(&'static str, u64)>,
     events: Vec<EventRow>,
+    verdicts: Verdicts,
+    overview: &'a Overview<String>,
+}
+
+/// What the core's rules say about the overview, so that the script of the page needs no copy of them.
+#[derive(Serialize)]
+struct Verdicts {
+    /// For each of the fullest mailboxes.
+    behind: Vec<bool>,
+    /// For each topic with losses.
+    recent: Vec<bool>,
+    has_majority: bool,
 }
 
 /// How many nodes are in each view of the manager.
@@ -113,6 +126,7 @@ pub(super) async fn state(
     let expires =
         sample.certificate.as_ref().map(|status| status.expires.duration_since(UNIX_EPOCH));
     let partial_view = partial_view(node).await;
+    let overview = node.overview().await.with_names(|id| name_of(node, id));
     let events = recent.list().into_iter();
     serde_json::to_string(&State {
         name: spec.name().as_str(),
@@ -121,7 +135,7 @@ pub(super) async fn state(
         addresses: spec.addresses().iter().map(ToString::to_string).collect(),
         uptime_ms: sample.uptime.as_millis() as u64,
         problem: sample.health().err().map(|error| error.to_string()),
-        concerns: concerns(sample, &recent.lost(node)),
+        concerns: [concerns(sample, &recent.lost(node)), overview.concerns()].concat(),
         has_keys: has_keys(sample),
         certificate_expires: expires.map(|since| since.unwrap_or_default().as_secs()),
         partial_view,
@@ -131,12 +145,28 @@ pub(super) async fn state(
         peers: peers.into_iter().map(|row| peer(sample, row)).collect(),
         more_peers,
         channels: sample.channels.iter().map(|(name, traffic)| channel(name, traffic)).collect(),
-        mailboxes: sample.mailboxes.iter().map(|(kind, waiting)| mailbox(kind, waiting)).collect(),
+        mailboxes: by_kind(&overview.mailboxes).map(mailbox).collect(),
         failures: failures.collect(),
         events: events
             .map(|(age, text)| EventRow { age_ms: age.as_millis() as u64, text })
             .collect(),
+        verdicts: verdicts(&overview),
+        overview: &overview,
     })
+}
+
+/// The name of a node, or its identifier if this node has never met it.
+pub(super) fn name_of(node: &Node, id: NodeId) -> String {
+    node.name_of(id).map_or_else(|| format!("node {id}"), |name| name.to_string())
+}
+
+fn verdicts(overview: &Overview<String>) -> Verdicts {
+    let losses = overview.topics.iter().flat_map(|topics| &topics.losses);
+    Verdicts {
+        behind: overview.mailboxes.fullest.iter().map(Mailbox::is_behind).collect(),
+        recent: losses.map(Loss::is_recent).collect(),
+        has_majority: overview.leases.as_ref().is_some_and(Leases::has_majority),
+    }
 }
 
 async fn partial_view(node: &Node) -> Option<PartialView> {
@@ -175,7 +205,7 @@ fn channel<'a>(name: &'a str, traffic: &ChannelTraffic) -> ChannelRow<'a> {
     }
 }
 
-fn mailbox(kind: &'static str, waiting: &Waiting) -> MailboxRow {
-    let Waiting { mailboxes, messages, bytes } = *waiting;
+fn mailbox((kind, total): (&'static str, &Total)) -> MailboxRow {
+    let Total { mailboxes, messages, bytes, .. } = *total;
     MailboxRow { kind, mailboxes, messages, bytes }
 }

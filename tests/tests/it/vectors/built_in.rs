@@ -68,6 +68,7 @@ fn the_built_in_functions_keep_their_arguments_and_answers() {
         line(function, &argument);
         match built_in::serve(&node, &name(function), &argument, &tags, |_| 7).unwrap() {
             Served::Spawn(request) => assert_eq!(request, spawn),
+            Served::Overview => panic!("{function} is no request for an overview"),
             Served::Answer(answer) => {
                 line("  answer", &answer);
                 if function == built_in::PROCESS_INFO {

@@ -1,0 +1,62 @@
+//! What an overview shows to need the attention of an operator, in words.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::Display;
+
+use super::{Keyed, Leases, Loss, Mailbox, Overview, Role};
+
+/// How many mailboxes or topics a concern names.
+const MAX_NAMED: usize = 3;
+
+impl<N: Display> Overview<N> {
+    /// What needs attention, the most serious first: voters that are missing, keyed servers that
+    /// cannot run, topics with a [recent](Loss::is_recent) loss, and receivers that are
+    /// [behind](Mailbox::is_behind).
+    #[must_use]
+    pub fn concerns(&self) -> Vec<String> {
+        let losses = self.topics.iter().flat_map(|topics| &topics.losses);
+        let losses = losses.filter(|loss| loss.is_recent()).map(loss);
+        let behind = self.mailboxes.fullest.iter().filter(|row| row.is_behind()).map(behind);
+        let voters = self.leases.iter().filter_map(voters);
+        voters
+            .chain(self.keyed.iter().filter_map(keyed))
+            .chain(list("subscribers missed publications in the last minute", losses))
+            .chain(list("behind", behind))
+            .collect()
+    }
+}
+
+fn voters<N: Display>(leases: &Leases<N>) -> Option<String> {
+    let missing = leases.voters.iter().filter(|voter| !voter.is_connected);
+    let (connected, all) = (leases.connected(), leases.voters.len());
+    let verdict = if leases.has_majority() { "" } else { "no majority, so no leases: " };
+    let head = format!("{verdict}{connected} of {all} voters connected; missing");
+    list(&head, missing.map(|voter| voter.node.to_string()))
+}
+
+fn keyed<N>(keyed: &Keyed<N>) -> Option<String> {
+    let problem = match keyed.role {
+        _ if keyed.hosts() == 0 => "no node takes shards, so calls wait and fail",
+        Role::CutOff => "this node takes no shards until a majority of the voters answers",
+        Role::Host | Role::Client | Role::Leaving => return None,
+    };
+    Some(format!("{}: {problem}", keyed.kind))
+}
+
+fn loss(Loss { name, missed, .. }: &Loss) -> String {
+    if *missed == 0 { format!("{name} (a gap)") } else { format!("{name} ({missed})") }
+}
+
+fn behind(row: &Mailbox) -> String {
+    let full = if row.is_full { ", full" } else { "" };
+    format!("{} ({} waiting{full})", row.title(), row.messages)
+}
+
+/// `None` if there are no items.
+fn list(head: &str, mut items: impl Iterator<Item = String>) -> Option<String> {
+    let named: Vec<String> = items.by_ref().take(MAX_NAMED).collect();
+    let more = if items.next().is_some() { " and more" } else { "" };
+    (!named.is_empty()).then(|| format!("{head}: {}{more}", named.join(", ")))
+}

@@ -1,0 +1,49 @@
+//! What the application does on a node, for its operators.
+
+use partisan_proto::built_in::OVERVIEW;
+use partisan_proto::processes::overview::Overview;
+
+use crate::api::Node;
+use crate::api::calls::{CallOptions, RequestError};
+use crate::api::sending::Recipient;
+
+impl Node {
+    /// The fullest mailboxes, and the groups, topics, leases and keyed servers of this node. Metrics,
+    /// `partisan ctl overview` and the live page show the same.
+    ///
+    /// This starts no server, and waits neither for a process nor for the event loop. A large node
+    /// reuses its last overview for 2 ms for each 1,024 mailboxes, groups and topics: two seconds at a
+    /// million.
+    ///
+    /// ```
+    /// use partisan_tokio::{LocalCluster, SendOptions};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let cluster = LocalCluster::builder(1).start().await?;
+    /// let node = cluster.node(0);
+    /// let _orders = node.register("orders")?;
+    /// node.send(&node.name(), "tea", &SendOptions::default().destination("orders")?).await?;
+    /// for mailbox in node.overview().await.mailboxes.fullest {
+    ///     println!("{} messages wait for {}", mailbox.messages, mailbox.title());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn overview(&self) -> Overview {
+        self.driver.overview().await
+    }
+
+    /// The [overview](Node::overview) of a connected node.
+    ///
+    /// # Errors
+    /// [`RequestError`]. A node of an earlier release answers
+    /// [`Failure::NoFunction`](crate::Failure::NoFunction).
+    pub async fn overview_on(
+        &self,
+        node: impl Into<Recipient>,
+        options: impl Into<CallOptions>,
+    ) -> Result<Overview, RequestError> {
+        self.rpc(node, OVERVIEW, &(), options).await
+    }
+}

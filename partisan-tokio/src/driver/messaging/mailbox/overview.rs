@@ -1,0 +1,61 @@
+//! What a mailbox tells an overview.
+//!
+//! A receiver takes all entries at once, and a busy server puts them aside. So the queue of a receiver
+//! that is far behind can be empty. The receiver therefore notes what it still has.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use partisan_proto::processes::host::Directory;
+use partisan_proto::processes::overview::{Mailboxes, Receiver};
+
+use super::{Entry, MailboxQueue};
+
+/// A receiver with more entries than this notes their number only at its multiples. Each note competes
+/// with the senders for the memory of the queue.
+const STEP: usize = 16;
+
+impl MailboxQueue {
+    /// Removes the next of the entries that the receiver has taken.
+    #[inline]
+    pub(crate) fn pop(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
+        let entry = taken.pop_front()?;
+        if taken.len() < STEP || taken.len().is_multiple_of(STEP) {
+            self.set_taken(taken.len());
+        }
+        Some(entry)
+    }
+
+    #[inline]
+    pub(super) fn set_taken(&self, entries: usize) {
+        self.taken.store(entries, Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn set_backlog(&self, inputs: usize) {
+        self.backlog.store(inputs, Relaxed);
+    }
+
+    /// Gives the process a label, unless it has one.
+    pub(crate) fn set_label(&self, label: impl FnOnce() -> Cow<'static, str>) {
+        self.label.get_or_init(label);
+    }
+
+    pub(crate) fn label(&self) -> &str {
+        self.label.get().map_or("attached", |label| label)
+    }
+
+    /// Adds this mailbox to those of an overview.
+    pub(crate) fn count(
+        &self,
+        receiver: Receiver<'_>,
+        directory: &Directory<Arc<Self>>,
+        all: &mut Mailboxes,
+    ) {
+        let state = self.state.lock();
+        let taken = self.taken.load(Relaxed).saturating_add(self.backlog.load(Relaxed));
+        all.add(receiver, &state.admission, taken, directory);
+    }
+}

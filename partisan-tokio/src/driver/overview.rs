@@ -1,0 +1,177 @@
+//! Takes the [`Overview`] of a node without holding it up.
+//!
+//! The task that asks makes the pass over the mailboxes, and not the event loop. It frees the directory
+//! and yields after each [`CHUNK`], so processes start and end meanwhile. The overview of a large node
+//! serves all readers for a while: many readers cost no more than one.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::Context;
+use std::time::Duration;
+
+use partisan_proto::processes::description::Description;
+use partisan_proto::processes::overview::{Mailboxes, Overview, Receiver};
+use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::{ExitReason, Instant, ProcessId, Serial};
+
+use crate::driver::Driver;
+use crate::types::sync::Mutex;
+
+/// How many mailboxes are read under one lock of the directory.
+const CHUNK: usize = 1_024;
+/// How long an overview is used again, for each full [`CHUNK`] of mailboxes, groups and topics.
+const LIFETIME: Duration = Duration::from_millis(2);
+
+type Server = Mutex<Box<dyn Actor>>;
+type Servers = Mutex<BTreeMap<Serial, Weak<Server>>>;
+
+/// What a node keeps for its overviews.
+#[derive(Debug, Default)]
+pub(crate) struct Overviews {
+    /// The servers of the library that have started.
+    servers: Arc<Servers>,
+    /// The last overview, and the end of its lifetime. It is locked while the next one is taken.
+    last: AssertUnwindSafe<tokio::sync::Mutex<(Overview, Option<Instant>)>>,
+}
+
+/// A server of the library behind a lock, which it takes for one step at a time.
+#[derive(Debug)]
+struct Inspected {
+    server: Arc<Server>,
+    /// Taken at the start: a server whose name is refused never starts.
+    all: Option<Arc<Servers>>,
+}
+
+impl Overviews {
+    /// Returns an actor that behaves as `server` does, and appears in overviews.
+    pub(crate) fn inspected(&self, server: Box<dyn Actor>) -> Box<dyn Actor> {
+        let (server, all) = (Arc::new(Mutex::new(server)), Some(Arc::clone(&self.servers)));
+        Box::new(Inspected { server, all })
+    }
+}
+
+impl Driver {
+    pub(crate) async fn overview(&self) -> Overview {
+        let mut last = self.overviews.last.lock().await;
+        if last.1.is_some_and(|end| self.clock() < end) {
+            return last.0.clone();
+        }
+        let mut overview = Overview::default();
+        self.mailboxes.count_inbox(&mut overview.mailboxes);
+        self.count_named(&mut overview.mailboxes).await;
+        self.count_processes(&mut overview.mailboxes).await;
+        let servers: Vec<_> = self.overviews.servers.lock().values().cloned().collect();
+        for server in servers.iter().filter_map(Weak::upgrade) {
+            overview.add_server(self.clock(), &**server.lock());
+        }
+        let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
+        *last = (overview.clone(), Some(self.clock() + LIFETIME * chunks));
+        overview
+    }
+
+    async fn count_named(&self, all: &mut Mailboxes) {
+        let mut after = String::new();
+        loop {
+            {
+                let directory = self.mailboxes.directory.read();
+                let chunk: Vec<_> = directory.names_after(&after).take(CHUNK).collect();
+                for (name, queue) in &chunk {
+                    queue.inspect(|queue| queue.count(Receiver::Name(name), &directory, all));
+                }
+                let Some((last, _)) = chunk.get(CHUNK - 1) else { return };
+                after = (*last).to_owned();
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn count_processes(&self, all: &mut Mailboxes) {
+        // Later processes are left out, so that the pass ends.
+        let (mut after, newest) = (Serial::NODE, Serial(self.serials.load(Ordering::Relaxed)));
+        loop {
+            {
+                let directory = self.mailboxes.directory.read();
+                let chunk: Vec<_> = directory.processes_after(after).take(CHUNK).collect();
+                for &(serial, queue) in &chunk {
+                    let process = ProcessId { serial, ..self.own.id };
+                    queue.count(Receiver::Process(process, queue.label()), &directory, all);
+                }
+                match chunk.get(CHUNK - 1) {
+                    Some((last, _)) if *last < newest => after = *last,
+                    _ => return,
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The number of entries that the passes of an overview have read.
+fn size(Overview { mailboxes, groups, topics, .. }: &Overview) -> usize {
+    let groups = groups.as_ref().map_or(0, |groups| groups.counts.groups);
+    let topics = topics.as_ref().map_or(0, |topics| topics.counts.local_topics);
+    mailboxes.named.mailboxes + mailboxes.processes.mailboxes + groups + topics
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl Actor for Inspected {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        if let Some(all) = self.all.take() {
+            let mut all = all.lock();
+            all.retain(|_, server| server.strong_count() > 0);
+            all.insert(cx.me().serial, Arc::downgrade(&self.server));
+        }
+        self.server.lock().start(cx);
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        self.server.lock().handle(cx, input);
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.server.lock().is_waiting()
+    }
+
+    fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
+        self.server.lock().resume(cx, task);
+    }
+
+    fn takes_runs(&self) -> bool {
+        self.server.lock().takes_runs()
+    }
+
+    fn is_full(&self) -> bool {
+        self.server.lock().is_full()
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        self.server.lock().awaits(number)
+    }
+
+    fn stops_its_children(&self) -> bool {
+        self.server.lock().stops_its_children()
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        self.server.lock().label()
+    }
+
+    fn backlog(&self) -> usize {
+        self.server.lock().backlog()
+    }
+
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        self.server.lock().inspect(now, overview);
+    }
+
+    fn describe(&self) -> Description {
+        self.server.lock().describe()
+    }
+
+    fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        self.server.lock().panicked(cx, reason);
+    }
+}

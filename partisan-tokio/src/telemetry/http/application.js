@@ -1,0 +1,110 @@
+// The part of the page that shows the application: keyed servers, mailboxes, topics, groups and leases.
+// Their names are the application's text, so they too are only ever set as text.
+
+const SHARDS = 256;
+const COLORS = 8;  // the classes color-0 and so on; with more nodes they repeat
+const ROLES = { host: "takes shards", "cut-off": "no majority", client: "only calls", leaving: "leaving" };
+
+let holders = [];  // what each node has said about its shards
+
+// As `fillTable`. Each row has its cells and a class.
+function fillRows(body, rows) {
+  each(body, rows, () => document.createElement("tr"), (line, [cells, kind]) => {
+    line.className = kind || "";
+    each(line, cells, () => document.createElement("td"), setText);
+  });
+  body.parentElement.hidden = !rows.length;
+}
+
+// Each figure has a name, a value, and whether it needs attention.
+function showFigures(list, figures) {
+  const create = () => {
+    const box = document.createElement("div");
+    box.append(document.createElement("dt"), document.createElement("dd"));
+    return box;
+  };
+  each(list, figures, create, (box, [name, value, needsAttention]) => {
+    box.className = needsAttention ? "warn" : "";
+    setText(box.firstElementChild, name);
+    setText(box.lastElementChild, value);
+  });
+}
+
+function showKind(card, keyed, me) {
+  const told = holders.filter((row) => row.kind === keyed.kind && row.node !== me);
+  const byNode = new Map([...told.map((row) => [row.node, row]), [me, keyed]]);
+  const routers = [...keyed.routers].sort((a, b) => byName(a.node, b.node));
+  const nodes = routers.map((router, at) => ({ ...router, color: `color-${at % COLORS}`, has: byNode.get(router.node) }));
+  const sum = (value) => nodes.reduce((sum, { has }) => sum + (has ? value(has) : 0), 0);
+  const waiting = sum((has) => has.waiting), hosts = nodes.filter((node) => node.role === "host").length;
+  setText(card.querySelector("h2 bdi"), keyed.kind);
+  showFigures(card.querySelector("dl"), [
+    ["servers", count(sum((has) => has.servers))], ["nodes take shards", count(hosts), !hosts],
+    ["shards in use", `${count(sum((has) => has.shards.length))} of ${SHARDS}`],
+    ["calls waiting", count(waiting), waiting > 0], ["calls failed", count(sum((has) => has.failed))],
+  ]);
+  const owners = Array(SHARDS).fill(null);
+  for (const node of nodes) node.has?.shards.forEach((shard) => owners[shard] = node);
+  each(card.querySelector(".shards"), owners, () => document.createElement("i"), (cell, owner, shard) =>
+    setAll(cell, { class: owner?.color ?? "", title: `shard ${shard}: ${owner?.node ?? "not in use"}` }));
+  fillRows(card.querySelector("tbody"), nodes.map(({ node, role, proposed, color, has }) => [[
+    node === me ? `${node} (this node)` : node, ROLES[role] ?? role,
+    ...has ? [has.shards.length, has.servers, has.waiting, has.failed].map(count) : Array(4).fill("?"), count(proposed),
+  ], `${color} ${role === "cut-off" ? "warn" : ""}`]));
+}
+
+function showFullest({ fullest }, behind) {
+  byId("idle").hidden = fullest.length > 0;
+  fillRows(byId("fullest"), fullest.map((row, at) => [[
+    row.name === null ? row.label : `${row.name} (${row.label})`, row.process ? `${row.process.serial}` : "",
+    count(row.messages) + (row.is_full ? ", full" : ""),
+  ], behind[at] && "warn"]));
+}
+
+function showTopics(topics, recent) {
+  showFigures(byId("topic-figures"), [
+    ["in the cluster", count(topics.counts.topics)], ["subscribers here", count(topics.counts.subscribers)],
+    ["published here", count(topics.published)], ["missed here", count(topics.missed), recent.includes(true)],
+    ["requests waiting", count(topics.waiting)],
+  ]);
+  fillRows(byId("losses"), topics.losses.map((loss, at) => [
+    [loss.name, count(loss.missed), count(loss.gaps), loss.age.secs ? `${span(loss.age.secs * 1000)} ago` : "now"],
+    recent[at] && "warn",
+  ]));
+  fillRows(byId("topics"), topics.largest.map((topic) => [[topic.name, count(topic.subscribers)]]));
+}
+
+function showGroups({ counts, largest }) {
+  showFigures(byId("group-figures"), [
+    ["in the cluster", count(counts.groups)], ["members", count(counts.members)], ["members here", count(counts.local_members)],
+  ]);
+  fillRows(byId("groups"), largest.map((group) => [[group.name, count(group.members), count(group.nodes)]]));
+}
+
+function showLeases({ voters, is_starting, held, waiting }, hasMajority, me) {
+  const connected = voters.filter((voter) => voter.is_connected).length;
+  showFigures(byId("lease-figures"), [
+    ["majority", hasMajority ? "yes" : "no", !hasMajority],
+    ["voters connected", `${connected} of ${voters.length}`, connected < voters.length],
+    ["held here", count(held)], ["requests waiting", count(waiting)],
+  ]);
+  const state = ({ node, is_connected }) =>
+    node !== me ? (is_connected ? "connected" : "not connected") : is_starting ? "this node, starting" : "this node";
+  fillRows(byId("voters"), [...voters].sort((a, b) => byName(a.node, b.node))
+    .map((voter) => [[voter.node, state(voter)], !voter.is_connected && "warn"]));
+}
+
+function showApplication({ name, overview, verdicts }) {
+  const { mailboxes, topics, groups, leases, keyed } = overview;
+  // Without any of these, the overlay comes first.
+  byId("application").classList.toggle("unused", !(topics || groups || leases || keyed.length));
+  each(byId("kinds"), keyed, () => byId("kind").content.firstElementChild.cloneNode(true),
+    (card, kind) => showKind(card, kind, name));
+  showFullest(mailboxes, verdicts.behind);
+  for (const [id, part] of [["topics-card", topics], ["groups-card", groups], ["leases-card", leases]]) byId(id).hidden = !part;
+  if (topics) showTopics(topics, verdicts.recent);
+  if (groups) showGroups(groups);
+  if (leases) showLeases(leases, verdicts.has_majority, name);
+}
+
+repeat("shards.json", (rows) => holders = rows);

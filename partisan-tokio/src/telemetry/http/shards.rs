@@ -1,0 +1,48 @@
+//! Which node has which shards, as each node tells it, for the live page.
+
+use std::collections::BTreeSet;
+
+use partisan_proto::NodeId;
+use partisan_proto::built_in::OVERVIEW;
+use partisan_proto::processes::overview::Overview;
+use serde::Serialize;
+
+use super::cache::PATIENCE;
+use crate::api::Node;
+
+/// How many nodes are asked.
+const MAX_NODES: usize = 100;
+
+/// What one node has of one kind of keyed servers.
+#[derive(Serialize)]
+pub(super) struct Row {
+    kind: String,
+    node: String,
+    shards: Vec<u8>,
+    servers: usize,
+    waiting: usize,
+    failed: u64,
+}
+
+/// Asks the nodes whose routers this node knows, those with proposed shards first. Nodes that do not
+/// answer are left out.
+pub(super) async fn ask(node: &Node) -> Vec<Row> {
+    let mut routers: Vec<_> =
+        node.overview().await.keyed.into_iter().flat_map(|keyed| keyed.routers).collect();
+    routers.sort_by_key(|router| router.proposed == 0);
+    let mut seen = BTreeSet::new();
+    let nodes = routers.iter().map(|router| router.node).filter(|node| seen.insert(*node));
+    let nodes: Vec<NodeId> = nodes.take(MAX_NODES).collect();
+    let mut rows = Vec::new();
+    for (id, answer) in node.rpc_multicall::<_, Overview>(nodes, OVERVIEW, &(), PATIENCE).await {
+        rows.extend(answer.into_iter().flat_map(|overview| overview.keyed).map(|keyed| Row {
+            kind: keyed.kind,
+            node: super::state::name_of(node, id),
+            shards: keyed.shards,
+            servers: keyed.servers,
+            waiting: keyed.waiting,
+            failed: keyed.failed,
+        }));
+    }
+    rows
+}
