@@ -71,7 +71,7 @@ pub enum Timer {
 pub enum BroadcastTimer {
     /// Send the announcements that were collected since the last time.
     Announce,
-    /// Request messages that were announced and did not arrive.
+    /// Request messages that were announced and did not arrive, and end the wait for a better parent.
     Graft,
     /// Send a heartbeat of the shared broadcast tree, or become its root if the heartbeats stopped.
     Heartbeat,

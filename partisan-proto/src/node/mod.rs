@@ -1,5 +1,6 @@
 //! The node: it owns the parts, passes events to them, and runs each step to its end.
 
+mod broadcasts;
 pub mod built_in;
 mod calls;
 mod parts;

@@ -127,7 +127,7 @@ impl Parts<'_> {
                 let (from, relayed) = (peer.node, false);
                 cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
             }
-            Frame::Broadcast(message) => broadcast.receive_message(cx, peer, message),
+            Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
             Frame::Relayed { header, payload } => {
                 let by = (peer.node, channel);
                 services.relay(cx).arrived(cx, transport, by, *header, payload);

@@ -107,6 +107,14 @@ impl BroadcastMessage {
     }
 }
 
+/// The handler in the body of a frame, if the body is long enough.
+#[inline]
+pub(super) fn peek_handler(body: &[u8]) -> Option<HandlerId> {
+    // Only the length of the key follows it.
+    let handler = body.get(..FIXED - 1)?.last_chunk()?;
+    Some(HandlerId::from_u64(u64::from_be_bytes(*handler)))
+}
+
 #[cfg(feature = "arbitrary")]
 fn arbitrary_key(u: &mut arbitrary::Unstructured<'_>) -> arbitrary::Result<Bytes> {
     let mut key: Vec<u8> = u.arbitrary()?;

@@ -3,9 +3,11 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::app::INBOX;
-use super::frame::{APP, Front, RELIABLE, decode_outer, front};
+use super::broadcast::peek_handler;
+use super::frame::{APP, BROADCAST, Front, RELIABLE, decode_outer, front};
 use super::header::header_end;
 use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
+use crate::types::HandlerId;
 
 /// The whole frames of one read, decoded one by one.
 ///
@@ -69,6 +71,22 @@ impl Frames {
         let frames = Self { bytes: self.bytes.split_to(bytes), limit: self.limit };
         Some(ReliableRun { destination, count, bytes, frames })
     }
+
+    /// As [`Frames::take_reliable`], for [`Frame::Broadcast`] and one handler.
+    #[inline]
+    pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
+        let (mut bytes, handler) = broadcast(&self.bytes)?;
+        let mut count = 1;
+        while count < max_frames
+            && let Some((more, next)) = broadcast(&self.bytes[bytes..])
+            && bytes + more <= max_bytes
+            && next == handler
+        {
+            (count, bytes) = (count + 1, bytes + more);
+        }
+        let frames = Self { bytes: self.bytes.split_to(bytes), limit: self.limit };
+        Some(BroadcastRun { handler, count, bytes, frames })
+    }
 }
 
 impl Iterator for Frames {
@@ -110,6 +128,28 @@ pub struct ReliableRun {
     pub bytes: usize,
     /// The frames. Their headers are not checked yet.
     pub frames: Frames,
+}
+
+/// Broadcasts for one handler that arrived one after the other, from [`Frames::take_broadcasts`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BroadcastRun {
+    /// The handler of all of them.
+    pub handler: HandlerId,
+    /// How many frames there are.
+    pub count: usize,
+    /// The length of all frames together.
+    pub bytes: usize,
+    /// The frames. Their headers are not checked yet.
+    pub frames: Frames,
+}
+
+/// If the first of these whole frames is a broadcast: its length and its handler.
+#[inline]
+fn broadcast(frames: &[u8]) -> Option<(usize, HandlerId)> {
+    let [prefix @ .., BROADCAST] = *frames.first_chunk::<FRAME_PREFIX>()? else { return None };
+    let bytes = 4 + u32::from_be_bytes(prefix) as usize;
+    Some((bytes, peek_handler(frames.get(FRAME_PREFIX..bytes)?)?))
 }
 
 /// If the first of these whole frames is a reliable message: its length, and its bytes from the
@@ -171,6 +211,24 @@ mod tests {
     fn a_run_ends_at_its_limits_and_a_long_message_goes_alone() {
         assert_eq!(runs(&[1; 7].map(|bytes| message("", bytes))), [3, 3, 1]);
         assert_eq!(runs(&[1, 100, 1, 77, 0].map(|bytes| message("", bytes))), [1, 1, 2, 1]);
+    }
+
+    #[test]
+    fn a_run_of_broadcasts_ends_at_another_handler_or_kind_and_at_its_limits() {
+        let to = |handler| {
+            let message = crate::messaging::broadcast::tests::net::message(1, 1);
+            let handler = HandlerId::from_u64(handler);
+            Frame::Broadcast(crate::wire::BroadcastMessage { handler, ..message }.into())
+        };
+        let frames = [to(1), to(1), to(1), to(1), to(2), to(2), to(2), message("", 0)];
+        let mut rest = read(&frames);
+        let limits = [(3, 1_000), (9, 1_000), (9, 100), (9, 1), (9, 1_000)];
+        let runs = limits.map(|(frames, bytes)| rest.take_broadcasts(frames, bytes));
+        let found =
+            runs.each_ref().map(|run| run.as_ref().map(|run| (run.handler.as_u64(), run.count)));
+        assert_eq!(found, [Some((1, 3)), Some((1, 1)), Some((2, 2)), Some((2, 1)), None]);
+        let decoded = runs.into_iter().flatten().flat_map(|run| run.frames).chain(rest);
+        assert!(decoded.eq(read(&frames)));
     }
 
     #[test]

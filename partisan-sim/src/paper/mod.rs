@@ -85,6 +85,7 @@ mod experiment;
 mod findings;
 pub mod hyparview;
 mod lab;
+pub mod mesh;
 pub mod plumtree;
 pub mod scamp;
 pub mod storm;

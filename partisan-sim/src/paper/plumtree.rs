@@ -14,7 +14,7 @@ use super::experiment::Experiment;
 use super::findings::{Findings, Gate};
 use super::hyparview::JOIN_PAUSE;
 use super::lab::Lab;
-use super::{Options, config, storm};
+use super::{Options, config, mesh, storm};
 use crate::measure::Overlay;
 use crate::measure::broadcast::{Cost, Spread, Tally, flood, payloads, sum};
 use crate::network::latency::Latency;
@@ -81,6 +81,7 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
             plan(format!("{percent} % of {nodes} killed"), Box::new(run));
         }
         all.extend(storm::experiments(seed, options));
+        all.extend(mesh::experiments(seed, options));
     }
     all
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use partisan_proto::interface::TlsBinding;
+use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::processes::mailbox::INBOX_GRACE;
-use partisan_proto::wire::{Frame, ReliableRun};
+use partisan_proto::wire::{BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
     Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
     ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
@@ -72,6 +73,12 @@ pub(crate) enum LoopEvent {
         number: u64,
         room: [OwnedSemaphorePermit; 2],
     },
+    /// Broadcasts, and their room. They have no order with other frames, and so no number.
+    Broadcasts {
+        connection: ConnectionId,
+        run: Box<BroadcastRun>,
+        room: [OwnedSemaphorePermit; 2],
+    },
     Closed {
         connection: ConnectionId,
         reason: CloseReason,
@@ -117,6 +124,7 @@ pub(crate) struct LoopQueues {
 struct Work {
     flow: Vec<Event>,
     operations: Vec<QueuedOperation>,
+    burst: Option<Burst>,
     events: Vec<LoopEvent>,
     messages: Vec<Begun>,
     requests: Vec<LoopRequest>,
@@ -154,6 +162,8 @@ pub(crate) struct EventLoop {
     /// The routes have changed, so connections may have become lanes.
     pub(crate) gates_moved: bool,
     pub(crate) members_moved: bool,
+    /// Senders of broadcasts were given a burst, or told to wait.
+    pub(crate) is_paced: bool,
     /// Events that resulted from performing actions.
     pub(crate) feedback: Vec<Event>,
     /// What the operations and the payloads of this turn hold until it ends.
@@ -192,6 +202,7 @@ impl EventLoop {
             routes_version: 0,
             gates_moved: false,
             members_moved: true,
+            is_paced: false,
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),
@@ -239,6 +250,7 @@ impl EventLoop {
             top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
             // Taken after the requests and handled before them, which keeps the order of each task.
             self.driver.intake.take(&mut work.messages);
+            work.burst = self.is_paced.then(|| self.driver.bursts.take()).flatten();
             // Taken last and handled first, without a limit: what a process did before it sent a
             // message must be done before anything that may follow from that message.
             while let Ok(next) = operations.try_recv() {
@@ -284,6 +296,10 @@ impl EventLoop {
         for operation in work.operations.drain(..) {
             self.on_operation(operation);
         }
+        // Before all that could use or change the numbers that the senders were given.
+        if let Some(burst) = work.burst.take().filter(|burst| !burst.is_empty()) {
+            self.core.send_burst(self.now, burst, &mut self.out);
+        }
         for event in work.events.drain(..) {
             self.on_event(event, &mut handled);
         }
@@ -304,6 +320,7 @@ impl EventLoop {
         self.processes.pass_barriers();
         self.reservations.clear();
         handled.notify();
+        self.publish_pace();
         false
     }
 
@@ -436,6 +453,7 @@ impl Drop for EventLoop {
         self.driver.calls.clear();
         self.driver.loop_room.close();
         self.driver.intake.close();
+        self.driver.bursts.publish(Pace::Single);
         self.driver.functions.close();
         self.driver.interception.close();
         self.driver.mailboxes.close();

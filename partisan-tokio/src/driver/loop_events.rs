@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use partisan_proto::wire::{Decoded, Frames};
+use partisan_proto::wire::{DecodeError, Decoded, Frames};
 use partisan_proto::{CloseReason, ConnectionId, Event};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
@@ -60,6 +60,12 @@ impl EventLoop {
                     self.take_run(id, run.frames);
                 }
             }
+            LoopEvent::Broadcasts { connection, run, room } => {
+                self.reservations.extend(room.map(Reservation::room));
+                if self.connections.contains_key(&connection) {
+                    self.take_broadcasts(connection, run.frames, run.count);
+                }
+            }
             LoopEvent::Closed { connection, reason } => {
                 if self.forget(connection).is_some() {
                     self.ended.push(Ended::Connection(connection));
@@ -83,13 +89,15 @@ impl EventLoop {
             match decoded {
                 Ok(Decoded::Frame(frame)) => self.feed(Event::Received { connection, frame }),
                 Ok(Decoded::Skipped | Decoded::Incomplete(_)) => {}
-                Err(error) => {
-                    let reason = CloseReason::Malformed(error);
-                    self.close(connection, reason, false);
-                    self.feed(Event::Closed { connection, reason });
-                }
+                Err(error) => self.on_malformed(connection, error),
             }
         }
+    }
+
+    pub(super) fn on_malformed(&mut self, connection: ConnectionId, error: DecodeError) {
+        let reason = CloseReason::Malformed(error);
+        self.close(connection, reason, false);
+        self.feed(Event::Closed { connection, reason });
     }
 
     /// Gives the core fresh randomness before each new connection. A virtual machine that is

@@ -1,13 +1,11 @@
 //! Performs the actions of the protocol core, in order.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use partisan_proto::wire::{BroadcastMessage, Frame};
+use partisan_proto::wire::Frame;
 use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
 use tracing::Instrument;
 
-use crate::driver::Driver;
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Congestion, EnqueueError, Outgoing, PeerLane, QueuePermit};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
@@ -22,8 +20,21 @@ impl EventLoop {
     /// Performs all actions of the outbox. Events that result from them are left in `feedback`.
     pub(crate) fn perform(&mut self) {
         let mut actions = std::mem::take(&mut self.out.actions);
+        let mut broadcasts = Vec::new();
         for action in actions.drain(..) {
+            // Broadcasts that follow each other are delivered together.
+            if let Action::DeliverBroadcast(message) = action {
+                broadcasts.push(message);
+                continue;
+            }
+            if !broadcasts.is_empty() {
+                self.deliver_broadcasts(&broadcasts);
+                broadcasts.clear();
+            }
             self.perform_one(action);
+        }
+        if !broadcasts.is_empty() {
+            self.deliver_broadcasts(&broadcasts);
         }
         self.out.actions = actions;
     }
@@ -44,7 +55,7 @@ impl EventLoop {
             Action::Send { connection, frame } => self.send(connection, &frame),
             Action::Close { connection, reason, flush } => self.close(connection, reason, flush),
             Action::Deliver(delivery) => self.deliver(delivery),
-            Action::DeliverBroadcast(message) => self.deliver_broadcast(&message),
+            Action::DeliverBroadcast(message) => self.deliver_broadcasts(&[message]),
             Action::Reply { ticket, result } => {
                 let of_message = self.message_tickets.remove(ticket);
                 match of_message.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {
@@ -110,21 +121,6 @@ impl EventLoop {
         let lane = PeerLane::local(from, channel);
         let arrived = Arrived { destination, payload };
         self.driver.mailboxes.deliver_waited(lane, relayed, arrived);
-    }
-
-    /// Gives a broadcast to the streams and processes that subscribed to it. It waits for none of
-    /// them: a process whose mailbox is full misses it.
-    fn deliver_broadcast(&self, message: &Arc<BroadcastMessage>) {
-        let Driver { subscriptions, mailboxes, .. } = &*self.driver;
-        let mut nobody = !subscriptions.deliver(message);
-        let mut missed = 0;
-        for delivery in self.core.broadcast_deliveries(message) {
-            let Delivery { from, channel, destination, payload, .. } = delivery;
-            let lane = PeerLane::local(from, channel);
-            nobody = false;
-            missed += u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
-        }
-        subscriptions.unreceived.fetch_add(missed + u64::from(nobody), Ordering::Relaxed);
     }
 
     /// Logs a notification, and learns the names in it. Failed dials of members repeat, so they are

@@ -17,7 +17,7 @@ use partisan_proto::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;
-use crate::driver::broadcasts::{Answerers, Subscriptions};
+use crate::driver::broadcasts::{Answerers, Bursts, Subscriptions};
 use crate::driver::calls::CallTables;
 use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
@@ -109,7 +109,7 @@ pub(crate) struct Driver {
     pub(crate) gate: Gate,
     /// One permit for each byte of payload that may wait for the event loop. Closed when that has ended.
     pub(super) loop_room: Arc<Semaphore>,
-    /// One permit for each acknowledged message that may wait for the event loop in a run.
+    /// One permit for each message that may wait for the event loop in a run.
     pub(crate) run_room: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
     pub(crate) published: ArcSwap<Published>,
@@ -126,6 +126,7 @@ pub(crate) struct Driver {
     pub(crate) operations: OperationSender,
     pub(crate) calls: CallTables,
     pub(crate) intake: Intake,
+    pub(crate) bursts: Bursts,
     /// The process on whose behalf handles make calls and set monitors.
     pub(crate) own: Arc<ProcessState>,
     /// The serial number of the last process.
@@ -201,8 +202,9 @@ impl Driver {
             is_stopping: AtomicBool::new(false),
             calls: CallTables::new(config.calls.clone()),
             intake: Intake::new(),
+            bursts: Bursts::new(),
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
-            subscriptions: Arc::new(Subscriptions::new(&limits)),
+            subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
             answerers: Arc::new(Answerers::new(limits.answer_deadline)),
             operations,
             own: Arc::new(ProcessState::new(own, 1, 1)),

@@ -154,6 +154,65 @@ async fn a_subscriber_with_overflow_drop_oldest_is_told_how_many_it_missed() {
     assert_eq!(slow.try_recv(), None);
 }
 
+/// Sends numbers from two tasks of the first node. Checks that each node gets each of them once, with the
+/// identifier that its sender was given.
+async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
+    cluster.join_all(DEADLINE).await.unwrap();
+    let subscribers: Vec<_> = (0..nodes).map(|node| subscribe(cluster.node(node))).collect();
+    let tasks = [0..each, each..2 * each].map(|numbers| {
+        let node = cluster.node(0).clone();
+        tokio::spawn(async move {
+            let mut sent = Vec::new();
+            for number in numbers {
+                sent.push((number, node.broadcast("default", &number).await.unwrap()));
+            }
+            sent
+        })
+    });
+    let mut sent = Vec::new();
+    for task in tasks {
+        sent.extend(soon(task).await.unwrap());
+    }
+    for mut subscriber in subscribers {
+        let mut arrived = Vec::new();
+        while arrived.len() < sent.len() {
+            let message = subscriber.next().await.unwrap();
+            arrived.push((message.decode::<u32>().unwrap(), message.id()));
+        }
+        arrived.sort_unstable();
+        assert!(arrived == sent);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broadcasts_of_fast_senders_arrive_once_with_their_identifiers() {
+    let cluster = LocalCluster::builder(3).start().await.unwrap();
+    soon(broadcast_fast(&cluster, 3, 1_500)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn fast_senders_do_not_outrun_the_caches_of_their_neighbors() {
+    let driver =
+        DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
+    soon(broadcast_fast(&cluster, 3, 6_000)).await;
+    assert_eq!(cluster.node(0).counters().protocol.broadcast.held_back, 0);
+}
+
+#[tokio::test]
+async fn a_burst_is_sent_before_the_node_stops_and_later_broadcasts_fail() {
+    let (a, b) = pair().await;
+    let mut heard = subscribe(&b);
+    for number in 0..100_u32 {
+        a.broadcast("default", &number).await.unwrap();
+    }
+    a.shutdown().await;
+    assert!(matches!(a.broadcast("default", "x").await, Err(SendError::Stopped)));
+    for _ in 0..100 {
+        next(&mut heard).await;
+    }
+}
+
 /// The messages that a store was given, in order.
 type Given = Arc<Mutex<Vec<String>>>;
 

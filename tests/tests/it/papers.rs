@@ -8,7 +8,7 @@ use partisan_sim::paper::hyparview::{self, Subject};
 use partisan_sim::paper::plumtree::{self, Single};
 use partisan_sim::paper::storm::{Storm, storm};
 use partisan_sim::paper::xbot::{self, Subjects};
-use partisan_sim::paper::{Findings, Row, baseline, config, scamp};
+use partisan_sim::paper::{Findings, Row, baseline, config, mesh, scamp};
 use partisan_sim::tier;
 
 fn judge(findings: &Findings) {
@@ -155,6 +155,13 @@ fn plumtree_serves_many_senders_with_little_redundancy() {
 fn plumtree_serves_all_senders_at_once() {
     let mut findings = Findings::default();
     plumtree::all_send(1, 60, &mut findings);
+    judge(&findings);
+}
+
+#[test]
+fn trees_in_a_busy_full_mesh_are_as_shallow_as_their_links_allow() {
+    let mut findings = Findings::default();
+    mesh::depth(1, 30, &mut findings);
     judge(&findings);
 }
 

@@ -1,55 +1,108 @@
 //! The messages that a node keeps for neighbors that lack them.
+//!
+//! Short messages of a run that arrive at the same time share one entry and one buffer, so keeping one
+//! costs no allocation. The price: they also leave together, so a full cache may be short of its limits
+//! by one entry ([`ENTRY_SHARE`]).
 
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use bytes::Bytes;
+
+use super::run::{Run, follows, id_after};
 use crate::config::CacheConfig;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
+use crate::types::{Duration, Instant, MessageId, NodeId};
 use crate::wire::{BroadcastMessage, Range};
+
+/// Payloads shorter than this are copied before they are kept, in bytes. A slice would keep the
+/// whole read buffer alive.
+const COPY_BELOW: usize = 16 << 10;
+/// An entry of several messages takes at most one part in this many of the cache, by number and by
+/// bytes.
+const ENTRY_SHARE: usize = 64;
 
 /// Kept messages, bounded by number, bytes and age. The oldest are removed first.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    messages: OrderedMap<MessageId, Cached>,
-    /// In the order of arrival.
+    /// By their first messages. No message is in two entries.
+    entries: OrderedMap<MessageId, Entry>,
+    /// The entries in the order of arrival.
     order: VecDeque<(Instant, MessageId)>,
+    messages: usize,
     bytes: usize,
 }
 
+/// A run of messages, as they arrived.
 #[derive(Debug)]
-struct Cached {
-    /// In the form in which it is forwarded.
-    message: Arc<BroadcastMessage>,
-    /// The neighbor that sent it first; `None` for a message that this node broadcast.
+struct Entry {
+    first: BroadcastMessage,
+    /// The keys and payloads of the later messages, one after the other.
+    contents: Vec<u8>,
+    /// Where the key and the payload of each later message end in `contents`.
+    ends: Vec<(usize, usize)>,
+    /// The neighbor that sent them first; `None` for messages that this node broadcast.
     via: Option<NodeId>,
 }
 
 impl Cache {
-    /// Keeps a message. Returns how many others were removed before their age limit to make room.
+    /// Keeps a run. Returns how many messages were removed before their age limit to make room.
     pub(super) fn insert(
         &mut self,
-        message: Arc<BroadcastMessage>,
+        mut run: &Run,
         via: Option<NodeId>,
         now: Instant,
         config: &CacheConfig,
     ) -> u64 {
         self.expire(now, config);
-        let id = message.id;
-        if self.messages.contains_key(&id) {
-            return 0;
+        while let Some(next) = run.first() {
+            let appended = self.append(run, via, now, config);
+            if appended == 0 && !self.contains(next.id) {
+                self.messages += 1;
+                self.bytes += size(next);
+                self.entries.insert(next.id, Entry::new(next, via));
+                self.order.push_back((now, next.id));
+            }
+            run = &run[appended.max(1)..];
         }
-        self.bytes += size(&message);
-        self.messages.insert(id, Cached { message, via });
-        self.order.push_back((now, id));
-        let mut gone = 0;
-        while self.order.len() > config.messages || self.bytes > config.bytes {
+        let before = self.messages;
+        while self.messages > config.messages || self.bytes > config.bytes {
             self.remove_oldest();
-            gone += 1;
         }
-        gone
+        (before - self.messages) as u64
+    }
+
+    /// Adds the beginning of a run to the newest entry, if it goes on with that. Returns how many
+    /// messages were added.
+    fn append(
+        &mut self,
+        run: &Run,
+        via: Option<NodeId>,
+        now: Instant,
+        config: &CacheConfig,
+    ) -> usize {
+        let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else { return 0 };
+        let is_kept = self.entries.range(run[0].id..=run[run.len() - 1].id).next().is_some();
+        let goes_on = |entry: &&mut Entry| {
+            !is_kept && entry.via == via && follows(&entry.first, entry.len(), &run[0])
+        };
+        let Some(entry) = self.entries.get_mut(&newest).filter(goes_on) else { return 0 };
+        let room = (config.messages / ENTRY_SHARE).saturating_sub(entry.len());
+        let (mut count, mut bytes) = (0, 0);
+        for message in run.iter().take(room) {
+            let total = entry.bytes() + bytes + size(message);
+            if message.payload.len() >= COPY_BELOW || total > config.bytes / ENTRY_SHARE {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + size(message));
+        }
+        entry.contents.reserve(bytes);
+        entry.ends.reserve(count);
+        run[..count].iter().for_each(|message| entry.push(message));
+        self.messages += count;
+        self.bytes += bytes;
+        count
     }
 
     /// Removes messages that have reached the age limit.
@@ -60,26 +113,56 @@ impl Cache {
     }
 
     fn remove_oldest(&mut self) {
-        let oldest = self.order.pop_front();
-        if let Some(cached) = oldest.and_then(|(_, id)| self.messages.remove(&id)) {
-            self.bytes -= size(&cached.message);
+        if let Some((_, id)) = self.order.pop_front() {
+            self.remove(id);
         }
     }
 
-    /// Removes and returns this node's own messages up to the number `last`, the oldest first.
-    pub(super) fn take_own(&mut self, me: Instance, last: u64) -> Vec<Arc<BroadcastMessage>> {
-        let (first, last) =
-            (MessageId { origin: me, sequence: 0 }, MessageId { origin: me, sequence: last });
-        let ids: Vec<MessageId> = self.messages.range(first..=last).map(|(id, _)| *id).collect();
+    fn remove(&mut self, first: MessageId) -> Option<Entry> {
+        let entry = self.entries.remove(&first)?;
+        self.messages -= entry.len();
+        self.bytes -= entry.bytes();
+        Some(entry)
+    }
+
+    /// Removes and returns this node's own messages up to `last`, the oldest first.
+    pub(super) fn take_own(&mut self, last: MessageId) -> Vec<BroadcastMessage> {
+        let own = self.entries.range(MessageId { sequence: 0, ..last }..=last);
+        let ids: Vec<MessageId> = own.map(|(id, _)| *id).collect();
+        let mut taken = Vec::new();
+        for id in &ids {
+            let Some(entry) = self.remove(*id) else { continue };
+            let mut messages = (0..entry.len()).map(|place| entry.get(place)).peekable();
+            taken.extend(core::iter::from_fn(|| messages.next_if(|message| message.id <= last)));
+            // The rest of the entry stays, with its place in the order.
+            let Some(first) = messages.next() else { continue };
+            let mut rest = Entry::new(&first, entry.via);
+            messages.for_each(|message| rest.push(&message));
+            self.messages += rest.len();
+            self.bytes += rest.bytes();
+            self.entries.insert(first.id, rest);
+            self.order.iter_mut().filter(|(_, it)| it == id).for_each(|(_, it)| *it = first.id);
+        }
         self.order.retain(|(_, id)| ids.binary_search(id).is_err());
-        let taken = ids.into_iter().filter_map(|id| self.messages.remove(&id));
-        let taken: Vec<_> = taken.map(|cached| cached.message).collect();
-        self.bytes -= taken.iter().map(|message| size(message)).sum::<usize>();
         taken
     }
 
-    pub(super) fn get(&self, id: MessageId) -> Option<&Arc<BroadcastMessage>> {
-        self.messages.get(&id).map(|cached| &cached.message)
+    /// The entry of a message, and the place of the message in it.
+    fn find(&self, id: MessageId) -> Option<(&Entry, usize)> {
+        let (first, entry) =
+            self.entries.range(MessageId { sequence: 0, ..id }..=id).next_back()?;
+        let place = usize::try_from(id.sequence - first.sequence).ok()?;
+        (place < entry.len()).then_some((entry, place))
+    }
+
+    pub(super) fn contains(&self, id: MessageId) -> bool {
+        self.find(id).is_some()
+    }
+
+    /// A kept message, as the next node gets it.
+    pub(super) fn get(&self, id: MessageId) -> Option<BroadcastMessage> {
+        let message = self.find(id).map(|(entry, place)| entry.get(place))?;
+        Some(BroadcastMessage { hops: message.hops.saturating_add(1), ..message })
     }
 
     /// How long messages are kept at present. This is less than the age limit when the cache is
@@ -89,34 +172,74 @@ impl Cache {
         oldest.map_or(config.age, |(at, _)| now.since(*at).min(config.age))
     }
 
-    /// Whether a message of average size would not fit.
+    /// Whether a message of average size would not fit, or the largest entry of several.
     fn is_full(&self, config: &CacheConfig) -> bool {
-        let usual = self.bytes / self.order.len().max(1);
-        self.order.len() >= config.messages || self.bytes + usual > config.bytes
+        let usual = self.bytes / self.messages.max(1);
+        self.messages + config.messages / ENTRY_SHARE >= config.messages
+            || self.bytes + usual.max(config.bytes / ENTRY_SHARE) > config.bytes
     }
 
     /// The neighbor that sent a kept message first; `Some(None)` for a message of this node.
     pub(super) fn via(&self, id: MessageId) -> Option<Option<NodeId>> {
-        self.messages.get(&id).map(|cached| cached.via)
+        self.find(id).map(|(entry, _)| entry.via)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
+        self.entries.is_empty()
     }
 
     /// All kept messages, as ranges of sequence numbers by origin.
     pub(super) fn ranges(&self) -> impl Iterator<Item = Range> {
-        let mut ids = self.messages.keys().copied().peekable();
+        let mut ranges = self.entries.values().map(Entry::range).peekable();
         core::iter::from_fn(move || {
-            let MessageId { origin, sequence: first } = ids.next()?;
-            let mut last = first;
-            while let Some(next) = ids
-                .next_if(|next| next.origin == origin && last.checked_add(1) == Some(next.sequence))
-            {
-                last = next.sequence;
+            let mut range = ranges.next()?;
+            while let Some(next) = ranges.next_if(|next| {
+                next.origin == range.origin && range.last.checked_add(1) == Some(next.first)
+            }) {
+                range.last = next.last;
             }
-            Some(Range { origin, first, last })
+            Some(range)
         })
+    }
+}
+
+impl Entry {
+    fn new(message: &BroadcastMessage, via: Option<NodeId>) -> Self {
+        let (key, payload) = (own_memory(&message.key), own_memory(&message.payload));
+        let first = BroadcastMessage { key, payload, ..*message };
+        Self { first, contents: Vec::new(), ends: Vec::new(), via }
+    }
+
+    fn push(&mut self, message: &BroadcastMessage) {
+        self.contents.extend_from_slice(&message.key);
+        let key_end = self.contents.len();
+        self.contents.extend_from_slice(&message.payload);
+        self.ends.push((key_end, self.contents.len()));
+    }
+
+    const fn len(&self) -> usize {
+        1 + self.ends.len()
+    }
+
+    fn bytes(&self) -> usize {
+        size(&self.first) + self.contents.len()
+    }
+
+    const fn range(&self) -> Range {
+        let MessageId { origin, sequence: first } = self.first.id;
+        Range { origin, first, last: first + self.ends.len() as u64 }
+    }
+
+    fn get(&self, place: usize) -> BroadcastMessage {
+        let Some(later) = place.checked_sub(1) else { return self.first.clone() };
+        let start = later.checked_sub(1).map_or(0, |before| self.ends[before].1);
+        let (key_end, end) = self.ends[later];
+        BroadcastMessage {
+            id: id_after(self.first.id, place),
+            key: Bytes::copy_from_slice(&self.contents[start..key_end]),
+            payload: Bytes::copy_from_slice(&self.contents[key_end..end]),
+            ..self.first
+        }
     }
 }
 
@@ -124,30 +247,65 @@ fn size(message: &BroadcastMessage) -> usize {
     message.key.len() + message.payload.len()
 }
 
+fn own_memory(bytes: &Bytes) -> Bytes {
+    if bytes.len() < COPY_BELOW { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+}
+
 impl Hash for Cache {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.order.hash(state);
-        self.bytes.hash(state);
+        (&self.order, self.messages, self.bytes).hash(state);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{HandlerId, Incarnation};
+    use crate::messaging::broadcast::tests::net;
+    use alloc::sync::Arc;
     use alloc::vec;
 
-    fn message(node: u64, sequence: u64, bytes: usize) -> Arc<BroadcastMessage> {
-        let origin = Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) };
-        Arc::new(BroadcastMessage {
-            id: MessageId { origin, sequence },
-            hops: 1,
-            own: false,
-            stored: false,
-            handler: HandlerId::from_u64(0),
-            key: bytes::Bytes::new(),
-            payload: vec![0; bytes].into(),
-        })
+    /// A run of one message.
+    fn message(node: u64, sequence: u64, bytes: usize) -> [Arc<BroadcastMessage>; 1] {
+        let payload = vec![sequence as u8; bytes].into();
+        let key = vec![7; sequence as usize % 2 * usize::from(node == 3)].into();
+        [Arc::new(BroadcastMessage { key, payload, ..net::message(node, sequence) })]
+    }
+
+    /// A run of node 3, with keys and payloads of different lengths.
+    fn run(numbers: core::ops::RangeInclusive<u64>) -> Vec<Arc<BroadcastMessage>> {
+        numbers.flat_map(|number| message(3, number, number as usize % 5)).collect()
+    }
+
+    fn ranges(cache: &Cache) -> Vec<(u64, u64)> {
+        cache.ranges().map(|range| (range.first, range.last)).collect()
+    }
+
+    #[test]
+    fn the_messages_of_a_run_share_entries_and_come_back_unchanged() {
+        let config = CacheConfig { messages: 640, ..CacheConfig::default() };
+        let (mut cache, all) = (Cache::default(), run(1..=645));
+        assert_eq!(cache.insert(&all[14..15], None, Instant::ZERO, &config), 0);
+        assert_eq!(cache.insert(&all[..640], None, Instant::ZERO, &config), 0);
+        assert_eq!((cache.messages, ranges(&cache)), (640, vec![(1, 640)]), "each once");
+        assert!(cache.entries.len() < 80, "{}", cache.entries.len());
+        for message in &all[..640] {
+            let onward = BroadcastMessage { hops: 2, ..BroadcastMessage::clone(message) };
+            assert_eq!(cache.get(message.id), Some(onward));
+        }
+        assert!(!cache.contains(all[640].id));
+        let gone = cache.insert(&all[640..], None, Instant::ZERO, &config);
+        assert!((5..15).contains(&gone) && cache.messages as u64 == 645 - gone, "{gone}");
+    }
+
+    #[test]
+    fn own_messages_are_taken_from_the_middle_of_an_entry() {
+        let (mut cache, config, all) = (Cache::default(), CacheConfig::default(), run(1..=10));
+        cache.insert(&all, None, Instant::ZERO, &config);
+        assert!(cache.take_own(all[3].id).iter().eq(all[..4].iter().map(|message| &**message)));
+        assert_eq!(ranges(&cache), [(5, 10)]);
+        assert_eq!(cache.get(all[8].id).unwrap().payload, all[8].payload);
+        cache.expire(Instant::ZERO + config.age, &config);
+        assert_eq!((cache.is_empty(), cache.messages, cache.bytes), (true, 0, 0));
     }
 
     #[test]
@@ -155,18 +313,18 @@ mod tests {
         let config = CacheConfig { messages: 3, bytes: 100, age: Duration::from_secs(10) };
         let mut cache = Cache::default();
         let at = Instant::from_secs;
-        let kept = |cache: &Cache| cache.messages.keys().map(|id| id.sequence).collect::<Vec<_>>();
+        let kept = |cache: &Cache| cache.entries.keys().map(|id| id.sequence).collect::<Vec<_>>();
         assert_eq!(
-            (1..=4).map(|n| cache.insert(message(1, n, 10), None, at(n), &config)).sum::<u64>(),
+            (1..=4).map(|n| cache.insert(&message(1, n, 10), None, at(n), &config)).sum::<u64>(),
             1
         );
         assert_eq!(kept(&cache), [2, 3, 4]);
-        assert_eq!(cache.insert(message(1, 5, 85), None, at(5), &config), 2, "by bytes");
+        assert_eq!(cache.insert(&message(1, 5, 85), None, at(5), &config), 2, "by bytes");
         assert_eq!((kept(&cache), cache.bytes), (vec![4, 5], 95));
         cache.expire(at(14), &config);
         assert_eq!(kept(&cache), [5]);
         assert_eq!(
-            cache.insert(message(1, 6, 1_000), None, at(15), &config),
+            cache.insert(&message(1, 6, 1_000), None, at(15), &config),
             1,
             "larger than the whole cache"
         );
@@ -181,7 +339,7 @@ mod tests {
             let kept = cache.turnover(Instant::from_secs(second), &config);
             let full = Duration::from_secs(3);
             assert_eq!(kept, if second < 3 { config.age } else { full });
-            cache.insert(message(1, second, 10), None, Instant::from_secs(second), &config);
+            cache.insert(&message(1, second, 10), None, Instant::from_secs(second), &config);
         }
         assert_eq!(cache.turnover(Instant::from_secs(1_000), &config), config.age);
     }
@@ -190,8 +348,8 @@ mod tests {
     fn kept_messages_are_listed_as_ranges() {
         let (mut cache, config) = (Cache::default(), CacheConfig::default());
         for (node, n) in [(1, 1), (1, 2), (2, 3), (1, 4), (1, 3), (1, 9)] {
-            cache.insert(message(node, n, 1), None, Instant::ZERO, &config);
-            cache.insert(message(node, n, 1), None, Instant::ZERO, &config);
+            cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);
+            cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);
         }
         let ranges: Vec<_> =
             cache.ranges().map(|r| (r.origin.node.as_u64(), r.first, r.last)).collect();

@@ -13,8 +13,10 @@ use super::heartbeat::{RootState, Sender};
 use super::lag::Lag;
 use super::links::Links;
 use super::missing::{Missing, Noted};
+use super::parents::HeldHeartbeats;
 use super::questions::Questions;
 use super::seen::Seen;
+use super::sending::Streak;
 use super::tree::Tree;
 use crate::interface::{BroadcastTimer, Change, Context, Notification, Timer};
 use crate::types::ordered::OrderedMap;
@@ -42,7 +44,9 @@ pub(super) struct Engine {
     /// The senders' own trees, by root.
     pub(super) own: OrderedMap<Instance, Tree>,
     pub(super) root_state: RootState,
+    pub(super) held: HeldHeartbeats,
     pub(super) sender: Sender,
+    pub(super) streak: Streak,
     /// When a message was last sent here or arrived for the first time, if ever.
     pub(super) active: Option<Instant>,
     pub(super) missing: Missing,
@@ -58,6 +62,8 @@ pub(super) struct Engine {
     pub(super) exchanges: Exchanges,
     /// Whether the announcement timer is set.
     pub(super) announcing: bool,
+    /// How many messages were passed on since announcements were last sent.
+    pub(super) passed_on: usize,
     pub(super) tidying: bool,
     /// When this node last looked for messages that will never arrive.
     pub(super) looked: Instant,
@@ -81,7 +87,9 @@ impl Engine {
             links,
             own: OrderedMap::new(),
             root_state: RootState::default(),
+            held: HeldHeartbeats::default(),
             sender: Sender::default(),
+            streak: Streak::default(),
             active: None,
             missing: Missing::default(),
             lags: [Lag::new(config.graft_timeout); 2],
@@ -90,6 +98,7 @@ impl Engine {
             questions: Questions::default(),
             exchanges: Exchanges::default(),
             announcing: false,
+            passed_on: 0,
             tidying: false,
             looked: cx.now,
             counters: BroadcastCounters::default(),
@@ -251,6 +260,7 @@ impl Engine {
     fn neighbor_down(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.end_exchanges_with(cx, node);
         self.questions.forget_peer(node);
+        self.held.forget_peer(node);
         if self.links.remove(node) {
             self.missing.retract_all(node, cx.now);
             for id in self.tree_ids() {
@@ -274,6 +284,7 @@ impl Engine {
         }
         self.end_exchanges_with(cx, gone);
         self.questions.forget_peer(gone);
+        self.held.forget_peer(gone);
         self.links.remove(gone);
         self.links.insert(node);
         self.missing.retract_all(gone, cx.now);
@@ -311,6 +322,7 @@ impl Engine {
         self.seen.start_incarnation(&cx.config.broadcast);
         self.cache = Cache::default();
         self.missing = Missing::default();
+        self.held = HeldHeartbeats::default();
         self.recent.clear();
         self.own.clear();
         self.shared = Tree::flood(&self.links);
@@ -393,6 +405,6 @@ impl Hash for Engine {
         (self.sequence, self.active, &self.counters).hash(state);
         (&self.seen, &self.cache, &self.links, &self.missing).hash(state);
         (&self.shared, &self.own, &self.lags, &self.congested).hash(state);
-        (&self.root_state, &self.sender, &self.exchanges).hash(state);
+        (&self.root_state, &self.sender, &self.streak, &self.exchanges).hash(state);
     }
 }

@@ -14,7 +14,7 @@ use crate::interface::{
     BroadcastTimer, Context, ExchangeId, ExchangeInfo, ExchangeOutcome, ExchangeResult,
     ExchangeSelector, Notification, Question, QuestionId,
 };
-use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, NodeId};
+use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, MessageId, NodeId};
 use crate::wire::{ControlMessage, Holdings, MAX_HOLDINGS, PlumtreeMessage, Range};
 
 /// With [`ExchangeSelection::Optimized`], one exchange in this many is with any neighbor, not only
@@ -164,16 +164,9 @@ impl Engine {
             return;
         }
         let Holdings { answer, ranges } = holdings;
-        for Range { origin, first, last } in ranges {
-            self.check_own_number(cx, origin, last);
-            // A range can span all possible numbers, so no more are examined than `max_missing`.
-            let room = cx.config.broadcast.max_missing;
-            let missing: Vec<_> = self.seen.missing(origin, (first, last)).take(room).collect();
-            let noted = missing.into_iter().all(|id| {
-                let (hops, own, promote, subject) = (u8::MAX, false, false, None);
-                self.note(cx, from, News { id, hops, own, promote, subject })
-            });
-            if !noted {
+        for range in ranges {
+            self.check_own_number(cx, range.origin, range.last);
+            if !self.note_range(cx, from, range) {
                 break;
             }
         }
@@ -184,6 +177,26 @@ impl Engine {
             let ours = |one: &Running| one.handler.is_none() && one.peer == from;
             self.end_exchanges(cx, ExchangeOutcome::Done, ours);
         }
+    }
+
+    /// Notes that a neighbor has a range of messages. Returns `false` if there was no room for all.
+    ///
+    /// If the neighbor has announced the last of them, they are a run and count as announced with it.
+    /// Otherwise they are old, and a request for them changes no tree.
+    fn note_range(&mut self, cx: &Context<'_>, from: NodeId, range: Range) -> bool {
+        let Range { origin, first, last } = range;
+        let run = self.missing.news(MessageId { origin, sequence: last }, from);
+        let (hops, own, promote) =
+            run.map_or((u8::MAX, false, false), |run| (run.hops, run.own, run.promote));
+        // A range can span all possible numbers, so no more are examined than `max_missing`.
+        let room = cx.config.broadcast.max_missing;
+        let missing: Vec<_> = self.seen.missing(origin, (first, last)).take(room).collect();
+        let news = |id| News { id, hops, own, promote, subject: None };
+        let is_noted = missing.into_iter().all(|id| self.note(cx, from, news(id)));
+        if promote {
+            self.request_if_crowded(cx, from);
+        }
+        is_noted
     }
 
     /// Handles a handler's report that an exchange has ended.

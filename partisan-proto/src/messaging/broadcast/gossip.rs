@@ -1,141 +1,106 @@
-//! The path of a message: broadcast here, received for the first time, received again, forwarded.
+//! The path of a message: received for the first time, received again, forwarded.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::slice;
 
-use bytes::Bytes;
-
+use super::announcements::Age;
 use super::engine::Engine;
+use super::lazy::generation;
 use super::reused_numbers::hash_content;
-use crate::interface::{Action, Broadcast, Context, Merged, Question};
-use crate::types::{Bounded, CommandError, ConnectionId, Instance, MessageId, NodeId};
+use super::run::{Run, id_after, run_len};
+use crate::interface::{Action, Context, Merged, Question, Routes};
+use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, Frame, MAX_KEY, PlumtreeMessage, Subject,
-    TreeId,
+    Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
 };
 
-/// Payloads shorter than this are copied before they are kept, in bytes. A slice would keep the
-/// whole read buffer alive.
-const COPY_BELOW: usize = 16 << 10;
 /// How many duplicates a grafted link may deliver, or the parent when a grafted link is faster.
 /// Only a sender with high throughput exceeds this before the next heartbeat.
 const MAX_DUPLICATES: u8 = 16;
-/// How many pending announcements are searched, newest first, for one that has become unnecessary.
-const MAX_SEARCHED: usize = 64;
 
 impl Engine {
-    /// Broadcasts a message of the application.
-    pub(super) fn send(
-        &mut self,
-        cx: &mut Context<'_>,
-        Broadcast { handler, key, payload }: Broadcast,
-    ) -> Result<MessageId, CommandError> {
-        let found = self.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
-        let (stored, most) = (found.keeps(), found.options.max_payload as usize);
-        let to_self = found.options.deliver_to_sender && !stored;
-        if key.len() > MAX_KEY {
-            return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
-        }
-        if payload.len() > most {
-            return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most });
-        }
-        let own = self.has_ready_tree(cx);
-        let id = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
-        let message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
-        let most = cx.config.connections.max_frame as usize;
-        if message.frame_len() > most {
-            return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most });
-        }
-        self.check_pressure(cx, &message)?;
-        self.sequence += 1;
-        self.counters.sent += 1;
-        self.active = Some(cx.now);
-        self.see(cx, id, stored);
-        let message = Arc::new(message);
-        if to_self {
-            self.counters.delivered += 1;
-            cx.act(Action::DeliverBroadcast(message.clone()));
-        }
-        self.pass_on(cx, &message, None, &[]);
-        self.shape_after_send(cx);
-        Ok(id)
-    }
-
     /// Notes a message as seen. Returns whether it is new and of use.
     pub(super) fn see(&mut self, cx: &Context<'_>, id: MessageId, stored: bool) -> bool {
         self.seen.insert(id, stored, cx.now, &cx.config.broadcast, &mut self.counters)
     }
 
-    /// Back-pressure: refuses a message if every link's lane is full.
-    fn check_pressure(
-        &self,
-        cx: &Context<'_>,
-        message: &BroadcastMessage,
-    ) -> Result<(), CommandError> {
-        let mut full = None;
-        for node in self.links.nodes() {
-            match self.lane(cx, node, message) {
-                Err(CommandError::QueueFull(node)) => full = Some(node),
-                _ => return Ok(()),
-            }
+    /// As [`Engine::see`]. A run of several messages must be ahead of all that were seen.
+    pub(super) fn see_run(&mut self, cx: &Context<'_>, run: &Run) -> bool {
+        let is_new = self.see(cx, run[0].id, run[0].stored);
+        if let [first, .., last] = run {
+            self.seen.extend(first.id, last.id.sequence);
         }
-        full.map_or(Ok(()), |node| Err(CommandError::QueueFull(node)))
+        is_new
     }
 
-    /// The connection on which a message goes to a neighbor. All messages of one origin use the
-    /// same lane, which keeps their order.
-    fn lane(
+    /// The connection on which a message with a frame of this length goes to a neighbor. All messages
+    /// of one origin use the same lane, which keeps their order.
+    pub(super) fn lane(
         &self,
-        cx: &Context<'_>,
+        routes: &Routes,
         node: NodeId,
-        message: &BroadcastMessage,
+        (id, handler): (MessageId, HandlerId),
+        frame: usize,
     ) -> Result<ConnectionId, CommandError> {
-        let channel = self.handlers.channel(message.handler);
-        let key = Some(message.id.origin.node.as_u64());
-        let lane = cx.routes.lane(node, channel, key, message.frame_len(), |_| 0)?;
-        let held = cx.routes.is_handler_held(node, message.handler);
-        match held || self.congested.contains(&lane) {
+        let (channel, key) = (self.handlers.channel(handler), Some(id.origin.node.as_u64()));
+        let lane = routes.lane(node, channel, key, frame, |_| 0)?;
+        match routes.is_handler_held(node, handler) || self.congested.contains(&lane) {
             true => Err(CommandError::QueueFull(node)),
             false => Ok(lane),
         }
     }
 
-    /// Sends a message to a neighbor. Returns `false` if the lane is full or not open, or the
-    /// neighbor would take the message for forged.
-    pub(super) fn push(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeId,
-        message: &Arc<BroadcastMessage>,
-    ) -> bool {
+    /// Sends a run to a neighbor. Returns `false` if the lane is full or not open, or the neighbor
+    /// would take the messages for forged.
+    pub(super) fn push(&mut self, cx: &mut Context<'_>, node: NodeId, run: &Run) -> bool {
+        let BroadcastMessage { id, handler, .. } = *run[0];
         // The neighbor's clock was set back. An announcement makes it take a later incarnation.
-        let origin = message.id.origin;
+        let origin = id.origin;
         if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
             return false;
         }
-        match self.lane(cx, node, message) {
-            Ok(lane) => {
-                self.counters.payloads += 1;
-                cx.send_on(lane, Frame::Broadcast(message.clone()));
-                true
-            }
-            Err(_) => {
-                self.counters.held_back += 1;
-                false
-            }
-        }
+        let longest = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
+        let Ok(lane) = self.lane(cx.routes, node, (id, handler), longest) else {
+            self.counters.held_back += run.len() as u64;
+            return false;
+        };
+        self.counters.payloads += run.len() as u64;
+        run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
+        true
     }
 
-    /// Handles a message from a neighbor, or from another peer with a session.
+    /// Handles messages from a neighbor, or from another peer with a session.
     pub(super) fn receive(
         &mut self,
         cx: &mut Context<'_>,
-        from: Instance,
-        message: Arc<BroadcastMessage>,
+        from: NodeId,
+        mut messages: &[Arc<BroadcastMessage>],
     ) {
-        let (from, id) = (from.node, message.id);
         let linked = self.accept(cx, from);
-        let me = cx.me.instance;
+        while !messages.is_empty() {
+            let (run, rest) = messages.split_at(self.plain_len(cx, messages).max(1));
+            self.receive_run(cx, from, run, linked);
+            messages = rest;
+        }
+    }
+
+    /// How many of the first messages form a run that is new, and that no neighbor has announced.
+    /// Other messages each have their own history here, so they are handled one by one.
+    fn plain_len(&self, cx: &Context<'_>, messages: &[Arc<BroadcastMessage>]) -> usize {
+        let [first, _, ..] = messages else { return 0 };
+        let first = first.id;
+        if first.origin.node == cx.me.instance.node || !self.seen.is_ahead(first) {
+            return 0;
+        }
+        let len = run_len(messages);
+        let announced = self.missing.first_within(first, id_after(first, len - 1));
+        announced.map_or(len, |id| (id.sequence - first.sequence) as usize)
+    }
+
+    /// Handles one message, or a run of [`Engine::plain_len`].
+    fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
+        let (id, me) = (run[0].id, cx.me.instance);
         let forged = id.origin.node == me.node
             && (id.origin.incarnation > me.incarnation
                 || (id.origin == me && id.sequence > self.sequence));
@@ -143,26 +108,24 @@ impl Engine {
             self.counters.forged += 1;
             return;
         }
-        if id.origin == me || !self.see(cx, id, message.stored) {
-            self.check_repeated(cx, from, &message);
-            return self.duplicate(cx, from, &message, linked);
+        if linked && cx.routes.peer(from).is_some_and(|peer| peer.instance == id.origin) {
+            Self::confirm(cx, run);
         }
-        self.fresh(cx, from, message, linked);
+        if id.origin == me || !self.see_run(cx, run) {
+            self.check_repeated(cx, from, &run[0]);
+            return self.duplicate(cx, from, &run[0], linked);
+        }
+        self.fresh(cx, from, run, linked);
     }
 
-    /// Handles a message that has arrived for the first time.
-    fn fresh(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: NodeId,
-        message: Arc<BroadcastMessage>,
-        linked: bool,
-    ) {
-        self.counters.received += 1;
+    /// Handles a run that has arrived for the first time.
+    fn fresh(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
+        let (message, last) = (&run[0], &run[run.len() - 1]);
+        self.counters.received += run.len() as u64;
         self.active = Some(cx.now);
-        self.seen.note_content_hash(message.id, hash_content(&message));
+        self.seen.note_content_hash(last.id, hash_content(last));
         self.forget_older_incarnations(message.id.origin);
-        let tree = self.tree_of(&message);
+        let tree = self.tree_of(message);
         let noted = self.forget_missing(message.id);
         let shortest = noted.as_ref().and_then(|noted| noted.shortest());
         let mut known = Vec::new();
@@ -191,14 +154,16 @@ impl Engine {
         self.ensure_root_timer(cx);
         if self.seen.came_before(message.id) {
             // It was delivered then, but the cluster that this node has joined since may lack it.
-            return self.pass_on(cx, &message, Some(from), &known);
+            return self.pass_on(cx, run, Some(from), &known);
         }
         let keeps = self.handlers.get(message.handler).is_some_and(|handler| handler.keeps());
         if keeps {
-            return self.ask_to_merge(cx, message, from, known);
+            return run
+                .iter()
+                .for_each(|one| self.ask_to_merge(cx, one.clone(), from, known.clone()));
         }
-        self.deliver(cx, &message);
-        self.pass_on(cx, &message, Some(from), &known);
+        self.deliver(cx, run);
+        self.pass_on(cx, run, Some(from), &known);
     }
 
     /// Changes the parent if a neighbor announced the message and its way from the sender is
@@ -225,13 +190,13 @@ impl Engine {
         }
     }
 
-    fn deliver(&mut self, cx: &mut Context<'_>, message: &Arc<BroadcastMessage>) {
-        if self.handlers.get(message.handler).is_none() {
-            self.counters.unhandled += 1;
+    fn deliver(&mut self, cx: &mut Context<'_>, run: &Run) {
+        if self.handlers.get(run[0].handler).is_none() {
+            self.counters.unhandled += run.len() as u64;
             return;
         }
-        self.counters.delivered += 1;
-        cx.act(Action::DeliverBroadcast(message.clone()));
+        self.counters.delivered += run.len() as u64;
+        run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
     }
 
     /// Asks a handler that stores its messages to merge one. The message is forwarded after the
@@ -269,41 +234,44 @@ impl Engine {
             // Other nodes may still use the message. An exchange brings what this store has missed.
             Merged::Failed => self.counters.failed_questions += 1,
         }
-        self.pass_on(cx, message, Some(via), known);
+        self.pass_on(cx, slice::from_ref(message), Some(via), known);
     }
 
-    /// Keeps a message, sends it on eager links and announces it on lazy ones. Skips `via`, which
-    /// sent it, and the nodes in `known`, which have it.
+    /// Keeps a run, sends it on eager links and announces it on lazy ones. Skips `via`, which sent
+    /// it, and the nodes in `known`, which have it.
     pub(super) fn pass_on(
         &mut self,
         cx: &mut Context<'_>,
-        message: &Arc<BroadcastMessage>,
+        run: &Run,
         via: Option<NodeId>,
         known: &[NodeId],
     ) {
-        let onward = Arc::new(BroadcastMessage {
-            hops: message.hops.saturating_add(1),
-            key: own_memory(&message.key),
-            payload: own_memory(&message.payload),
-            ..BroadcastMessage::clone(message)
-        });
-        let cache = &cx.config.broadcast.cache;
-        self.counters.crowded_out += self.cache.insert(onward.clone(), via, cx.now, cache);
+        let config = &cx.config.broadcast;
+        self.counters.crowded_out += self.cache.insert(run, via, cx.now, &config.cache);
         self.tidy_later(cx);
         self.start_exchanges_later(cx);
-        let tree = self.tree_of(message);
-        let origin = message.id.origin;
+        let (tree, origin) = (self.tree_of(&run[0]), run[0].id.origin);
         // A later incarnation of the origin does not have the messages of earlier ones.
         let has = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
+        let mut onward: Option<Vec<_>> = None;
         for place in 0..self.links.len() {
             let node = self.links.at(place);
             if via == Some(node) || has == Some(node) || known.contains(&node) {
                 continue;
             }
-            let eager = self.tree(tree).is_some_and(|tree| tree.is_eager(node));
-            if !eager || !self.push(cx, node, &onward) {
-                self.announce_later(cx, node, announcement(&onward));
+            let is_sent = self.tree(tree).is_some_and(|tree| tree.is_eager(node)) && {
+                let onward = onward.get_or_insert_with(|| run.iter().map(one_hop_on).collect());
+                self.push(cx, node, onward)
+            };
+            if !is_sent {
+                self.announce_later(cx, node, announcement(&run[0]), run.len());
+            } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
+                link.unconfirmed += run.len() as u64;
             }
+        }
+        self.passed_on += run.len();
+        if self.passed_on >= generation(&cx.config.broadcast) {
+            self.announce(cx, Age::Older);
         }
     }
 
@@ -321,10 +289,7 @@ impl Engine {
             return;
         };
         // The neighbor has the message, so a pending announcement to it is unnecessary.
-        let place = link.announce.iter().rev().take(MAX_SEARCHED).position(|a| a.id == message.id);
-        if let Some(place) = place {
-            link.announce.remove(link.announce.len() - 1 - place);
-        }
+        link.announce.retract(message.id);
         let tree = self.tree_of(message);
         if Self::is_shaped_by_messages(cx, tree) {
             self.prune(cx, from, tree, message.id);
@@ -393,6 +358,7 @@ impl Engine {
         if !self.links.contains(from) {
             return;
         }
+        self.release(cx, id);
         let Some(tree) = self.tree_mut(id) else { return };
         if tree.is_eager(from) && !tree.demote(from) {
             // This is the node's only eager link, so it must remain eager at both ends.
@@ -404,12 +370,20 @@ impl Engine {
     }
 }
 
+/// A message as the next node gets it.
+fn one_hop_on(message: &Arc<BroadcastMessage>) -> Arc<BroadcastMessage> {
+    let hops = message.hops.saturating_add(1);
+    Arc::new(BroadcastMessage { hops, ..BroadcastMessage::clone(message) })
+}
+
+/// The announcement of a message to the next node.
 fn announcement(message: &BroadcastMessage) -> Announcement {
     let BroadcastMessage { id, hops, own, stored, handler, ref key, .. } = *message;
     let subject = || Subject { handler, key: Bounded::from_first(key.iter().copied()) };
-    Announcement { id, hops, own, subject: stored.then(|| subject().into()) }
-}
-
-fn own_memory(bytes: &Bytes) -> Bytes {
-    if bytes.len() < COPY_BELOW { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+    Announcement {
+        id,
+        hops: hops.saturating_add(1),
+        own,
+        subject: stored.then(|| subject().into()),
+    }
 }

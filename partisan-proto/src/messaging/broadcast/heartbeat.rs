@@ -5,7 +5,8 @@
 //! it sends to that neighbor. A link is eager if one end is the other's parent. So both ends of a
 //! link agree on its state once their copies have crossed. The eager links form a tree of the
 //! fastest paths from the root, and each heartbeat repairs earlier errors. Payloads do not change
-//! the tree, and each node receives exactly one copy.
+//! the tree, and each node receives exactly one copy. In a full mesh a path with fewer hops may be
+//! a little slower: see [`parents`](super::parents).
 //!
 //! The shared tree has one *broadcast root*. A node that broadcasts becomes the root if there is
 //! none, or if the present root has been silent for too long. Of several roots, the one with the
@@ -261,14 +262,15 @@ impl Engine {
             return;
         }
         for heartbeat in list {
-            self.heard(cx, from, heartbeat);
+            self.hear_or_hold(cx, from, heartbeat);
         }
         if !self.is_idle(cx) {
             self.ensure_root_timer(cx);
         }
     }
 
-    fn heard(&mut self, cx: &mut Context<'_>, from: NodeId, heartbeat: Heartbeat) {
+    /// Handles one heartbeat from a link.
+    pub(super) fn heard(&mut self, cx: &mut Context<'_>, from: NodeId, heartbeat: Heartbeat) {
         let Heartbeat { root, own, number, hops, .. } = heartbeat;
         let me = cx.me.instance;
         let id = if own { TreeId::Own(root) } else { TreeId::Shared };
@@ -303,6 +305,11 @@ impl Engine {
             }
             Freshness::Present => self.heard_again(cx, from, id, heartbeat),
         }
+    }
+
+    /// Whether a heartbeat would give its tree a new shape.
+    pub(super) fn is_newer(&self, cx: &Context<'_>, heartbeat: Heartbeat) -> bool {
+        self.freshness(cx, heartbeat) == Freshness::Newer
     }
 
     fn freshness(&self, cx: &Context<'_>, heartbeat: Heartbeat) -> Freshness {

@@ -3,10 +3,15 @@
 //! An announcement is sent once, since a session loses nothing. A new link is told what is kept,
 //! and of the trees that are still renewed. How long an answer may take is learned for each link,
 //! as in TCP.
+//!
+//! In a fast stream, messages would leave the cache before `announce_interval` has passed. Then the
+//! number of messages takes the place of the time: see [`generation`].
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::announcements::Age;
 use super::engine::Engine;
 use super::missing::{Choice, Missing, News, Noted};
 use super::tree::Tree;
@@ -27,6 +32,13 @@ fn share_of_missing(config: &BroadcastConfig) -> usize {
     (config.max_missing / 4).max(1)
 }
 
+/// After this many messages a node sends the announcements of the generation before, even if their
+/// time has not come. By then a message has arrived by the tree, and has spent at most half its time
+/// in the cache. The minimum limits the number of frames with a small cache.
+pub(super) fn generation(config: &BroadcastConfig) -> usize {
+    (config.cache.messages / 4).max(1024)
+}
+
 impl Engine {
     pub(super) fn set_announce_timer(&mut self, cx: &mut Context<'_>) {
         if !self.announcing {
@@ -36,17 +48,18 @@ impl Engine {
         }
     }
 
-    /// Sends the pending announcements, to each neighbor in as few frames as possible.
-    pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
-        self.announcing = false;
+    /// Sends pending announcements. Those that remain get a new interval.
+    pub(super) fn announce(&mut self, cx: &mut Context<'_>, age: Age) {
+        (self.announcing, self.passed_on) = (false, 0);
+        let mut remaining = 0;
         for link in self.links.iter_mut() {
-            let (node, list) = (link.node, core::mem::take(&mut link.announce));
-            self.counters.announced += list.len() as u64;
-            let mut list = list.into_iter().peekable();
-            while list.peek().is_some() {
-                let part = Bounded::from_first(list.by_ref().take(MAX_ANNOUNCED));
-                cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::IHave(part)));
-            }
+            let node = link.node;
+            let send = |message| _ = cx.send(node, ControlMessage::Plumtree(message));
+            self.counters.announced += link.announce.take(age, send);
+            remaining += link.announce.len();
+        }
+        if remaining > 0 {
+            self.set_announce_timer(cx);
         }
     }
 
@@ -63,14 +76,22 @@ impl Engine {
         self.counters.announcements += list.len() as u64;
         for Announcement { id, hops, own, subject } in list {
             self.check_own_number(cx, id.origin, id.sequence);
+            if id.origin == cx.me.instance {
+                self.on_confirmed(from, id.sequence);
+            }
             self.note(cx, from, News { id, hops, own, promote: true, subject });
         }
-        // There will soon be no room to note more, so the missing messages are requested now.
+        self.request_if_crowded(cx, from);
+        self.set_graft_timer(cx);
+    }
+
+    /// Makes the missing messages due now, if there will soon be no room to note more announcements
+    /// of this neighbor.
+    pub(super) fn request_if_crowded(&mut self, cx: &Context<'_>, from: NodeId) {
         let share = share_of_missing(&cx.config.broadcast);
         if self.links.get(from).is_some_and(|link| link.missing > share / 2) {
             self.missing.make_due(cx.now, |_, _| true);
         }
-        self.set_graft_timer(cx);
     }
 
     /// Notes that a neighbor has a message that this node lacks. Returns `false` if there was no
@@ -165,7 +186,7 @@ impl Engine {
     }
 
     pub(super) fn set_graft_timer(&self, cx: &mut Context<'_>) {
-        match self.missing.next_due() {
+        match self.missing.next_due().into_iter().chain(self.held.next_due()).min() {
             Some(due) => cx.timers.set(Timer::Broadcast(BroadcastTimer::Graft), due.max(cx.now)),
             None => _ = cx.timers.cancel(Timer::Broadcast(BroadcastTimer::Graft)),
         }
@@ -258,26 +279,23 @@ impl Engine {
             let node = self.links.at(place);
             if !noted.has(node) && node != id.origin.node {
                 let subject = subject.clone();
-                self.announce_later(cx, node, Announcement { id, hops, own, subject });
+                self.announce_later(cx, node, Announcement { id, hops, own, subject }, 1);
             }
         }
     }
 
-    /// Adds an announcement to the next ones for a neighbor.
+    /// Adds a run of `count` announcements to the next ones for a neighbor.
     pub(super) fn announce_later(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
-        announcement: Announcement,
+        first: Announcement,
+        count: usize,
     ) {
         let Some(link) = self.links.get_mut(node) else { return };
         // Neighbors cannot get a message that has left the cache, so the oldest announcements are
         // dropped.
-        if link.announce.len() >= cx.config.broadcast.cache.messages {
-            let half = link.announce.len().div_ceil(2);
-            link.announce.drain(..half);
-        }
-        link.announce.push(announcement);
+        link.announce.add(first, count, cx.config.broadcast.cache.messages);
         self.set_announce_timer(cx);
     }
 
@@ -346,14 +364,17 @@ impl Engine {
             return;
         }
         let Graft { tree, wanted } = graft;
-        if let Some(tree) = tree.and_then(|tree| self.tree_mut(tree)) {
-            tree.graft(from);
+        if let Some(id) = tree {
+            self.release(cx, id);
+            if let Some(tree) = self.tree_mut(id) {
+                tree.graft(from);
+            }
         }
         let mut lacking = Vec::new();
         for Wanted { id, subject } in wanted {
-            match self.cache.get(id).cloned() {
+            match self.cache.get(id) {
                 // If the lane is full, the neighbor asks again later.
-                Some(message) => _ = self.push(cx, from, &message),
+                Some(message) => _ = self.push(cx, from, &[Arc::new(message)]),
                 None if self.fetch(cx, from, id, subject.as_deref(), tree) => {}
                 None => lacking.push(id),
             }

@@ -12,11 +12,12 @@
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::announcements::Announcements;
 use super::lag::Lag;
 use crate::config::Config;
 use crate::interface::Neighbors;
 use crate::types::{Duration, NodeId};
-use crate::wire::{Announcement, StableHasher};
+use crate::wire::StableHasher;
 
 /// One link.
 #[derive(Debug)]
@@ -28,15 +29,17 @@ pub(super) struct Link {
     /// connection is saturated.
     pub(super) answers: Lag,
     /// The announcements to send to it.
-    pub(super) announce: Vec<Announcement>,
+    pub(super) announce: Announcements,
     /// How many of the messages that it announced are missing here.
     pub(super) missing: usize,
+    /// How many of this node's own messages were sent to it after the last one that it confirmed.
+    pub(super) unconfirmed: u64,
 }
 
 impl Link {
     fn new(node: NodeId) -> Self {
-        let answers = Lag::default();
-        Self { node, round_trip: None, answers, announce: Vec::new(), missing: 0 }
+        let (answers, announce) = (Lag::default(), Announcements::default());
+        Self { node, round_trip: None, answers, announce, missing: 0, unconfirmed: 0 }
     }
 }
 
@@ -144,7 +147,7 @@ impl Hash for Links {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for link in &self.0 {
             (link.node, link.round_trip, link.answers).hash(state);
-            (link.announce.len(), link.missing).hash(state);
+            (link.announce.len(), link.missing, link.unconfirmed).hash(state);
         }
     }
 }

@@ -157,6 +157,18 @@ impl Missing {
         self.messages.get_mut(&id)
     }
 
+    /// The first missing message from `first` to `last`.
+    pub(super) fn first_within(&self, first: MessageId, last: MessageId) -> Option<MessageId> {
+        self.messages.range(first..=last).next().map(|(id, _)| *id)
+    }
+
+    /// What a neighbor has announced of a missing message, without the handler's key.
+    pub(super) fn news(&self, id: MessageId, from: NodeId) -> Option<News> {
+        let noted = self.messages.get(&id)?;
+        let (hops, Noted { own, promote, .. }) = (noted.announcer(from)?.hops, noted);
+        Some(News { id, hops, own: *own, promote: *promote, subject: None })
+    }
+
     /// Notes that a neighbor has a message. For the first announcer, `due` is the time of the next
     /// action. Returns whether this neighbor had not announced it before.
     pub(super) fn note(&mut self, news: News, from: NodeId, now: Instant, due: Instant) -> bool {

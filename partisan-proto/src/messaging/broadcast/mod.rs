@@ -13,8 +13,12 @@
 //! Each sender numbers its messages, so a node recognizes a duplicate without a cache. Neighbors
 //! compare now and then what they hold, which finds what a partition kept from one side.
 //!
+//! Consecutive messages of one sender are handled, kept and announced together, as a *run*. A sender
+//! of more than 100,000 messages a second goes only as fast as its neighbors confirm them ([`Pace`]).
+//!
 //! The state is allocated on first use, since one process may simulate a hundred thousand nodes.
 
+mod announcements;
 mod cache;
 mod engine;
 mod exchange;
@@ -26,29 +30,35 @@ mod lag;
 mod lazy;
 mod links;
 mod missing;
+mod parents;
 mod questions;
 mod reused_numbers;
+mod run;
 mod seen;
+mod sending;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tree;
 
 pub use info::{BroadcastCounters, BroadcastTree};
+pub use sending::{Burst, Pace};
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use self::announcements::Age;
 use self::engine::{Engine, forget_closed};
 use self::handlers::Handlers;
 use crate::config::{Config, StoreConfig};
 use crate::interface::{
     Broadcast, BroadcastTimer, Change, Context, ExchangeInfo, ExchangeSelector, QuestionId,
-    Response,
+    Response, Routes,
 };
 use crate::types::{
-    ChannelId, CommandError, ConnectionId, HandlerId, Instance, MessageId, NodeId, Random, Seed,
+    ChannelId, CommandError, ConnectionId, HandlerId, Instance, Instant, MessageId, NodeId, Random,
+    Seed,
 };
 use crate::wire::{BroadcastMessage, PlumtreeMessage, TreeId};
 
@@ -105,6 +115,25 @@ impl Broadcasts {
         self.engine(cx, None).ok_or(CommandError::Stopping)?.send(cx, broadcast)
     }
 
+    /// How the next messages of the application should be sent.
+    pub(crate) fn pace(
+        &self,
+        now: Instant,
+        me: Instance,
+        config: &Config,
+        routes: &Routes,
+    ) -> Pace {
+        let engine = self.engine.as_ref().filter(|_| !self.stopped);
+        engine.map_or(Pace::Single, |engine| engine.pace(now, me, config, routes))
+    }
+
+    /// Broadcasts the messages of a burst.
+    pub(crate) fn send_burst(&mut self, cx: &mut Context<'_>, burst: Burst) {
+        if let Some(engine) = self.engine(cx, None) {
+            engine.send_burst(cx, burst);
+        }
+    }
+
     /// Cancels exchanges for the application. Returns how many.
     pub(crate) fn cancel_exchanges(
         &mut self,
@@ -154,15 +183,15 @@ impl Broadcasts {
         }
     }
 
-    /// Handles a broadcast message from a peer with a session.
-    pub(crate) fn receive_message(
+    /// Handles broadcast messages from a peer with a session.
+    pub(crate) fn receive_messages(
         &mut self,
         cx: &mut Context<'_>,
         from: Instance,
-        message: Arc<BroadcastMessage>,
+        messages: &[Arc<BroadcastMessage>],
     ) {
         if let Some(engine) = self.engine(cx, Some(from.node)) {
-            engine.receive(cx, from, message);
+            engine.receive(cx, from.node, messages);
         }
     }
 
@@ -189,8 +218,11 @@ impl Broadcasts {
             return;
         };
         match timer {
-            BroadcastTimer::Announce => engine.announce(cx),
-            BroadcastTimer::Graft => engine.graft(cx),
+            BroadcastTimer::Announce => engine.announce(cx, Age::Any),
+            BroadcastTimer::Graft => {
+                engine.release_due(cx);
+                engine.graft(cx);
+            }
             BroadcastTimer::Heartbeat => engine.on_heartbeat_timer(cx),
             BroadcastTimer::OwnTree => engine.renew_own_tree(cx),
             BroadcastTimer::Exchange => engine.exchange(cx),

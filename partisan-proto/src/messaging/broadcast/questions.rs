@@ -167,7 +167,7 @@ impl Engine {
         match fetched {
             Fetched::Found(payload) => {
                 let message = Arc::new(BroadcastMessage { payload, ..message });
-                self.push(cx, to, &message);
+                self.push(cx, to, &[message]);
             }
             Fetched::Stale | Fetched::Missing => {
                 self.send_not_found(cx, to, alloc::vec![message.id]);

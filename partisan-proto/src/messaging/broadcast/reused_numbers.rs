@@ -35,7 +35,7 @@ impl Engine {
         let last = origin.and_then(|origin| Some((origin, self.seen.last(origin)?)));
         let Some((origin, last)) = last else { return };
         let id = MessageId { origin, sequence: last };
-        if self.cache.get(id).is_none() {
+        if !self.cache.contains(id) {
             let ranges = Bounded::from_first([Range { origin, first: last, last }]);
             let holdings = Holdings { answer: false, ranges };
             cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Holdings(holdings)));
@@ -54,7 +54,7 @@ impl Engine {
         if origin != cx.me.instance || last <= self.sequence || last >= MAX_NUMBER {
             return;
         }
-        let lost = self.cache.take_own(origin, last);
+        let lost = self.cache.take_own(MessageId { origin, sequence: last });
         self.sequence = last;
         self.seen.fill(origin, last);
         self.skip_heartbeats(SKIPPED_HEARTBEATS);
@@ -63,20 +63,20 @@ impl Engine {
 
     /// A neighbor has another message under the number of one of this node's messages.
     pub(super) fn on_number_conflict(&mut self, cx: &mut Context<'_>, id: MessageId) {
-        let lost = self.cache.take_own(id.origin, id.sequence);
+        let lost = self.cache.take_own(id);
         if !lost.is_empty() {
             self.skip_heartbeats(SKIPPED_HEARTBEATS);
         }
         self.resend(cx, lost);
     }
 
-    fn resend(&mut self, cx: &mut Context<'_>, messages: Vec<Arc<BroadcastMessage>>) {
+    fn resend(&mut self, cx: &mut Context<'_>, messages: Vec<BroadcastMessage>) {
         for message in messages {
             self.sequence += 1;
             let id = MessageId { origin: cx.me.instance, sequence: self.sequence };
             self.see(cx, id, message.stored);
-            let message = BroadcastMessage { id, hops: 0, ..BroadcastMessage::clone(&message) };
-            self.pass_on(cx, &Arc::new(message), None, &[]);
+            let message = BroadcastMessage { id, hops: 0, ..message };
+            self.pass_on(cx, &[Arc::new(message)], None, &[]);
         }
     }
 
@@ -90,14 +90,12 @@ impl Engine {
         message: &BroadcastMessage,
     ) {
         let id = message.id;
-        let known = match self.cache.get(id) {
-            Some(kept) => Some(hash_content(kept)),
-            None => self.seen.content_hash(id),
-        };
-        if from == id.origin.node
-            && !message.stored
-            && known.is_some_and(|known| known != hash_content(message))
-        {
+        if from != id.origin.node || message.stored {
+            return;
+        }
+        let kept = self.cache.get(id).map(|kept| hash_content(&kept));
+        let known = kept.or_else(|| self.seen.content_hash(id));
+        if known.is_some_and(|known| known != hash_content(message)) {
             let list = Bounded::from_first([id]);
             cx.send(from, ControlMessage::Plumtree(PlumtreeMessage::NotFound(list)));
         }

@@ -92,6 +92,21 @@ impl Seen {
         new
     }
 
+    /// Adds the messages that follow `first` in a run, up to the number `last`. `first` is the highest
+    /// message of its origin so far.
+    pub(super) fn extend(&mut self, first: MessageId, last: u64) {
+        if let Some(origin) = self.0.get_mut(&first.origin) {
+            origin.numbers.insert_range(first.sequence, last);
+        }
+    }
+
+    /// Whether no message of the origin with this number or a higher one has arrived, in any
+    /// incarnation of this node.
+    pub(super) fn is_ahead(&self, id: MessageId) -> bool {
+        let last = self.0.get(&id.origin).and_then(|it| it.numbers.last().max(it.before.last()));
+        last.unwrap_or_default() < id.sequence
+    }
+
     /// How many messages of each sender have been missing since the last check. The caller waits
     /// between checks for longer than messages are kept.
     pub(super) fn look_for_losses(&mut self) -> Vec<(Instance, u64)> {

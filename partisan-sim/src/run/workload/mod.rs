@@ -78,7 +78,7 @@ pub enum Work {
         /// The node that is part of them.
         of: usize,
     },
-    /// A node broadcasts a few messages at once.
+    /// A node broadcasts several messages at once.
     Broadcast {
         /// The node.
         node: usize,
@@ -373,7 +373,11 @@ fn draw_broadcasts(
 fn draw_broadcast(stream: &mut Stream, node: usize) -> Work {
     match stream.one_in(3) {
         true => Work::Write { node, key: stream.below(usize::from(KEYS)) as u8 },
-        false => Work::Broadcast { node, count: 1 + stream.below(4) as u32 },
+        false => {
+            // One in four is a run that is announced as a range.
+            let count = [1, 2, 3, 12][stream.below(4)];
+            Work::Broadcast { node, count }
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use partisan_proto::config::StoreConfig;
 use partisan_proto::types::write_whole;
 use partisan_proto::{
     Answer, BroadcastTree, Command, CommandError, ExchangeInfo, ExchangeSelector, HandlerId,
-    HandlerName, MessageId,
+    MessageId,
 };
 use serde::Serialize;
 
@@ -28,9 +28,7 @@ impl Node {
     /// The broadcast handler with this name, if it is configured. `default` always exists.
     #[must_use]
     pub fn broadcast_handler(&self, name: &str) -> Option<HandlerId> {
-        let name = HandlerName::new(name).ok()?;
-        let configured = self.config().broadcast.handlers.contains_key(&name);
-        (configured || name.as_str() == DEFAULT).then(|| HandlerId::of(&name))
+        self.driver.subscriptions.handler(name)
     }
 
     fn configured(&self, name: &str) -> Result<HandlerId, NodeError> {
@@ -56,7 +54,9 @@ impl Node {
     /// serialized with postcard; receivers read it with [`ReceivedBroadcast::decode`].
     ///
     /// This waits while no neighbor has room for the message. Use [`tokio::time::timeout`] to limit
-    /// the wait; a canceled broadcast may have been sent.
+    /// the wait; a canceled broadcast may have been sent. Above 100,000 broadcasts a second it also waits
+    /// for neighbors that fall behind. In a quick series of broadcasts it may return before the
+    /// subscribers of this node have the message.
     ///
     /// # Errors
     /// [`SendError`].
@@ -82,7 +82,10 @@ impl Node {
     ) -> Result<MessageId, SendError> {
         let unknown = || SendError::UnknownHandler(handler.into());
         let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
-        self.broadcast_when_possible(partisan_proto::Broadcast { handler, key, payload }).await
+        match self.driver.add_to_burst(partisan_proto::Broadcast { handler, key, payload }).await {
+            Ok(id) => Ok(id),
+            Err(broadcast) => self.broadcast_when_possible(broadcast).await,
+        }
     }
 
     /// Broadcasts a message as soon as a neighbor has room for it.
@@ -178,6 +181,3 @@ impl Node {
         }
     }
 }
-
-/// The handler that always exists.
-const DEFAULT: &str = "default";

@@ -1,14 +1,16 @@
 //! Streams of broadcasts: the lock and the wakers around each [`Subscription`] of the core.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
+use partisan_proto::config::BroadcastConfig;
 use partisan_proto::processes::mailbox::{Load, Next, Subscription};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{HandlerId, MessageId, NodeId};
+use partisan_proto::{HandlerId, HandlerName, MessageId, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
@@ -17,6 +19,10 @@ use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
 use crate::types::sync::Mutex;
+
+/// A subscriber spends one unit of its task's budget on this many broadcasts. One turn of the event
+/// loop may deliver several times what the budget would allow one by one.
+const BROADCASTS_A_UNIT: u8 = 8;
 
 /// What happens to broadcasts that a subscriber does not receive in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,22 +103,27 @@ impl ReceivedBroadcast {
 pub struct Broadcasts {
     queue: Arc<Queue>,
     registry: Arc<Subscriptions>,
+    /// How many broadcasts were received since the task last spent budget.
+    received: u8,
 }
 
 impl Broadcasts {
     /// The next message or gap. `None` once the node has stopped and everything is received. Cancel
     /// safe: nothing is lost.
     pub async fn recv(&mut self) -> Option<Broadcast> {
+        if self.received == BROADCASTS_A_UNIT {
+            tokio::task::coop::consume_budget().await;
+            self.received = 0;
+        }
         loop {
-            let mut readable = std::pin::pin!(self.queue.readable.notified());
-            readable.as_mut().enable();
             match self.queue.take() {
                 Taken::Some(broadcast) => {
-                    tokio::task::coop::consume_budget().await;
+                    self.received += 1;
                     return Some(broadcast);
                 }
                 Taken::Closed => return None,
-                Taken::Nothing => readable.await,
+                // A notification since the attempt is stored for this only waiter.
+                Taken::Nothing => self.queue.readable.notified().await,
             }
         }
     }
@@ -159,25 +170,39 @@ enum Taken {
 struct Queue {
     handler: HandlerId,
     flow: Arc<NodeFlow>,
-    subscription: Mutex<Subscription>,
+    state: Mutex<State>,
     readable: Notify,
     /// Wakes the connections that wait until the subscriber has taken a broadcast.
     taken: Notify,
 }
 
+#[derive(Debug)]
+struct State {
+    subscription: Subscription,
+    /// A connection was refused since the subscriber last took a broadcast.
+    is_awaited: bool,
+}
+
 impl Queue {
-    fn push(&self, message: &Arc<BroadcastMessage>) {
-        self.subscription.lock().push(Arc::clone(message), &mut &*self.flow);
+    fn push(&self, messages: &[Arc<BroadcastMessage>]) {
+        let mut state = self.state.lock();
+        for message in messages {
+            state.subscription.push(Arc::clone(message), &mut &*self.flow);
+        }
+        drop(state);
         self.readable.notify_one();
     }
 
     fn take(&self) -> Taken {
-        let mut subscription = self.subscription.lock();
-        let Some(next) = subscription.pop(&mut &*self.flow) else {
-            return if subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
+        let mut state = self.state.lock();
+        let Some(next) = state.subscription.pop(&mut &*self.flow) else {
+            return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
-        drop(subscription);
-        self.taken.notify_waiters();
+        let is_awaited = mem::take(&mut state.is_awaited);
+        drop(state);
+        if is_awaited {
+            self.taken.notify_waiters();
+        }
         Taken::Some(match next {
             Next::Message(message) => Broadcast::Message(ReceivedBroadcast(message)),
             Next::Missed(count) => Broadcast::Missed(count),
@@ -189,15 +214,22 @@ impl Queue {
         loop {
             // This notices `notify_waiters` from its creation on.
             let taken = self.taken.notified();
-            if self.subscription.lock().admits(self.handler, lane.sender(), &mut &*self.flow) {
+            if self.admits(lane) {
                 return;
             }
             taken.await;
         }
     }
 
+    fn admits(&self, lane: PeerLane) -> bool {
+        let mut state = self.state.lock();
+        let admits = state.subscription.admits(self.handler, lane.sender(), &mut &*self.flow);
+        state.is_awaited |= !admits;
+        admits
+    }
+
     fn close(&self) {
-        self.subscription.lock().close(&mut &*self.flow);
+        self.state.lock().subscription.close(&mut &*self.flow);
         self.readable.notify_one();
         self.taken.notify_waiters();
     }
@@ -209,6 +241,8 @@ type Queues = HashMap<HandlerId, Vec<Arc<Queue>>, BuildFixedHasher>;
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
     max: Load,
+    /// The handlers by name. Computing an identifier would take longer than a broadcast.
+    handlers: BTreeMap<String, HandlerId>,
     /// `None` once the node has stopped.
     queues: Mutex<Option<Queues>>,
     /// Broadcasts that no subscriber or not every subscribed process received.
@@ -216,12 +250,20 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub(crate) fn new(config: &DriverConfig) -> Self {
+    pub(crate) fn new(config: &DriverConfig, broadcast: &BroadcastConfig) -> Self {
+        let default = HandlerName::new(BroadcastConfig::DEFAULT_HANDLER).ok();
+        let names = broadcast.handlers.keys().chain(&default);
         Self {
+            handlers: names.map(|name| (name.as_str().to_owned(), HandlerId::of(name))).collect(),
             max: config.mailbox(),
             queues: Mutex::new(Some(Queues::default())),
             unreceived: AtomicU64::new(0),
         }
+    }
+
+    /// The handler with this name, if the application may use it.
+    pub(crate) fn handler(&self, name: &str) -> Option<HandlerId> {
+        self.handlers.get(name).copied()
     }
 
     /// `None` when the node has stopped.
@@ -238,13 +280,13 @@ impl Subscriptions {
         let queue = Arc::new(Queue {
             handler,
             flow: Arc::clone(flow),
-            subscription: Mutex::new(subscription),
+            state: Mutex::new(State { subscription, is_awaited: false }),
             readable: Notify::new(),
             taken: Notify::new(),
         });
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
-        Some(Broadcasts { queue, registry: Arc::clone(self) })
+        Some(Broadcasts { queue, registry: Arc::clone(self), received: 0 })
     }
 
     fn unsubscribe(&self, queue: &Arc<Queue>) {
@@ -262,10 +304,10 @@ impl Subscriptions {
         queues.as_ref().and_then(|queues| queues.get(&handler)).cloned().unwrap_or_default()
     }
 
-    /// Gives a message to all subscribers. Returns whether there is one.
-    pub(crate) fn deliver(&self, message: &Arc<BroadcastMessage>) -> bool {
-        let queues = self.of(message.handler);
-        queues.iter().for_each(|queue| queue.push(message));
+    /// Gives messages for one handler to all its subscribers. Returns whether there is one.
+    pub(crate) fn deliver(&self, messages: &[Arc<BroadcastMessage>]) -> bool {
+        let queues = messages.first().map(|first| self.of(first.handler)).unwrap_or_default();
+        queues.iter().for_each(|queue| queue.push(messages));
         !queues.is_empty()
     }
 
@@ -290,7 +332,7 @@ mod tests {
 
     fn subscriptions(messages: usize) -> Arc<Subscriptions> {
         let config = DriverConfig { mailbox_messages: messages, ..DriverConfig::default() };
-        Arc::new(Subscriptions::new(&config))
+        Arc::new(Subscriptions::new(&config, &BroadcastConfig::default()))
     }
 
     fn handler() -> HandlerId {
@@ -302,9 +344,9 @@ mod tests {
         PeerLane::local(NodeId::from_u64(1), partisan_proto::ChannelId::DEFAULT)
     }
 
-    fn message(sequence: u64) -> Arc<BroadcastMessage> {
+    fn message(sequence: u64) -> [Arc<BroadcastMessage>; 1] {
         let origin = Instance { node: NodeId::from_u64(7), incarnation: Incarnation(1) };
-        Arc::new(BroadcastMessage {
+        [Arc::new(BroadcastMessage {
             id: MessageId { origin, sequence },
             hops: 1,
             own: false,
@@ -312,7 +354,7 @@ mod tests {
             handler: handler(),
             key: Bytes::new(),
             payload: Bytes::from_static(b"x"),
-        })
+        })]
     }
 
     fn number(broadcast: Option<Broadcast>) -> u64 {
@@ -350,6 +392,21 @@ mod tests {
         assert_eq!(number(careful.recv().await), 2);
         waiting.await.unwrap();
         assert_eq!(number(careful.recv().await), 3);
+    }
+
+    /// A task that has spent its budget is made to wait even though a broadcast is there.
+    #[tokio::test]
+    async fn a_canceled_receive_loses_nothing() {
+        use futures_util::FutureExt;
+        let all = subscriptions(10_000);
+        let mut subscriber = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        (1..=3_000).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        let mut next = 1;
+        while let Some(broadcast) = subscriber.recv().now_or_never() {
+            assert_eq!(number(broadcast), next);
+            next += 1;
+        }
+        assert_eq!(number(subscriber.try_recv()), next);
     }
 
     #[tokio::test]

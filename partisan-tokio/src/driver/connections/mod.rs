@@ -5,13 +5,13 @@ mod certified;
 mod queue;
 mod read_buffer;
 mod reader;
-mod reliable;
+mod runs;
 mod serve;
 mod writer;
 
 pub(crate) use batch::Payload;
 pub(crate) use queue::{Congestion, EnqueueError, Outgoing, QueuePermit};
-pub(crate) use reliable::MAX_IN_RUNS;
+pub(crate) use runs::MAX_IN_RUNS;
 pub(crate) use serve::serve;
 
 use std::sync::OnceLock;

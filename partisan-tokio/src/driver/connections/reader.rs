@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::read_buffer::ReadBuffer;
-use super::reliable::{hand_over_run, take_run};
+use super::runs::{hand_over_broadcasts, hand_over_run, take_broadcasts, take_run};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -194,12 +194,17 @@ impl Reader {
                 self.frames =
                     Frames::take(&mut self.buffer.bytes, driver.config.connections.max_frame);
             }
-            if !driver.interception.is_active()
-                && let Some(run) = take_run(&mut self.frames)
-            {
-                frames += run.count;
-                self.hand_over_run(connection, run, driver).await?;
-                continue;
+            if !driver.interception.is_active() {
+                if let Some(run) = take_run(&mut self.frames) {
+                    frames += run.count;
+                    self.hand_over_run(connection, run, driver).await?;
+                    continue;
+                }
+                if let Some(run) = take_broadcasts(&mut self.frames) {
+                    frames += run.count;
+                    hand_over_broadcasts(connection, run, driver).await?;
+                    continue;
+                }
             }
             match self.next_frame(driver.config.connections.max_frame) {
                 Ok(Decoded::Frame(Frame::Hello(hello))) if driver.tls.is_some() && !self.shaken => {

@@ -125,6 +125,8 @@ fn reconnected_partitions_get_the_messages_they_missed() {
 #[derive(Clone, Debug)]
 enum Step {
     Broadcast(usize),
+    /// Enough broadcasts at once to be announced as a range.
+    Run(usize),
     /// Ends a session if there is one, or starts one.
     Toggle(usize),
     Swap(usize, usize, usize),
@@ -135,6 +137,7 @@ enum Step {
 fn step(nodes: usize, pairs: usize) -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => (0..nodes).prop_map(Step::Broadcast),
+        1 => (0..nodes).prop_map(Step::Run),
         3 => (0..pairs).prop_map(Step::Toggle),
         1 => (0..nodes, 0..nodes, 0..nodes).prop_map(|(a, b, c)| Step::Swap(a, b, c)),
         1 => (0..nodes, 0..nodes, any::<bool>()).prop_map(|(a, b, on)| Step::Congest(a, b, on)),
@@ -152,6 +155,7 @@ fn perform(net: &mut Net, step: &Step, ids: &mut Vec<MessageId>) {
             let handler = super::net::handler("default");
             ids.extend(net.try_broadcast(node, handler, b"x"));
         }
+        Step::Run(node) => (0..10).for_each(|_| perform(net, &Step::Broadcast(node), ids)),
         Step::Toggle(pair) => {
             let (a, b) = pairs[pair];
             match net.is_linked(a, b) {

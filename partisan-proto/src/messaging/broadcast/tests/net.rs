@@ -39,6 +39,8 @@ pub(super) struct Peer {
     pub(super) part: Broadcasts,
     /// The delivered messages, with their times.
     pub(super) delivered: Vec<(Instant, Arc<BroadcastMessage>)>,
+    /// The identifiers of the delivered messages.
+    ids: BTreeSet<MessageId>,
     pub(super) asked: Vec<(QuestionId, Question)>,
     pub(super) notifications: Vec<Notification>,
 }
@@ -131,6 +133,7 @@ impl Net {
             node: TestNode::of(me(&spec, incarnation), config, Instant::ZERO),
             part: Broadcasts::new(&seed),
             delivered: Vec::new(),
+            ids: BTreeSet::new(),
             asked: Vec::new(),
             notifications: Vec::new(),
         }
@@ -183,9 +186,8 @@ impl Net {
                     self.send(number, to, frame);
                 }
                 Action::DeliverBroadcast(message) => {
-                    let delivered = &mut self.peers[number].delivered;
-                    let again = delivered.iter().any(|(_, known)| known.id == message.id);
-                    assert!(!again, "{} is delivered twice", message.id);
+                    let Peer { delivered, ids, .. } = &mut self.peers[number];
+                    assert!(ids.insert(message.id), "{} is delivered twice", message.id);
                     delivered.push((self.now, message));
                 }
                 Action::Ask { id, question } => self.peers[number].asked.push((id, question)),
@@ -336,14 +338,23 @@ impl Net {
     /// Delivers a broadcast message that no node sent.
     pub(super) fn forge_message(&mut self, from: usize, to: usize, message: BroadcastMessage) {
         let from = self.peers[from].me.instance;
-        self.run(to, |part, cx| part.receive_message(cx, from, Arc::new(message)));
+        self.run(to, |part, cx| part.receive_messages(cx, from, &[Arc::new(message)]));
     }
 
-    fn arrive(&mut self, from: usize, to: usize, frame: Frame) {
-        let from = self.peers[from].me.instance;
+    fn arrive(&mut self, sender: usize, to: usize, frame: Frame) {
+        let from = self.peers[sender].me.instance;
         match frame {
             Frame::Broadcast(message) => {
-                self.run(to, |part, cx| part.receive_message(cx, from, message));
+                let mut messages = alloc::vec![message];
+                // As a driver does with the frames of one read.
+                while let Some(next) = self.flying.first_entry()
+                    && let (_, other, Frame::Broadcast(message)) = next.get()
+                    && (next.key().0, next.get().0, *other) == (self.now, sender, to)
+                {
+                    messages.push(message.clone());
+                    next.remove();
+                }
+                self.run(to, |part, cx| part.receive_messages(cx, from, &messages));
             }
             Frame::Control(ControlMessage::Plumtree(message)) => {
                 self.run(to, |part, cx| part.receive(cx, from, message));
@@ -477,7 +488,7 @@ pub(super) fn payloads(log: &[(usize, usize, Frame)]) -> usize {
 }
 
 /// A message for tests that forge one.
-pub(super) fn message(origin: u64, sequence: u64) -> BroadcastMessage {
+pub(crate) fn message(origin: u64, sequence: u64) -> BroadcastMessage {
     let origin = Instance { node: NodeId::from_u64(origin), incarnation: Incarnation(1) };
     BroadcastMessage {
         id: MessageId { origin, sequence },

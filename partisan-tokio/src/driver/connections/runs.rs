@@ -1,5 +1,5 @@
-//! Acknowledged messages that arrive one after the other go to the event loop together. So their
-//! connection asks for room once for many of them.
+//! Acknowledged messages or broadcasts that arrive one after the other go to the event loop together.
+//! So their connection asks for room once for many of them.
 //!
 //! The event loop decodes them. Each header then gets the memory of the one before it, and is freed
 //! by the thread that allocated it. Compressed messages, and all while there are interposers, go one
@@ -8,13 +8,14 @@
 use std::sync::Arc;
 
 use partisan_proto::CloseReason;
-use partisan_proto::wire::{Frames, ReliableRun};
+use partisan_proto::wire::{BroadcastRun, Frames, ReliableRun};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 
-/// How many messages of runs may wait for the event loop. A mailbox accepts a run before it counts
-/// the messages, so it may exceed its limit by this many.
+/// How many messages of runs may wait for the event loop. A mailbox or a subscription accepts a run
+/// before it counts the messages, so it may exceed its limit by this many.
 pub(crate) const MAX_IN_RUNS: usize = 1024;
 
 /// The most frames of one run.
@@ -38,12 +39,41 @@ pub(super) async fn hand_over_run(
     if let Some(lane) = connection.lane() {
         driver.mailboxes.admit(lane, &run.destination).await;
     }
-    let for_bytes = driver.room_in_loop(run.bytes).await?;
-    let for_frames = Arc::clone(&driver.run_room).acquire_many_owned(run.count as u32).await;
-    let room = [for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?];
+    let room = room_for(run.bytes, run.count, driver).await?;
     let (connection, run) = (Arc::clone(connection), Box::new(run));
     let sent = driver.events.send(LoopEvent::Reliable { connection, run, number, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
+}
+
+/// The next frames, if they are broadcasts.
+pub(super) fn take_broadcasts(frames: &mut Frames) -> Option<BroadcastRun> {
+    frames.take_broadcasts(MAX_FRAMES, MAX_BYTES)
+}
+
+/// Passes broadcasts to the event loop, when that and their subscribers have room.
+pub(super) async fn hand_over_broadcasts(
+    connection: &Arc<Connection>,
+    run: BroadcastRun,
+    driver: &Driver,
+) -> Result<(), CloseReason> {
+    // The core must see a message that breaks the protocol even if a subscriber is full.
+    if let Some(lane) = connection.lane().filter(|lane| !lane.is_membership()) {
+        driver.subscriptions.admit(lane, run.handler).await;
+    }
+    let room = room_for(run.bytes, run.count, driver).await?;
+    let (connection, run) = (connection.id, Box::new(run));
+    let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
+    sent.map_err(|_| CloseReason::Stopped)
+}
+
+async fn room_for(
+    bytes: usize,
+    frames: usize,
+    driver: &Driver,
+) -> Result<[OwnedSemaphorePermit; 2], CloseReason> {
+    let for_bytes = driver.room_in_loop(bytes).await?;
+    let for_frames = Arc::clone(&driver.run_room).acquire_many_owned(frames as u32).await;
+    Ok([for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?])
 }
 
 #[cfg(test)]

@@ -1,0 +1,155 @@
+//! The announcements that wait for one neighbor, and the frames that carry them.
+//!
+//! A long run is sent as the announcement of its last message, followed by its range in a
+//! [`Holdings`]. Nodes of all versions understand both, and request what they lack. So a run costs
+//! the same however long it is.
+
+use alloc::vec::Vec;
+
+use super::run::id_after;
+use crate::types::{Bounded, MessageId};
+use crate::wire::{Announcement, Holdings, MAX_ANNOUNCED, MAX_HOLDINGS, PlumtreeMessage, Range};
+
+/// Shorter runs are announced message by message.
+const MIN_RANGE: usize = 8;
+/// How many runs are searched, newest first, for an announcement that has become unnecessary.
+const MAX_SEARCHED: usize = 64;
+
+/// Runs of announcements, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Announcements {
+    /// The first announcement of each run, and the length of the run.
+    runs: Vec<(Announcement, usize)>,
+    /// How many runs were there at the end of the last [`Announcements::take`].
+    older: usize,
+}
+
+/// Which announcements to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Age {
+    Any,
+    /// Those that were left the last time.
+    Older,
+}
+
+impl Announcements {
+    /// The number of runs.
+    pub(super) const fn len(&self) -> usize {
+        self.runs.len()
+    }
+
+    /// Adds a run of `count` messages. At `max` runs, the older half is dropped.
+    pub(super) fn add(&mut self, next: Announcement, count: usize, max: usize) {
+        if let Some((first, known)) = self.runs[self.older..].last_mut()
+            && first.id.origin == next.id.origin
+            && first.id.sequence.checked_add(*known as u64) == Some(next.id.sequence)
+            && (first.hops, first.own) == (next.hops, next.own)
+            && first.subject.is_none()
+            && next.subject.is_none()
+        {
+            *known += count;
+            return;
+        }
+        if self.runs.len() >= max {
+            let half = self.runs.len().div_ceil(2);
+            self.runs.drain(..half);
+            self.older = self.older.saturating_sub(half);
+        }
+        self.runs.push((next, count));
+    }
+
+    /// Removes the announcement of a message that the neighbor has, if it begins a recent run.
+    pub(super) fn retract(&mut self, id: MessageId) {
+        let mut recent = self.runs.iter_mut().enumerate().rev().take(MAX_SEARCHED);
+        match recent.find(|(_, (first, _))| first.id == id) {
+            Some((place, (_, 1))) => {
+                self.runs.remove(place);
+                self.older -= usize::from(place < self.older);
+            }
+            Some((_, (first, count))) => (first.id, *count) = (id_after(id, 1), *count - 1),
+            None => {}
+        }
+    }
+
+    /// Removes announcements, and passes them to `send` in as few frames as possible. Returns how
+    /// many messages they announce.
+    pub(super) fn take(&mut self, age: Age, mut send: impl FnMut(PlumtreeMessage)) -> u64 {
+        let newer = self.runs.split_off(if age == Age::Any { self.len() } else { self.older });
+        self.older = newer.len();
+        let (mut list, mut ranges, mut messages) = (Vec::new(), Vec::new(), 0);
+        for (first, count) in core::mem::replace(&mut self.runs, newer) {
+            let (MessageId { origin, sequence }, last) = (first.id, id_after(first.id, count - 1));
+            messages += count as u64;
+            if count >= MIN_RANGE {
+                ranges.push(Range { origin, first: sequence, last: last.sequence });
+            } else {
+                let nth = |place| Announcement { id: id_after(first.id, place), ..first.clone() };
+                list.extend((0..count - 1).map(nth));
+            }
+            list.push(Announcement { id: last, ..first });
+        }
+        let mut list = list.into_iter().peekable();
+        while list.peek().is_some() {
+            send(PlumtreeMessage::IHave(Bounded::from_first(list.by_ref().take(MAX_ANNOUNCED))));
+        }
+        for part in ranges.chunks(MAX_HOLDINGS) {
+            let ranges = Bounded::from_first(part.iter().copied());
+            send(PlumtreeMessage::Holdings(Holdings { answer: false, ranges }));
+        }
+        messages
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messaging::broadcast::tests::net::message;
+    use alloc::vec;
+
+    fn of(sequence: u64) -> Announcement {
+        Announcement { id: message(1, sequence).id, hops: 1, own: false, subject: None }
+    }
+
+    /// The numbers that are announced one by one, and the ranges.
+    fn take(all: &mut Announcements, age: Age) -> (Vec<u64>, Vec<(u64, u64)>) {
+        let (mut numbers, mut ranges) = (Vec::new(), Vec::new());
+        all.take(age, |message| match message {
+            PlumtreeMessage::IHave(list) => numbers.extend(list.iter().map(|it| it.id.sequence)),
+            PlumtreeMessage::Holdings(holdings) => {
+                ranges.extend(holdings.ranges.iter().map(|range| (range.first, range.last)));
+            }
+            other => panic!("{other:?}"),
+        });
+        (numbers, ranges)
+    }
+
+    #[test]
+    fn a_long_run_is_sent_as_its_last_message_and_its_range() {
+        let mut all = Announcements::default();
+        [(1, 2), (3, 1), (10, 1), (11, 99)]
+            .into_iter()
+            .for_each(|(n, count)| all.add(of(n), count, 9));
+        all.add(Announcement { hops: 2, ..of(110) }, 1, 9);
+        assert_eq!(take(&mut all, Age::Any), (vec![1, 2, 3, 109, 110], vec![(10, 109)]));
+        assert_eq!(all.len(), 0);
+    }
+
+    #[test]
+    fn older_announcements_are_sent_without_those_that_came_later() {
+        let mut all = Announcements::default();
+        all.add(of(1), 2, 9);
+        all.add(of(5), 1, 9);
+        assert_eq!(take(&mut all, Age::Older).0, [0; 0]);
+        all.add(of(6), 2, 9);
+        [5, 1].into_iter().for_each(|number| all.retract(of(number).id));
+        assert_eq!(take(&mut all, Age::Older).0, [2]);
+        assert_eq!(take(&mut all, Age::Older).0, [6, 7]);
+    }
+
+    #[test]
+    fn at_the_limit_the_older_half_is_dropped() {
+        let mut all = Announcements::default();
+        (1..=5).for_each(|number| all.add(of(2 * number), 1, 4));
+        assert_eq!(take(&mut all, Age::Any).0, [6, 8, 10]);
+    }
+}

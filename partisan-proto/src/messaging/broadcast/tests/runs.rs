@@ -1,0 +1,201 @@
+//! Runs of messages: they have the effect of single ones, are announced as ranges, and are sent in
+//! bursts at the pace of the neighbors.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use proptest::prelude::*;
+
+use super::net::{Net, handler, message, ms, plumtree};
+use crate::interface::Broadcast;
+use crate::messaging::broadcast::{Burst, Pace};
+use crate::types::{Bounded, Duration, MessageId};
+use crate::wire::{Announcement, BroadcastMessage, Frame, PlumtreeMessage, StableHasher};
+
+/// Three nodes whose tree is a star around node 0.
+fn triangle() -> Net {
+    let mut net = Net::new(3);
+    net.connect_all(&[(0, 1), (0, 2), (1, 2)]);
+    net.broadcast(0);
+    net.pass(Duration::from_secs(1));
+    net.take_log();
+    net
+}
+
+fn pace(net: &Net) -> Pace {
+    let peer = &net.peers[0];
+    peer.part.pace(net.now, peer.me.instance, &peer.config, &peer.routes)
+}
+
+fn short() -> Broadcast {
+    Broadcast { handler: handler("default"), key: Bytes::new(), payload: "short".into() }
+}
+
+fn fill(burst: &mut Burst) -> Vec<MessageId> {
+    core::iter::from_fn(|| burst.add(short()).ok()).collect()
+}
+
+/// Node 0 sends as fast as its pace allows, until it has sent `count` messages.
+fn send_fast(net: &mut Net, count: usize) -> Vec<MessageId> {
+    let mut ids = Vec::new();
+    while ids.len() < count {
+        match pace(net) {
+            Pace::Single => ids.push(net.broadcast(0)),
+            Pace::Wait { .. } => net.pass(Duration::from_micros(100)),
+            Pace::Burst(mut burst) => {
+                ids.extend(fill(&mut burst));
+                net.run(0, |part, cx| part.send_burst(cx, burst));
+            }
+        }
+    }
+    ids
+}
+
+/// The messages that a node has delivered after the first one, sorted.
+fn delivered(net: &Net, node: usize) -> Vec<MessageId> {
+    let mut ids: Vec<_> = net.peers[node].delivered[1..].iter().map(|(_, one)| one.id).collect();
+    ids.sort_unstable();
+    ids
+}
+
+#[test]
+fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
+    let mut net = triangle();
+    net.filter = Box::new(|from, to, frame| !((from, to) == (0, 2) && frame.has_payload()));
+    let ids: Vec<_> = (0..100).map(|_| net.broadcast(0)).collect();
+    net.pass(Duration::from_secs(1));
+    assert_eq!(delivered(&net, 2), ids);
+    let to_second = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 2));
+    let frames: Vec<_> = to_second.map(|(_, _, message)| message).collect();
+    let [PlumtreeMessage::IHave(list), PlumtreeMessage::Holdings(holdings)] = frames[..] else {
+        panic!("{frames:?}");
+    };
+    assert_eq!((list.len(), holdings.ranges.len()), (1, 1));
+    assert!(net.peers[1].engine().shared.is_eager(net.id(2)), "the tree is repaired too");
+}
+
+/// The stream is so fast that the cache turns over several times within `announce_interval`.
+#[test]
+fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
+    let mut net = triangle();
+    net.delay = Duration::from_micros(200);
+    let is_lost =
+        |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence % 20_000 == 99);
+    net.filter = Box::new(move |from, to, frame| !((from, to) == (0, 2) && is_lost(frame)));
+    let mut ids = Vec::new();
+    for _ in 0..24 {
+        ids.extend((0..512).map(|_| net.broadcast(0)));
+        net.pass(ms(2));
+    }
+    net.pass(Duration::from_secs(1));
+    assert!(delivered(&net, 2) == ids);
+    assert_eq!((net.counters().grafts, net.counters().not_found), (1, 0));
+}
+
+#[test]
+fn a_burst_gives_the_identifiers_that_its_messages_get() {
+    let mut net = triangle();
+    let mut ids: Vec<_> = (0..15).map(|_| net.broadcast(0)).collect();
+    assert!(matches!(pace(&net), Pace::Single), "a short series goes one by one");
+    ids.push(net.broadcast(0));
+    let Pace::Burst(mut burst) = pace(&net) else { panic!("{:?}", pace(&net)) };
+    let unfit = [
+        Broadcast { handler: handler("other"), ..short() },
+        Broadcast { key: alloc::vec![0; 256].into(), ..short() },
+        Broadcast { payload: alloc::vec![0; 9 << 10].into(), ..short() },
+    ];
+    assert!(unfit.into_iter().all(|broadcast| burst.add(broadcast).is_err()));
+    ids.extend(fill(&mut burst));
+    net.run(0, |part, cx| part.send_burst(cx, burst));
+    ids.push(net.broadcast(0));
+    net.pass(Duration::from_secs(1));
+    assert!(ids.len() == 16 + 256 + 1 && (0..3).all(|node| delivered(&net, node) == ids));
+    assert!(matches!(pace(&net), Pace::Single), "the series has ended");
+}
+
+#[test]
+fn no_burst_is_offered_while_no_neighbor_has_room() {
+    let mut net = triangle();
+    (0..16).for_each(|_| _ = net.broadcast(0));
+    net.congest(0, 1, true);
+    assert!(matches!(pace(&net), Pace::Burst(_)));
+    net.congest(0, 2, true);
+    assert!(matches!(pace(&net), Pace::Single));
+}
+
+#[test]
+fn a_fast_sender_stays_within_a_window_of_what_its_neighbors_confirm() {
+    let mut net = triangle();
+    net.delay = ms(1);
+    let start = net.now;
+    let ids = send_fast(&mut net, 5_000);
+    assert!(ids.len() - net.peers[1].delivered.len() < 2_048);
+    assert!(net.now.since(start) <= ms(7), "a window in each round trip");
+    net.pass(Duration::from_secs(1));
+    assert!(delivered(&net, 1) == ids && net.counters().grafts == 0);
+}
+
+/// Nodes of earlier versions confirm nothing either.
+#[test]
+fn a_neighbor_that_confirms_nothing_lets_the_sender_go_on_at_the_minimum_rate() {
+    let mut net = triangle();
+    net.filter = Box::new(|from, to, _| (from, to) != (2, 0));
+    let start = net.now;
+    let ids = send_fast(&mut net, 5_000);
+    let took = net.now.since(start);
+    assert!((ms(40)..=ms(50)).contains(&took), "{took:?}");
+    net.pass(Duration::from_secs(1));
+    assert!(delivered(&net, 2) == ids);
+}
+
+/// The next message: its origin, its distance from the last number, and its hops.
+fn step() -> impl Strategy<Value = (u64, i64, u8)> {
+    prop_oneof![8 => Just((7, 1, 1)), 1 => (7..9_u64, -3..4_i64, 1..3_u8)]
+}
+
+/// What node 1 of a star has done with these messages, if it gets them in parts of this length.
+fn outcome(
+    messages: &[Arc<BroadcastMessage>],
+    announced: u64,
+    part: usize,
+) -> impl PartialEq + core::fmt::Debug {
+    let mut net = Net::new(4);
+    net.connect_all(&[(0, 1), (1, 2), (1, 3), (0, 3)]);
+    net.broadcast(0);
+    net.pass(Duration::from_secs(1));
+    let announcement =
+        Announcement { id: message(7, announced).id, hops: 1, own: false, subject: None };
+    net.forge(3, 1, PlumtreeMessage::IHave(Bounded::from_first([announcement])));
+    let from = net.peers[0].me.instance;
+    for messages in messages.chunks(part) {
+        net.run(1, |part, cx| part.receive_messages(cx, from, messages));
+    }
+    let mut state = StableHasher::default();
+    net.peers[1].part.hash(&mut state);
+    net.pass(ms(55));
+    let mut log = net.take_log();
+    log.sort_by_key(|(from, to, _)| (*from, *to));
+    (state.finish(), log, net.peers[1].delivered.clone())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+    #[test]
+    fn messages_that_arrive_together_have_the_effect_of_single_ones(
+        steps in proptest::collection::vec(step(), 1..60),
+        announced in 1..40_u64,
+        part in 2..60_usize,
+    ) {
+        let mut last = 0_u64;
+        let next = |(origin, distance, hops)| {
+            last = last.saturating_add_signed(distance);
+            let payload = last.to_be_bytes().to_vec().into();
+            Arc::new(BroadcastMessage { hops, payload, ..message(origin, last) })
+        };
+        let messages: Vec<_> = steps.into_iter().map(next).collect();
+        prop_assert_eq!(outcome(&messages, announced, part), outcome(&messages, announced, 1));
+    }
+}

@@ -1,0 +1,65 @@
+//! The part of the event loop that passes broadcasts to the core and to subscribers, many at a time.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use partisan_proto::messaging::broadcast::Pace;
+use partisan_proto::wire::{BroadcastMessage, Decoded, Frame, Frames};
+use partisan_proto::{ConnectionId, Delivery};
+
+use crate::driver::Driver;
+use crate::driver::connections::PeerLane;
+use crate::driver::event_loop::EventLoop;
+
+impl EventLoop {
+    /// Passes the broadcasts of a run to the core. A malformed one closes the connection.
+    pub(crate) fn take_broadcasts(
+        &mut self,
+        connection: ConnectionId,
+        frames: Frames,
+        count: usize,
+    ) {
+        let (mut messages, mut malformed) = (Vec::with_capacity(count), None);
+        for decoded in frames {
+            match decoded {
+                Ok(Decoded::Frame(Frame::Broadcast(message))) => messages.push(message),
+                Ok(_) => {}
+                Err(error) => malformed = Some(error),
+            }
+        }
+        self.core.receive_broadcasts(self.now, connection, &messages, &mut self.out);
+        if let Some(error) = malformed {
+            self.on_malformed(connection, error);
+        }
+    }
+
+    /// Tells senders how to send until the next turn.
+    pub(crate) fn publish_pace(&mut self) {
+        let pace = self.core.broadcast_pace(self.now);
+        let was_paced = std::mem::replace(&mut self.is_paced, !matches!(pace, Pace::Single));
+        if was_paced || self.is_paced {
+            self.driver.bursts.publish(pace);
+        }
+    }
+
+    /// Gives broadcasts to the streams and processes that subscribed to them. It waits for none of
+    /// them: a process whose mailbox is full misses the broadcast.
+    pub(crate) fn deliver_broadcasts(&self, messages: &[Arc<BroadcastMessage>]) {
+        let Driver { subscriptions, mailboxes, .. } = &*self.driver;
+        let mut unreceived = 0;
+        for run in messages.chunk_by(|one, next| one.handler == next.handler) {
+            let has_stream = subscriptions.deliver(run);
+            if self.core.broadcast_deliveries(&run[0]).next().is_none() {
+                unreceived += if has_stream { 0 } else { run.len() as u64 };
+                continue;
+            }
+            for delivery in run.iter().flat_map(|message| self.core.broadcast_deliveries(message)) {
+                let Delivery { from, channel, destination, payload, .. } = delivery;
+                let lane = PeerLane::local(from, channel);
+                unreceived +=
+                    u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
+            }
+        }
+        subscriptions.unreceived.fetch_add(unreceived, Ordering::Relaxed);
+    }
+}
