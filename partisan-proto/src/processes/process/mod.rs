@@ -38,7 +38,6 @@ use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
-use crate::processes::host::{Service, is_service};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
@@ -71,7 +70,7 @@ struct Process {
     /// The numbers of the aliases that end with the monitor of the same number.
     aliases: OrderedSet<u64>,
     trap_exit: bool,
-    /// Whether a [`Service`] has spawned it, as the server of topics does its couriers.
+    /// Whether a server of the library has spawned it with a monitor, such as a courier or a shard.
     is_helper: bool,
 }
 
@@ -137,13 +136,6 @@ impl Processes {
         self.table.get(&serial).is_some_and(has_name)
     }
 
-    /// Whether a process is a server of the library, or its helper. These have limits of their own. Their
-    /// monitors and timers take no room from the application, nor the other way round.
-    fn is_of_library(&self, serial: Serial) -> bool {
-        let has_name = |process: &Process| process.names.iter().any(|own| is_service(own.as_str()));
-        self.table.get(&serial).is_some_and(|process| process.is_helper || has_name(process))
-    }
-
     /// Starts a process.
     pub(crate) fn spawn(
         &mut self,
@@ -159,8 +151,7 @@ impl Processes {
         if self.table.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
         }
-        let is_helper = monitor
-            .is_some_and(|it| Service::NAMES.iter().any(|name| self.is_named(it.owner, name)));
+        let is_helper = monitor.is_some_and(|monitor| self.is_library_server(monitor.owner));
         self.table.insert(serial, Process { trap_exit, is_helper, ..Process::default() });
         if let Some(name) = name
             && let Err(error) = self.register(cx, serial, name)

@@ -3,8 +3,9 @@
 //! A watcher numbers its own monitors, so setting one costs no round trip. All that depends on a
 //! monitor lives as long as the session, on both sides.
 
-use super::{DownNotice, Processes, Watched, Watcher, send, split};
+use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
 use crate::interface::{Action, Context, Lane, Signal, Transport};
+use crate::processes::host::is_service;
 use crate::types::planted::Bug;
 use crate::types::{CommandError, ExitReason, MonitorId, NodeId, Serial, Target};
 use crate::wire::{Frame, ProcessMessage, TargetAt};
@@ -50,10 +51,27 @@ impl Processes {
         let Some(target) = self.resolve(target) else {
             return Some(ExitReason::NoProcess);
         };
-        let is_exempt = watcher.0 == cx.me.instance.node && self.is_of_library(watcher.1.owner);
+        // Each keyed server monitors its shard.
+        let is_exempt = watcher.0 == cx.me.instance.node
+            && (self.is_of_library(watcher.1.owner) || self.is_helper(target));
         let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
         let added = self.watchers.add(watcher, target, lane, limit);
         (!added).then_some(ExitReason::SystemLimit)
+    }
+
+    /// Whether a process is a server of the library, or its helper. These have limits of their own. Their
+    /// monitors and timers take no room from the application, nor the other way round.
+    pub(super) fn is_of_library(&self, serial: Serial) -> bool {
+        self.is_helper(serial) || self.is_library_server(serial)
+    }
+
+    pub(super) fn is_library_server(&self, serial: Serial) -> bool {
+        let has_name = |process: &Process| process.names.iter().any(|own| is_service(own.as_str()));
+        self.table.get(&serial).is_some_and(has_name)
+    }
+
+    fn is_helper(&self, serial: Serial) -> bool {
+        self.table.get(&serial).is_some_and(|process| process.is_helper)
     }
 
     /// Sets a monitor of a process of this node on a node.

@@ -214,6 +214,25 @@ fn a_monitor_by_name_stays_with_the_process() {
 }
 
 #[test]
+fn the_helpers_of_the_library_take_no_monitors_of_the_application() {
+    let mut config = Config::default();
+    config.processes.max_monitors = 1;
+    let mut net = cluster_with(1, &config);
+    let router = SpawnOptions { name: Some(name("partisan-keyed-a")), ..SpawnOptions::default() };
+    spawn(&mut net, 0, 3, router);
+    for (owner, child) in [(3, 4), (4, 5)] {
+        let monitor = Some(MonitorId { owner: Serial(owner), number: 1 });
+        spawn(&mut net, 0, child, SpawnOptions { monitor, ..SpawnOptions::default() });
+    }
+    // The child of a helper is a process of the application.
+    for (number, target) in (1..).zip([4, 2, 4, 5]) {
+        let target = pid(&net, 0, target);
+        monitor(&mut net, 0, number, target);
+    }
+    assert_eq!(downs(&mut net, 0), [(4, ExitReason::SystemLimit)]);
+}
+
+#[test]
 fn the_monitors_of_a_peer_are_limited() {
     let mut config = Config::default();
     config.processes.max_monitors = 2;
