@@ -80,6 +80,8 @@ pub(super) struct Fences {
     ballot: Option<Ballot>,
     /// The requests that have ended, each with its number if it got one.
     pub(super) results: Vec<(FenceRequest, Option<u64>)>,
+    /// The leases whose requests are tried again. A renewal gets the votes that their holders lack.
+    pub(super) to_renew: Vec<ProcessName>,
 }
 
 #[derive(Debug)]
@@ -246,6 +248,7 @@ impl Fences {
                 confirmed.push(want);
             } else if waited < options.length / 2 {
                 self.paused_until = now + MIN_PAUSE + (waited / 4).min(options.length / 32);
+                self.to_renew.push(want.request.name.clone());
                 self.waiting.push_back(want);
             } else {
                 self.results.push((want.request, None));

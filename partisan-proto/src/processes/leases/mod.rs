@@ -66,6 +66,11 @@
 //! above the numbers of the voters that answer, and above their own incarnations, which are times of day in
 //! milliseconds. Only then does the growth depend on clocks. Voters without
 //! [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) are not asked, and count as unreachable here.
+//!
+//! A voter without its number still votes. Votes carry no number: a holder gets one afterwards, from a majority
+//! of voters that have theirs. Each such majority includes a voter that knows the last number. If votes waited
+//! too, the first upgraded voter among older ones would never vote, and leases without fencing numbers would
+//! need more voters than a majority.
 
 mod fences;
 mod highest;

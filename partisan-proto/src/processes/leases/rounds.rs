@@ -10,6 +10,7 @@ use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
 use super::{LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Caller, PendingCalls};
+use crate::processes::overview::Voter;
 use crate::processes::{ActorContext, Mail, Order, VoterRoute};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
@@ -136,6 +137,19 @@ impl Rounds {
         let voters = self.options.voters.clone();
         let votes_from = voters.contains(&cx.me().node).then(|| self.votes.begin());
         self.receiving = Order::Receive { voters, votes_from }.give(cx);
+    }
+
+    pub(super) fn is_voter(&self) -> bool {
+        self.peers.len() < self.options.voters.len()
+    }
+
+    /// Describes all voters.
+    pub(super) fn voters(&self) -> Vec<Voter> {
+        let describe = |&node: &NodeId| {
+            let route = self.peers.get(&node).map(|peer| peer.route);
+            Voter { node, is_connected: route != Some(VoterRoute::Unreachable) }
+        };
+        self.options.voters.iter().map(describe).collect()
     }
 
     /// The number of the last round. Later ones have greater numbers.

@@ -19,6 +19,7 @@ use crate::interface::{LeaseLoss, Server, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
+use crate::processes::overview::{self, Overview};
 use crate::processes::{ActorContext, Order};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial};
@@ -264,6 +265,15 @@ impl LeaseServer {
         for (request, fence) in mem::take(&mut self.fences.results) {
             let fence = fence.filter(|_| self.is_from_holder(cx.now(), &request));
             request.reply(cx, fence);
+        }
+        // A voter that has elected the holder may be gone, and another one may have refused it.
+        for name in mem::take(&mut self.fences.to_renew) {
+            if let Some(claim) = self.claims.get_mut(&name)
+                && self.to_renew.remove(&(claim.due, name.clone()))
+            {
+                claim.due = cx.now();
+                self.to_renew.insert((claim.due, name));
+            }
         }
         due
     }
@@ -517,6 +527,17 @@ impl GenServer for LeaseServer {
         }
         self.run(cx);
         Next::Wait
+    }
+
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        let is_held = |claim: &&Claim| matches!(claim.state, State::Holder { .. });
+        let is_ready = now >= self.rounds.votes.begin() && self.fences.highest.get().is_some();
+        overview.leases = Some(overview::Leases {
+            voters: self.rounds.voters(),
+            is_starting: self.rounds.is_voter() && !is_ready,
+            held: self.claims.values().filter(is_held).count(),
+            waiting: self.callers,
+        });
     }
 
     /// The node kills the holders that are left. Their votes expire, because a killed task may finish its

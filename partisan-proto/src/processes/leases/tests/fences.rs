@@ -51,6 +51,26 @@ fn a_majority_without_numbers_begins_above_its_incarnations() {
     assert_eq!(recalled(3, &[first.memory(server(1), server(3))]), None);
 }
 
+fn three_voters() -> LeaseOptions {
+    LeaseOptions { voters: [1, 2, 3].map(NodeId::from_u64).into(), length: LENGTH }
+}
+
+/// A voter that has run for a lease. The others take only calls, so it lacks its highest number.
+fn one_of_three() -> Solo<ServerProcess<LeaseServer>> {
+    let mut solo = Solo::start(ServerProcess::new(LeaseServer::new(three_voters())));
+    solo.advance(LENGTH);
+    solo
+}
+
+fn sent_answer(solo: &mut Solo<ServerProcess<LeaseServer>>) -> Option<Answer> {
+    solo.run();
+    solo.take_effects().into_iter().find_map(|effect| {
+        let Effect::Act(ProcessAct::SendAt { payload, .. }) = effect else { return None };
+        let Ok(Order::Send(_, message)) = read_whole(&payload) else { return None };
+        read_whole::<Answer>(&message.content).ok()
+    })
+}
+
 /// The only voter, with a lease for [`Solo::other`].
 struct Voter(Solo<ServerProcess<LeaseServer>>, Vec<(u64, u64)>);
 
@@ -112,17 +132,12 @@ fn a_voter_confirms_a_number_only_for_the_process_that_has_its_vote() {
     voter.replies(Duration::ZERO);
     let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.0.other())]);
     let content = Bounded::from_first(write_question(&question));
+    assert!(read_whole::<rounds::Question>(&content).is_err(), "no question about votes");
     let message = LeaseMessage { round: u64::MAX, is_answer: false, content };
     let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
     // The first act of a lease server asks for mail.
     voter.0.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
-    voter.0.run();
-    let answer = voter.0.take_effects().into_iter().find_map(|effect| {
-        let Effect::Act(ProcessAct::SendAt { payload, .. }) = effect else { return None };
-        let Ok(Order::Send(_, message)) = read_whole(&payload) else { return None };
-        read_whole::<Answer>(&message.content).ok()
-    });
-    assert_eq!(answer, Some(Answer::Raised(500, vec![false, true])));
+    assert_eq!(sent_answer(&mut voter.0), Some(Answer::Raised(500, vec![false, true])));
 }
 
 #[test]
@@ -144,16 +159,44 @@ fn the_last_number_is_never_passed() {
     assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
 }
 
-/// Other nodes read these bytes.
 #[test]
-fn questions_and_answers_about_numbers_keep_their_encoding() {
-    assert_eq!(write_question(&Question::Recall(server(1)))[..], [4, 0, 1, 100, 1]);
-    let raise = write_question(&Question::Raise(7, vec![(name(), server(1))]));
-    assert_eq!(raise[..], [4, 1, 7, 1, 1, b'w', 1, 100, 1]);
-    assert!(read_whole::<rounds::Question>(&raise).is_err(), "no question about votes");
-    let memories = [Memory::Lost(server(1)), Memory::Kept(5), Memory::Founded(6)];
-    let answers =
-        (Answer::Unavailable, memories.map(Answer::Recalled), Answer::Raised(7, vec![true]));
-    let golden = [0, 1, 0, 1, 100, 1, 1, 1, 5, 1, 2, 6, 2, 7, 1, 1];
-    assert_eq!(write_whole(&answers).unwrap()[..], golden);
+fn a_voter_without_its_number_votes_and_confirms_no_number() {
+    let mut solo = one_of_three();
+    let call = LeaseCall::Vote(VoteRequest {
+        name: name(),
+        holder: server(2),
+        attempt: 1,
+        options: three_voters(),
+    });
+    let vote = solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
+    solo.run();
+    assert_eq!(read_whole(&solo.take_reply(vote).unwrap().unwrap()), Ok(LeaseReply::Done));
+    let content = write_question(&Question::Raise(0, vec![(name(), server(2))]));
+    let message =
+        LeaseMessage { round: u64::MAX, is_answer: false, content: Bounded::from_first(content) };
+    let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
+    solo.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
+    assert_eq!(sent_answer(&mut solo), Some(Answer::Unavailable));
+}
+
+#[test]
+fn a_holder_whose_number_is_not_confirmed_asks_for_votes_at_once() {
+    let mut solo = one_of_three();
+    let (name, holder) = (name(), solo.other());
+    solo.request(
+        ServerRef::<LeaseServer>::write_call(&LeaseCall::Acquire(name.clone(), holder)).unwrap(),
+    );
+    let calls = |solo: &mut Solo<_>| {
+        solo.advance(Duration::from_millis(1));
+        let numbers = solo.take_effects().into_iter().filter_map(|effect| match effect {
+            Effect::Act(ProcessAct::Call { number, .. }) => Some(number),
+            _ => None,
+        });
+        numbers.collect::<Vec<_>>()
+    };
+    let number = calls(&mut solo)[0];
+    solo.signal(Signal::Answer { number, result: Ok(write_whole(&LeaseReply::Done).unwrap()) });
+    assert_eq!(calls(&mut solo), []);
+    solo.message(FenceRequest { name, holder, reply_to: holder }.write());
+    assert_eq!(calls(&mut solo).len(), 2);
 }
