@@ -69,8 +69,9 @@ pub struct Keyed<P> {
     protocol: PhantomData<fn() -> P>,
 }
 
-#[derive(Clone, Debug, Default)]
-struct LockedLocations(Arc<Mutex<Locations>>);
+/// Each part has its own lock, so that callers of different keys seldom wait for each other.
+#[derive(Clone, Debug)]
+struct LockedLocations(Arc<[Mutex<Locations>]>);
 
 impl<P: Protocol> Keyed<P> {
     /// Lets the node of `leases` run its share of the servers of this kind, and call all of them. `create`
@@ -113,12 +114,13 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         mut timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
-        let server = self.locations.0.lock().get(key);
-        if let Some(server) = server {
+        let locations = &self.locations.0[Locations::part_of(key)];
+        let found = locations.lock().handle(key, |server| self.node.server::<P>(server));
+        if let Some((server, handle)) = found {
             let began = self.node.driver.clock();
-            match self.node.server::<P>(server).call_with(call, timeout).await {
+            match handle.call_with(call, timeout).await {
                 Ok(reply) => return Ok(reply),
-                Err(error) => self.locations.0.lock().on_failure(key, server, of_call(error)?)?,
+                Err(error) => locations.lock().on_failure(key, server, of_call(error)?)?,
             }
             timeout = timeout.saturating_sub(self.node.driver.clock().since(began));
         }
@@ -137,7 +139,8 @@ impl<P: Protocol> Keyed<P> {
         router: KeyRouter,
         options: &KeyedOptions,
     ) -> Result<Self, NodeError> {
-        let (locations, counts) = (LockedLocations::default(), router.counts());
+        let parts = (0..Locations::PARTS).map(|_| Mutex::default()).collect();
+        let (locations, counts) = (LockedLocations(parts), router.counts());
         let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
         let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
         Ok(Self { node: node.clone(), router, locations, counts, protocol: PhantomData })
@@ -160,8 +163,8 @@ impl<P: Protocol> Keyed<P> {
 }
 
 impl SharedLocations for LockedLocations {
-    fn with(&mut self, change: &mut dyn FnMut(&mut Locations)) {
-        change(&mut self.0.lock());
+    fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations)) {
+        change(&mut self.0[part].lock());
     }
 }
 

@@ -7,7 +7,7 @@ use partisan_tokio::behaviour::{
     ActorContext, CallResult, Caller, GenServer, Init, Never, Next, Protocol, ServerProcess,
 };
 use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
+    Activation, Config, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
     LocalCluster, NodeId, Process,
 };
 
@@ -49,7 +49,11 @@ impl GenServer for Counter {
 #[tokio::test]
 async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster = LocalCluster::builder(3).state_dir(directory.path()).start().await.unwrap();
+    // Servers take none of these.
+    let mut config = Config::default();
+    (config.processes.max_monitors, config.processes.max_timers) = (8, 8);
+    let cluster = LocalCluster::builder(3).config(config).state_dir(directory.path());
+    let cluster = cluster.start().await.unwrap();
     let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));
     let leases = cluster.node(0).leases(voters.clone()).await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
@@ -72,6 +76,10 @@ async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     assert_eq!(hosts.iter().map(|host| host.counts().servers()).sum::<usize>(), 1);
     assert_eq!(client.call(&"k".repeat(MAX_KEY + 1), &1).await, Err(KeyedError::KeyTooLong));
     assert_eq!(client.call("broken", &1).await, Err(KeyedError::Start(ExitReason::Normal)));
+
+    for number in 0..40 {
+        assert_eq!(client.call(&format!("{number}"), &1).await.map(|(sum, ..)| sum), Ok(1));
+    }
 
     cluster.nodes().iter().find(|host| host.id() == node).unwrap().shutdown().await;
     let (sum, next_fence, next_node) = client.call_with("a", &1, DEADLINE).await.unwrap();

@@ -12,6 +12,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use core::task::Context;
 
@@ -116,6 +117,18 @@ impl<E: Engine> Behaviour<E> {
 
     pub(super) const fn engine_mut(&mut self) -> &mut E {
         &mut self.engine
+    }
+
+    /// Removes the requests that wait. The engine has not seen them.
+    pub(crate) fn take_held_requests(&mut self) -> Vec<ReplyTo> {
+        let mut requests = Vec::new();
+        self.held.retain(|input| {
+            let Input::Request { reply_to, .. } = input else { return true };
+            requests.push(*reply_to);
+            false
+        });
+        self.statistics.held -= requests.len() as u64;
+        requests
     }
 
     fn begin(&mut self, cx: &mut ActorContext<'_>, starter: Option<ReplyTo>) {

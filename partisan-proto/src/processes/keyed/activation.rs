@@ -1,30 +1,35 @@
 //! The process of one keyed server: the behavior of the application, and the rules around it.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::format;
 use alloc::sync::Arc;
-use core::mem;
 use core::task::Context;
 
-use bytes::Bytes;
-
 use super::Activation;
-use super::messages::{IDLE, STOP, unserved};
-use super::shared::{Hosted, Kind, Permit, Tenure};
-use crate::interface::{ProcessAct, Signal};
+use super::messages::{STARTED, STOP, unserved};
+use super::shared::{Activity, Hosted, Kind, Permit};
+use crate::interface::{ProcessAct, Send, Signal};
+use crate::processes::behaviour::SystemRequest;
+use crate::processes::description::Description;
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::{
-    Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, write_behind,
+    ChannelId, ExitReason, Failure, Instant, ProcessId, ReplyTo, RequestId, Serial,
 };
+use crate::wire::Destination;
 
 /// The most unanswered requests that a process keeps track of.
 pub(super) const MAX_OPEN: usize = 2_048;
 
-/// Runs a behavior while the lease of its shard lasts, and until it is idle.
+/// Runs a behavior while the lease of its shard lasts, and until the shard stops it.
 ///
 /// Callers reach the process directly, so some requests are in its mailbox when it ends. The process answers
-/// those that the behavior has got, and then ends with the reason [`unserved`]. The callers that get that
+/// those that the behavior has begun, and then ends with the reason [`unserved`]. The callers that get that
 /// reason repeat their requests at the next server.
+///
+/// A server that is asked to stop begins no further request. So a hand-over takes as long as one handler,
+/// however many requests wait.
 #[derive(Debug)]
 pub(super) struct KeyedProcess {
     /// Taken at the start, so that a panic of the application ends only this process.
@@ -33,18 +38,11 @@ pub(super) struct KeyedProcess {
     shard: ProcessId,
     /// The monitor of the shard.
     monitor: u64,
-    tenure: Arc<Tenure>,
-    /// `None` for a key that is kept running.
-    idle: Option<Duration>,
-    idle_timer: Option<u64>,
+    activity: Arc<Activity>,
     last_used: Instant,
-    /// The requests that the behavior has got and not answered itself.
-    open: VecDeque<ReplyTo>,
-    /// Whether `open` has had no room for a request.
-    has_lost_track: bool,
-    /// Whether the behavior has answered the shard, which it does after its start.
+    /// The requests that the behavior has got and not answered itself. `None` once they were too many.
+    open: Option<VecDeque<ReplyTo>>,
     has_started: bool,
-    is_stopping: bool,
     _permit: Permit,
 }
 
@@ -52,32 +50,30 @@ impl KeyedProcess {
     pub(super) fn new(
         kind: Arc<Kind>,
         activation: Activation,
-        (shard, tenure): (ProcessId, Arc<Tenure>),
+        (shard, activity): (ProcessId, Arc<Activity>),
         permit: Permit,
     ) -> Self {
         Self {
-            idle: (!kind.options.kept.contains(&activation.key)).then_some(kind.options.idle),
             to_create: Some((kind, activation)),
             server: None,
             shard,
             monitor: 0,
-            tenure,
-            idle_timer: None,
+            activity,
             last_used: Instant::ZERO,
-            open: VecDeque::new(),
-            has_lost_track: false,
+            open: Some(VecDeque::new()),
             has_started: false,
-            is_stopping: false,
             _permit: permit,
         }
     }
 
-    /// Ends the process without another step of the behavior if the lease is over.
+    /// Returns whether the behavior may take a step. Ends the process if the lease is over.
     fn check_tenure(&mut self, cx: &mut ActorContext<'_>) -> bool {
-        let is_valid = self.tenure.is_valid(cx.now());
+        let is_valid = self.activity.tenure.is_valid(cx.now());
         if !is_valid {
             let reason = self.answer_open(cx, ExitReason::Killed);
             cx.end(reason);
+        } else if self.activity.is_stopping() {
+            self.refuse_held(cx);
         }
         is_valid
     }
@@ -88,12 +84,21 @@ impl KeyedProcess {
         cx: &mut ActorContext<'_>,
         run: impl FnOnce(&mut dyn Hosted, &mut ActorContext<'_>),
     ) {
-        let (Some(server), mark) = (&mut self.server, cx.mark()) else { return };
+        let (Some(server), mark, me) = (&mut self.server, cx.mark(), cx.me()) else { return };
         run(&mut **server, cx);
-        let mut end = None;
-        for (place, effect) in cx.effects_since(mark).iter().enumerate() {
+        let (is_busy, now, mut end) = (server.is_busy(), cx.now(), None);
+        for (place, effect) in cx.effects_since(mark).iter_mut().enumerate() {
             match effect {
-                Effect::Act(ProcessAct::Reply { reply_to, .. }) => self.on_answered(*reply_to),
+                Effect::Act(ProcessAct::Reply { reply_to, .. })
+                    if reply_to.caller() == self.shard =>
+                {
+                    *effect = started(me, self.shard);
+                    (self.has_started, self.last_used) = (true, now);
+                }
+                Effect::Act(ProcessAct::Reply { reply_to, .. }) => {
+                    self.close(*reply_to);
+                    self.last_used = now;
+                }
                 Effect::End(reason) => {
                     end = Some((mark + place, reason.clone()));
                     break;
@@ -101,6 +106,7 @@ impl KeyedProcess {
                 _ => {}
             }
         }
+        self.activity.set_idle_since((!is_busy).then_some(self.last_used));
         // Any other reason must reach the shard, or the links and monitors of the application.
         if let Some((place, reason)) = end.filter(|(_, it)| self.has_started && it.is_orderly()) {
             let before = cx.mark();
@@ -111,43 +117,52 @@ impl KeyedProcess {
         }
     }
 
-    fn on_answered(&mut self, reply_to: ReplyTo) {
-        match self.open.iter().position(|open| *open == reply_to) {
-            Some(place) => _ = self.open.remove(place),
-            None => self.has_started |= reply_to.caller() == self.shard,
+    fn close(&mut self, reply_to: ReplyTo) {
+        if let Some(open) = &mut self.open
+            && let Some(place) = open.iter().position(|other| *other == reply_to)
+        {
+            open.remove(place);
+        }
+    }
+
+    /// Tells the callers of the requests that wait behind a handler to repeat them at the next server.
+    fn refuse_held(&mut self, cx: &mut ActorContext<'_>) {
+        let held = self.server.as_mut().map(|server| server.take_held_requests());
+        for reply_to in held.into_iter().flatten() {
+            if reply_to.caller() != self.shard {
+                self.close(reply_to);
+                cx.reply(reply_to, Err(Failure::NoProcess));
+            }
         }
     }
 
     /// Fails the requests that may have been carried out. Returns the reason for all others.
     fn answer_open(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> ExitReason {
-        for reply_to in mem::take(&mut self.open) {
+        self.refuse_held(cx);
+        let Some(open) = &mut self.open else { return reason };
+        for reply_to in open.drain(..) {
             cx.reply(reply_to, Err(Failure::Exited(reason.clone())));
         }
-        if self.has_lost_track { reason } else { unserved(cx.me()) }
-    }
-
-    fn on_idle_timer(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(idle) = self.idle else { return };
-        if self.server.as_ref().is_some_and(|server| server.is_busy()) {
-            self.last_used = cx.now();
-        }
-        if cx.now() < self.last_used + idle {
-            self.idle_timer = Some(cx.send_at(self.last_used + idle, cx.me(), Bytes::new()));
-        } else {
-            // The shard decides, so that it never names a server that stops.
-            cx.send(&self.shard.into(), write_behind(IDLE, &cx.me().serial).unwrap_or_default());
-        }
+        unserved(cx.me())
     }
 }
 
 impl Actor for KeyedProcess {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        if self.check_tenure(cx) {
-            (self.monitor, self.last_used) = (cx.monitor(self.shard), cx.now());
-            self.on_idle_timer(cx);
-            self.server = self.to_create.take().map(|(kind, activation)| (kind.create)(activation));
-            self.step(cx, |server, cx| server.start(cx));
+        if !self.check_tenure(cx) {
+            return;
         }
+        self.monitor = cx.monitor(self.shard);
+        self.server = self.to_create.take().map(|(kind, activation)| (kind.create)(activation));
+        // A behavior answers this when its `init` or `started` has returned. The request is no call of the
+        // node, so the limits of calls cannot fail a start.
+        let ProcessId { node, birth, serial: owner } = self.shard;
+        let reply_to = ReplyTo { node, birth, request: RequestId { owner, number: 0 } };
+        let payload = SystemRequest::Start.write().unwrap_or_default();
+        self.step(cx, |server, cx| {
+            server.start(cx);
+            server.handle(cx, Input::Request { reply_to, payload });
+        });
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, mut input: Input) {
@@ -155,34 +170,25 @@ impl Actor for KeyedProcess {
             return;
         }
         match &input {
-            Input::Request { reply_to, .. } if self.is_stopping => {
+            Input::Request { reply_to, .. } if self.activity.is_stopping() => {
                 return cx.reply(*reply_to, Err(Failure::NoProcess));
             }
-            Input::Request { reply_to, .. } if reply_to.caller() == self.shard => {}
             Input::Request { reply_to, .. } => {
                 self.last_used = cx.now();
-                match self.open.len() < MAX_OPEN {
-                    true => self.open.push_back(*reply_to),
-                    false => self.has_lost_track = true,
+                match &mut self.open {
+                    Some(open) if open.len() < MAX_OPEN => open.push_back(*reply_to),
+                    open => *open = None,
                 }
             }
-            Input::Message { payload, .. } if payload == STOP => {
-                // A behavior ends in order when its node asks, behind the inputs that it holds.
+            Input::Message { payload, .. } if STOP.read(payload) == Some(()) => {
+                // A behavior ends in order when its node asks, behind the messages that it holds.
                 let from = ProcessId { serial: Serial::NODE, ..cx.me() };
                 input = Input::Signal(Signal::Exit { from, reason: ExitReason::Shutdown });
-                self.is_stopping = true;
             }
             Input::Message { .. } => self.last_used = cx.now(),
-            Input::Signal(Signal::Down { number, reason, .. }) if *number == self.monitor => {
-                let reason = match reason {
-                    // The node has no room for the monitor.
-                    ExitReason::SystemLimit => ExitReason::SystemLimit,
-                    _ => self.answer_open(cx, ExitReason::Killed),
-                };
+            Input::Signal(Signal::Down { number, .. }) if *number == self.monitor => {
+                let reason = self.answer_open(cx, ExitReason::Killed);
                 return cx.end(reason);
-            }
-            Input::Signal(Signal::Timer { number, .. }) if Some(*number) == self.idle_timer => {
-                return self.on_idle_timer(cx);
             }
             Input::Signal(_) => {}
         }
@@ -195,8 +201,6 @@ impl Actor for KeyedProcess {
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         if self.check_tenure(cx) {
-            let was_busy = self.server.as_ref().is_some_and(|server| server.is_busy());
-            self.last_used = if was_busy { cx.now() } else { self.last_used };
             self.step(cx, |server, cx| server.resume(cx, task));
         }
     }
@@ -213,10 +217,36 @@ impl Actor for KeyedProcess {
         self.server.as_ref().is_some_and(|server| server.stops_its_children())
     }
 
+    fn label(&self) -> Cow<'static, str> {
+        let label = |(kind, activation): &(Arc<Kind>, Activation)| {
+            format!("{}/{}", kind.options.kind(), activation.key)
+        };
+        self.to_create.as_ref().map(label).unwrap_or_default().into()
+    }
+
+    fn describe(&self) -> Description {
+        let describe = |(kind, activation): &(Arc<Kind>, Activation)| {
+            (kind.describe)().with_start(format!("starts with fence {}", activation.fence))
+        };
+        self.to_create.as_ref().map(describe).unwrap_or_default()
+    }
+
+    fn backlog(&self) -> usize {
+        self.server.as_ref().map_or(0, |server| server.backlog())
+    }
+
     fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         match self.server {
             Some(_) => self.step(cx, |server, cx| server.panicked(cx, reason)),
             None => cx.end(reason),
         }
     }
+}
+
+/// The message that tells a shard that this server has started.
+fn started(server: ProcessId, shard: ProcessId) -> Effect {
+    let payload = STARTED.write(&server.serial);
+    let (to, destination) = (shard.node, Destination::of(&shard.into()));
+    let (channel, key, relay) = (ChannelId::DEFAULT, None, false);
+    Effect::Send(Send { to, channel, key, destination, relay, payload })
 }

@@ -23,8 +23,8 @@ pub enum KeyedError {
     TooManyServers,
     /// Until the timeout no host could get the lease or the fencing number of the shard.
     #[error(
-        "no majority: more than half of the voters must be connected, and have run for the length of a \
-         lease"
+        "no majority: more than half of the voters must be connected, have run for the length of a \
+         lease, and have fencing numbers"
     )]
     NoMajority,
     /// Until the timeout no connected node ran servers of this kind.

@@ -1,35 +1,75 @@
 //! Where a node has last found the servers of keys.
+//!
+//! A driver looks here in each call, from any thread. So the locations are split into parts that it can lock
+//! separately, and each location keeps the driver's handle of its server. The price: the handle of a server
+//! that has stopped stays in memory until its key is called again or its part is emptied.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::vec;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::any::Any;
 use core::fmt;
-use core::ops::Bound;
+use core::hash::BuildHasher;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::KeyedError;
 use super::messages::unserved;
-use super::{KeyedError, SHARDS, shard_of};
 use crate::types::{CallError, CommandError, Failure, NodeId, ProcessId};
 
-/// The most keys of one shard that a node remembers.
-pub(super) const MAX_PER_SHARD: usize = 1_024;
+/// The most keys in one part. This also bounds the harm of keys whose hashes collide.
+pub(super) const MAX_PER_PART: usize = 1_024;
 
-/// Where a node has last found the servers of keys, for at most 262,144 keys. An entry may be out of date.
-/// A call to such a server is not carried out, and [`Locations::on_failure`] recognizes that.
-#[derive(Debug)]
-pub struct Locations(Vec<BTreeMap<Box<str>, ProcessId>>);
-
-/// The [`Locations`] of a router, which a driver may keep behind its own lock.
-pub trait SharedLocations: fmt::Debug + Send {
-    /// Calls `change` once with the locations.
-    fn with(&mut self, change: &mut dyn FnMut(&mut Locations));
+/// One of the [`Locations::PARTS`] parts of what a node remembers about servers. A part that has 1,024 keys
+/// is emptied for the next.
+///
+/// A location may be out of date. A call to such a server is not carried out, and [`Locations::on_failure`]
+/// recognizes that.
+#[derive(Debug, Default)]
+pub struct Locations {
+    servers: HashMap<Box<str>, Location, FixedState>,
 }
 
+#[derive(Debug)]
+struct Location {
+    server: ProcessId,
+    handle: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+/// All parts of the [`Locations`] of a router, which a driver may keep behind its own locks.
+pub trait SharedLocations: fmt::Debug + Send {
+    /// Calls `change` once with the part that has this number.
+    fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations));
+}
+
+/// The parts of a router whose driver does not read them.
+#[derive(Debug)]
+pub(super) struct OwnLocations(Vec<Locations>);
+
 impl Locations {
-    /// Returns the process to call for a key. Without one, the call goes to the router.
+    /// The number of parts.
+    pub const PARTS: usize = 256;
+
+    /// Returns the number of the part for a key.
+    #[inline]
     #[must_use]
-    pub fn get(&self, key: &str) -> Option<ProcessId> {
-        self.0[usize::from(shard_of(key))].get(key).copied()
+    pub fn part_of(key: &str) -> usize {
+        // The tables use the lowest and the highest bits of the same hash.
+        usize::from((FixedState::default().hash_one(key) >> 16) as u8)
+    }
+
+    /// Returns the process to call for a key, and the driver's handle of it. `create` makes the handle, once
+    /// for each location. Without a location, the call goes to the router.
+    #[inline]
+    pub fn handle<H: Any + Send + Sync>(
+        &mut self,
+        key: &str,
+        create: impl FnOnce(ProcessId) -> H,
+    ) -> Option<(ProcessId, Arc<H>)> {
+        let Location { server, handle } = self.servers.get_mut(key)?;
+        let handle = handle.get_or_insert_with(|| Arc::new(create(*server)));
+        Some((*server, Arc::clone(handle).downcast().ok()?))
     }
 
     /// Notes that a call to this server of a key has failed. `Ok` says that the request was not carried out,
@@ -55,35 +95,44 @@ impl Locations {
         if is_unserved { Ok(()) } else { Err(KeyedError::of_server(error)) }
     }
 
+    pub(super) fn get(&self, key: &str) -> Option<ProcessId> {
+        self.servers.get(key).map(|location| location.server)
+    }
+
     pub(super) fn insert(&mut self, key: &str, server: ProcessId) {
-        let keys = &mut self.0[usize::from(shard_of(key))];
-        if keys.insert(key.into(), server).is_none() && keys.len() > MAX_PER_SHARD {
-            // The next key gives way, so that no key is always the one.
-            let behind = keys.range::<str, _>((Bound::Excluded(key), Bound::Unbounded));
-            let next = behind.chain(keys.iter()).next().map(|(next, _)| next.clone());
-            next.and_then(|next| keys.remove(&next));
+        // No node hears of servers that stop when they are idle. This removes their locations.
+        if self.servers.len() >= MAX_PER_PART {
+            self.servers.clear();
         }
+        self.servers.insert(key.into(), Location { server, handle: None });
     }
 
     pub(super) fn forget(&mut self, key: &str, server: ProcessId) {
         if self.get(key) == Some(server) {
-            self.0[usize::from(shard_of(key))].remove(key);
+            self.servers.remove(key);
         }
     }
 
     pub(super) fn forget_node(&mut self, node: NodeId) {
-        self.0.iter_mut().for_each(|keys| keys.retain(|_, server| server.node != node));
+        self.servers.retain(|_, location| location.server.node != node);
     }
 }
 
-impl Default for Locations {
+impl dyn SharedLocations {
+    /// Calls `change` with the part for a key.
+    pub(super) fn at(&mut self, key: &str, mut change: impl FnMut(&mut Locations)) {
+        self.with(Locations::part_of(key), &mut change);
+    }
+}
+
+impl Default for OwnLocations {
     fn default() -> Self {
-        Self(vec![BTreeMap::new(); SHARDS])
+        Self((0..Locations::PARTS).map(|_| Locations::default()).collect())
     }
 }
 
-impl SharedLocations for Locations {
-    fn with(&mut self, change: &mut dyn FnMut(&mut Locations)) {
-        change(self);
+impl SharedLocations for OwnLocations {
+    fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations)) {
+        change(&mut self.0[part]);
     }
 }

@@ -11,6 +11,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -21,6 +22,9 @@ use super::{KeyedError, ShardId, check_key};
 use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Never, Protocol};
+use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
+use crate::processes::marked::Mark;
+use crate::processes::overview::Role;
 use crate::types::{
     CallError, Duration, ExitReason, ProcessId, ReplyTo, read_whole, write_behind, write_whole,
 };
@@ -33,10 +37,10 @@ const OK: u8 = 0;
 /// How long a router waits for the answer to a [`Question`] before it asks again.
 pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The message with which a shard stops a server.
-pub(super) const STOP: &[u8] = b"\xFFkeyed stop";
-/// The first bytes of the message with which a server says that it is idle. Its number follows.
-pub(super) const IDLE: &[u8] = b"\xFFkeyed idle";
+/// Marks the message with which a shard stops a server. Nothing follows.
+pub(super) const STOP: Mark = Mark::new(*b"kx");
+/// Marks the message with which a server tells its shard that it has started. Its number follows.
+pub(super) const STARTED: Mark = Mark::new(*b"ks");
 
 /// The protocol of a [`KeyRouter`](super::KeyRouter) whose servers have the protocol `P`.
 pub struct KeyedProtocol<P>(PhantomData<fn() -> P>);
@@ -81,18 +85,6 @@ pub(super) struct Presence {
     /// Grows with each change of the role.
     pub(super) version: u64,
     pub(super) role: Role,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Role {
-    /// The node takes shards.
-    Host,
-    /// The node would take shards, but does not reach a majority of the voters.
-    CutOff,
-    /// The node only calls.
-    Client,
-    /// The node stops, and must get no more requests.
-    Leaving,
 }
 
 impl<P: Protocol> Protocol for KeyedProtocol<P> {
@@ -158,6 +150,15 @@ pub(super) fn answer_call(
         Ok(reply) => cx.reply(reply_to, Ok([&[OK], &reply[..]].concat().into())),
         Err(error) => answer(cx, reply_to, &Found::Err(error)),
     }
+}
+
+/// Finds the error in the answer of a router to a [`KeyedCall`]. Reports show other calls at their servers.
+pub(super) fn unpack_error(payload: Payload<'_>) -> Vec<Meaning<'_>> {
+    let Payload::Reply { request: [CALL, call @ ..], reply } = payload else { return Vec::new() };
+    let key = postcard::from_bytes::<&str>(call).ok().filter(|_| reply.first() != Some(&OK));
+    let error = Meaning::new(MessageKind::Reply, reply);
+    let error = error.decoded_by(Decoder::of::<Result<(), KeyedError>>());
+    key.map(|key| error.about(key)).into_iter().collect()
 }
 
 pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {

@@ -53,7 +53,8 @@
 //! 2. Each [`Activation`] of a key has a greater fencing number than all before it.
 //! 3. A request is carried out at most once, and an error says whether it may have been
 //!    ([`KeyedError::may_have_run`]).
-//! 4. A node that stops in order hands its shards over first, and no request fails because of that.
+//! 4. A node that stops in order hands its shards over before it says goodbye, and no request fails because
+//!    of that. Each server finishes the handler that it has begun. All other requests go to the next server.
 //!
 //! **Not promised.**
 //! - The state of a server does not move with its shard.
@@ -61,6 +62,8 @@
 //!   the database with the fencing number.
 //! - A shard moves when all its servers have stopped. A server that calls another key may wait for that very
 //!   move. It is killed after [`STOP_TIMEOUT`].
+//! - A node that stops asks its other processes to end at the same time, so a last handler may not find them.
+//!   The servers of the library run longer.
 //! - Nothing is relayed: callers, hosts and voters must be connected to each other.
 //!
 //! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
@@ -79,6 +82,9 @@
 //!
 //! The router notes the server in its [`Locations`], so later calls take only the last step. A driver may
 //! share them, and call the server without the router.
+//!
+//! **There are no casts.** A location may be out of date, and only the answer to a call tells the caller so. A
+//! cast to a server that has stopped would be lost untold. The price is an answer for each request.
 
 mod activation;
 mod agenda;
@@ -149,7 +155,7 @@ pub struct Activation {
 
 impl KeyedOptions {
     /// Names a kind of servers, such as `rooms`. Servers stop after two idle minutes, and a node runs at most
-    /// 16,384 of them.
+    /// 131,072 of them.
     ///
     /// # Errors
     /// If the name is no [`ProcessName`], or leaves no room for [`KEYED_PREFIX`] and four more bytes.
@@ -157,7 +163,7 @@ impl KeyedOptions {
         ProcessName::new(kind)?;
         let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
         let idle = Duration::from_secs(120);
-        let options = Self { router, idle, max_servers: 1 << 14, kept: Vec::new() };
+        let options = Self { router, idle, max_servers: 1 << 17, kept: Vec::new() };
         options.lease_name(ShardId::MAX)?;
         Ok(options)
     }
@@ -169,8 +175,8 @@ impl KeyedOptions {
         self
     }
 
-    /// Sets how many servers of this kind one node runs at most. Each takes a process, two monitors and a timer
-    /// of the node's [limits](crate::config::ProcessConfig).
+    /// Sets how many servers of this kind one node runs at most. Each counts as a process in the
+    /// node's [limits](crate::config::ProcessConfig), and takes none of its monitors and timers.
     #[must_use]
     pub const fn max_servers(mut self, servers: usize) -> Self {
         self.max_servers = servers;
@@ -199,6 +205,10 @@ impl KeyedOptions {
         ServerRef::named(node, self.router.clone())
     }
 
+    fn kind(&self) -> &str {
+        &self.router.as_str()[KEYED_PREFIX.len()..]
+    }
+
     fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {
         ProcessName::new(&format!("{}-{shard:03}", self.router.as_str()))
     }
@@ -209,7 +219,8 @@ const fn check_key(key: &str) -> Result<(), KeyedError> {
 }
 
 /// Returns the shard of a key. All nodes of all versions must agree on it.
-fn shard_of(key: &str) -> ShardId {
+#[must_use]
+pub fn shard_of(key: &str) -> u8 {
     // FNV-1a.
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
     mix(key.bytes().fold(0xCBF2_9CE4_8422_2325, step)).to_be_bytes()[0]

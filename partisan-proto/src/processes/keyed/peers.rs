@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::agenda::Agenda;
-use super::messages::{Presence, QUESTION_TIMEOUT, Question, Role};
+use super::messages::{Presence, QUESTION_TIMEOUT, Question};
 use crate::interface::{NodeFilter, Server, Signal};
 use crate::processes::ActorContext;
+use crate::processes::overview::Role;
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessName, read_whole};
 
 /// The pause before a node is asked again whose answer was lost.

@@ -3,10 +3,11 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::mem;
 
 use super::agenda::Alarm;
-use super::messages::{Found, Presence, Role};
+use super::messages::{Found, Presence};
 use super::peers::Peers;
 use super::shard::Shard;
 use super::shared::Kind;
@@ -15,6 +16,7 @@ use crate::interface::{Signal, SpawnOptions};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Pending;
 use crate::processes::leases::{LeaseCall, LeaseReply, LeaseServer};
+use crate::processes::overview::{Role, Router};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
 /// The pause between two checks of whether this node reaches a majority of the voters.
@@ -60,6 +62,21 @@ impl Placement {
         !self.shards.is_empty()
     }
 
+    /// Returns the numbers of the shards of this node.
+    pub(super) fn shards(&self) -> Vec<ShardId> {
+        self.shards.keys().copied().collect()
+    }
+
+    /// Describes the routers of this node and of the connected ones.
+    pub(super) fn routers(&self) -> Vec<Router> {
+        let owners: Vec<_> = (0..=ShardId::MAX).map(|it| owner(self.peers.all(), it)).collect();
+        let describe = |Presence { router, role, .. }| {
+            let proposed = owners.iter().filter(|owner| **owner == Ok(router)).count();
+            Router { node: router.node, role, proposed }
+        };
+        self.peers.all().map(describe).collect()
+    }
+
     /// Returns the process to ask first about a shard.
     pub(super) fn find(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
         match owner(self.peers.all(), shard)? {
@@ -99,15 +116,12 @@ impl Placement {
             }
             Signal::Down { target, reason, .. } => {
                 let ended = self.shards.iter().find(|(_, process)| *target == (**process).into());
-                let Some((&shard, &process)) = ended else { return };
+                let Some((&shard, _)) = ended else { return };
                 self.shards.remove(&shard);
                 self.needs_check = true;
-                match reason {
-                    // The node asks its shards to end long before it asks the router.
-                    ExitReason::Shutdown => self.peers.set_role(cx, Role::Leaving),
-                    // The process may live, and the node had no room for the monitor.
-                    ExitReason::SystemLimit => cx.exit(process, ExitReason::Shutdown),
-                    _ => {}
+                // The node asks its shards to end long before it asks the router.
+                if *reason == ExitReason::Shutdown {
+                    self.peers.set_role(cx, Role::Leaving);
                 }
             }
             _ => {}

@@ -7,6 +7,7 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use super::agenda::Agenda;
+use super::locations::OwnLocations;
 use super::messages::{Found, KeyedCall, Question, answer_call, read_found};
 use super::placement::Placement;
 use super::shared::{Gauge, Permit};
@@ -31,6 +32,8 @@ const KEEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Requests {
     pub(super) locations: Box<dyn SharedLocations>,
+    /// How many calls have ended with an error.
+    pub(super) failed: u64,
     gauge: Gauge,
     entries: BTreeMap<u64, Entry>,
     last_entry: u64,
@@ -97,7 +100,8 @@ enum Task {
 impl Requests {
     pub(super) fn new(gauge: Gauge) -> Self {
         Self {
-            locations: Box::new(Locations::default()),
+            locations: Box::new(OwnLocations::default()),
+            failed: 0,
             gauge,
             entries: BTreeMap::new(),
             last_entry: 0,
@@ -123,7 +127,7 @@ impl Requests {
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
-            Err(error) => answer_call(cx, reply_to, Err(error)),
+            Err(error) => self.answer(cx, reply_to, Err(error)),
             Ok(_permit) => {
                 (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());
                 let deadline = cx.now() + timeout;
@@ -138,7 +142,9 @@ impl Requests {
     }
 
     pub(super) fn forget_node(&mut self, node: NodeId) {
-        self.locations.with(&mut |locations| locations.forget_node(node));
+        for part in 0..Locations::PARTS {
+            self.locations.with(part, &mut |locations| locations.forget_node(node));
+        }
     }
 
     /// Fails the calls that have not left. The end of the router answers the others.
@@ -179,7 +185,7 @@ impl Requests {
             }
             (Open::Entry(id, server), _) => {
                 let Some(entry) = self.entries.get(&id) else { return };
-                self.locations.with(&mut |locations| locations.forget(&entry.key, server));
+                self.locations.at(&entry.key, |locations| locations.forget(&entry.key, server));
                 self.agenda.add(cx.now() + KEEP_PAUSE, Task::Dispatch(id));
             }
             _ => {}
@@ -210,7 +216,7 @@ impl Requests {
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, id: u64) {
         let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
         let mut server = None;
-        self.locations.with(&mut |locations| server = locations.get(key));
+        self.locations.at(key, |locations| server = locations.get(key));
         if let Some(server) = server {
             return self.send(cx, id, server);
         }
@@ -283,7 +289,7 @@ impl Requests {
         }
         route.tries = 0;
         if let Ok(server) = found {
-            self.locations.with(&mut |locations| locations.insert(key, server));
+            self.locations.at(key, |locations| locations.insert(key, server));
         }
         for id in waiting.entries {
             match &found {
@@ -326,7 +332,7 @@ impl Requests {
             Err(error) => error,
         };
         let mut verdict = Ok(());
-        self.locations.with(&mut |it| verdict = it.on_failure(key, server, error.clone()));
+        self.locations.at(key, |it| verdict = it.on_failure(key, server, error.clone()));
         match verdict {
             Err(error) => self.finish(cx, id, Err(error)),
             Ok(()) => {
@@ -357,8 +363,18 @@ impl Requests {
         if let Some(Entry { call: Some(call), .. }) = self.entries.remove(&id) {
             (self.calls, self.bytes) = (self.calls - 1, self.bytes - call.payload.len());
             self.agenda.remove(call.deadline, Task::Expire(id));
-            answer_call(cx, call.reply_to, outcome);
+            self.answer(cx, call.reply_to, outcome);
         }
+    }
+
+    fn answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        to: ReplyTo,
+        outcome: Result<Bytes, KeyedError>,
+    ) {
+        self.failed += u64::from(outcome.is_err());
+        answer_call(cx, to, outcome);
     }
 }
 

@@ -1,17 +1,21 @@
 //! The process of a node for one kind of keyed servers.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
 use super::agenda::Alarm;
-use super::messages::{Question, Request, Role, answer};
+use super::messages::{Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
 use super::shared::{Hosted, KeyedCounts, Kind};
 use super::{Activation, KeyedOptions, SharedLocations};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine};
+use crate::processes::description::Description;
+use crate::processes::overview::{self, Overview, Role};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, ExitReason, Failure, Instant, ReplyTo};
 
@@ -47,7 +51,8 @@ impl KeyRouter {
     ) -> Self {
         let router = Self::client(options.clone());
         let create = Box::new(move |activation| Box::new(create(activation)) as Box<dyn Hosted>);
-        let kind = Kind { options, counts: router.counts(), create };
+        let describe = Description::of_protocol::<E::Protocol>;
+        let kind = Kind { options, counts: router.counts(), create, describe };
         Self { kind: Some(Arc::new(kind)), ..router }
     }
 
@@ -133,5 +138,25 @@ impl Actor for KeyRouter {
             Input::Message { .. } => {}
         }
         self.run(cx);
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        String::from(self.options.kind()).into()
+    }
+
+    fn describe(&self) -> Description {
+        Description::library().unpacking(unpack_error)
+    }
+
+    fn inspect(&self, _: Instant, overview: &mut Overview) {
+        overview.keyed.extend(self.placement.as_ref().map(|placement| overview::Keyed {
+            kind: self.options.kind().into(),
+            role: placement.peers.me.role,
+            shards: placement.shards(),
+            servers: self.counts.servers(),
+            waiting: self.counts.waiting(),
+            failed: self.requests.failed,
+            routers: placement.routers(),
+        }));
     }
 }

@@ -1,31 +1,33 @@
 //! The process that holds the lease of one shard, and starts and stops its servers.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
-use core::ops::Range;
-
-use bytes::Bytes;
 
 use super::activation::KeyedProcess;
 use super::agenda::Agenda;
-use super::messages::{Found, IDLE, Question, Request, STOP, answer, unserved};
-use super::shared::{Kind, Permit, Tenure};
-use super::{Activation, KeyedError, START_PAUSE, START_TIMEOUT, STOP_TIMEOUT, check_key};
-use crate::interface::{Server, Signal};
-use crate::processes::behaviour::{Pending, SystemRequest};
+use super::messages::{Found, Question, Request, STARTED, STOP, answer, unserved};
+use super::shared::{Activity, Kind, Permit, Tenure};
+use super::{
+    Activation, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, STOP_TIMEOUT, check_key,
+};
+use crate::interface::Signal;
+use crate::processes::behaviour::Pending;
+use crate::processes::description::Description;
 use crate::processes::leases::{FenceRequest, LeaseCall, LeaseReply, LeaseServer};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{
-    CallError, CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName,
-    ReplyTo, Serial, Target, read_whole,
+    CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
+    Target,
 };
 
 /// The low bits of a fencing number count the activations under one number of the lease.
-const ACTIVATION_BITS: u32 = 20;
+pub(super) const ACTIVATION_BITS: u32 = 20;
 /// The most questions that wait for the lease, or for one server.
 pub(super) const MAX_ASKING: usize = 4_096;
 /// The most failed starts that a shard remembers.
@@ -45,12 +47,12 @@ pub(super) struct Shard {
     lease_call: Option<Pending<LeaseReply>>,
     /// The routers that wait for the end of the attempt.
     asking: Vec<ReplyTo>,
-    /// The fencing numbers for the next activations.
-    fences: Range<u64>,
+    /// The fencing number of the lease.
+    fence: u64,
+    /// How many servers this process has started.
+    activations: u64,
     servers: BTreeMap<Serial, Slot>,
     keys: BTreeMap<String, Serial>,
-    /// The calls that servers answer after their start.
-    starts: BTreeMap<u64, Serial>,
     failures: BTreeMap<String, KeyedError>,
     /// Whether a question has come since the last look at the lease.
     was_asked: bool,
@@ -71,8 +73,9 @@ enum Phase {
 struct Slot {
     key: String,
     state: State,
-    /// When the server is killed, unless it runs.
-    kill_at: Instant,
+    activity: Arc<Activity>,
+    /// The time of its [`Task::LookAtServer`].
+    due: Instant,
     /// The routers that wait for this server, or for the next if it stops.
     asking: Vec<ReplyTo>,
 }
@@ -87,7 +90,8 @@ enum State {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     LookAtLease,
-    Kill(Serial),
+    /// Stops a server that runs and is idle. Kills one that still starts or stops.
+    LookAtServer(Serial),
     ForgetFailure(String),
 }
 
@@ -106,10 +110,10 @@ impl Shard {
             tenure: Arc::new(Tenure::new(now)),
             lease_call: None,
             asking: Vec::new(),
-            fences: 0..0,
+            fence: 0,
+            activations: 0,
             servers: BTreeMap::new(),
             keys: BTreeMap::new(),
-            starts: BTreeMap::new(),
             failures: BTreeMap::new(),
             was_asked: true,
             agenda: Agenda::new(),
@@ -152,8 +156,7 @@ impl Shard {
 
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         let Some(fence) = fence else { return self.give_up(cx, &Err(KeyedError::NoMajority)) };
-        self.fences = fence << ACTIVATION_BITS..(fence + 1) << ACTIVATION_BITS;
-        (self.phase, self.was_asked) = (Phase::Serving, true);
+        (self.fence, self.phase, self.was_asked) = (fence, Phase::Serving, true);
         self.permit = self.kind.counts.shards.take(usize::MAX);
         answer_all(cx, mem::take(&mut self.asking), &Ok(cx.me()));
     }
@@ -215,51 +218,64 @@ impl Shard {
         }
         let Kind { options, counts, .. } = &*self.kind;
         let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
-        let Some(fence) = self.fences.next() else {
+        if self.activations == 1 << ACTIVATION_BITS {
             // The next holder gets new numbers.
             self.drain(cx, ExitReason::Normal);
             return Err(KeyedError::NotRunning);
-        };
+        }
+        let fence = (self.fence << ACTIVATION_BITS) + self.activations;
+        self.activations += 1;
+        let activity = Arc::new(Activity::new(Arc::clone(&self.tenure)));
         let (activation, shard) =
-            (Activation { key: key.clone(), fence }, (cx.me(), Arc::clone(&self.tenure)));
+            (Activation { key: key.clone(), fence }, (cx.me(), Arc::clone(&activity)));
         let process = KeyedProcess::new(Arc::clone(&self.kind), activation, shard, permit);
-        let (process, _) = cx.spawn_monitor(Box::new(process));
-        // A behavior answers this when its `init` or `started` has returned.
-        let request = SystemRequest::Start.write().unwrap_or_default();
-        self.starts.insert(cx.call(Server::Process(process.into()), request, None), process.serial);
-        let kill_at = cx.now() + START_TIMEOUT;
-        self.agenda.add(kill_at, Task::Kill(process.serial));
-        self.keys.insert(key.clone(), process.serial);
-        let slot = Slot { key, state: State::Starting, kill_at, asking: Vec::new() };
-        self.servers.insert(process.serial, slot);
-        Ok(process.serial)
+        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
+        let due = cx.now() + START_TIMEOUT;
+        self.agenda.add(due, Task::LookAtServer(serial));
+        self.keys.insert(key.clone(), serial);
+        let slot = Slot { key, state: State::Starting, activity, due, asking: Vec::new() };
+        self.servers.insert(serial, slot);
+        Ok(serial)
     }
 
     fn on_started(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         if slot.state == State::Starting {
             slot.state = State::Running;
-            self.agenda.remove(slot.kill_at, Task::Kill(serial));
+            slot.look_at(&mut self.agenda, serial, cx.now() + self.kind.options.idle);
             answer_all(cx, mem::take(&mut slot.asking), &Ok(ProcessId { serial, ..cx.me() }));
+        }
+    }
+
+    fn look_at_server(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let (now, options) = (cx.now(), &self.kind.options);
+        let idle_at = slot.activity.idle_since().unwrap_or(now) + options.idle;
+        match slot.state {
+            State::Running if options.kept.contains(&slot.key) => {}
+            State::Running if now < idle_at => slot.look_at(&mut self.agenda, serial, idle_at),
+            State::Running => self.stop(cx, serial),
+            State::Starting | State::Stopping => {
+                cx.exit(ProcessId { serial, ..cx.me() }, ExitReason::Kill);
+            }
         }
     }
 
     fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         if mem::replace(&mut slot.state, State::Stopping) != State::Stopping {
-            self.agenda.remove(slot.kill_at, Task::Kill(serial));
-            slot.kill_at = cx.now() + STOP_TIMEOUT;
-            self.agenda.add(slot.kill_at, Task::Kill(serial));
-            cx.send(&ProcessId { serial, ..cx.me() }.into(), Bytes::from_static(STOP));
+            slot.activity.stop();
+            slot.look_at(&mut self.agenda, serial, cx.now() + STOP_TIMEOUT);
+            cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
         }
     }
 
     /// Forgets a server that has ended. `error` is for its callers if it was starting.
     fn on_ended(&mut self, cx: &mut ActorContext<'_>, serial: Serial, error: KeyedError) {
-        let Some(Slot { key, state, kill_at, asking }) = self.servers.remove(&serial) else {
+        let Some(Slot { key, state, due, asking, .. }) = self.servers.remove(&serial) else {
             return;
         };
-        self.agenda.remove(kill_at, Task::Kill(serial));
+        self.agenda.remove(due, Task::LookAtServer(serial));
         self.keys.remove(&key);
         if state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
@@ -277,26 +293,13 @@ impl Shard {
             return self.on_lease_reply(cx, reply.ok());
         }
         match signal {
-            Signal::Answer { number, result } => match (self.starts.remove(&number), result) {
-                (Some(serial), Ok(_)) => self.on_started(cx, serial),
-                (Some(serial), Err(CallError::TooManyCalls { .. })) => {
-                    self.perform(cx, Task::Kill(serial));
-                }
-                // The monitor tells why the server has ended.
-                _ => {}
-            },
             Signal::Down { target, .. } if target == self.router.into() => {
                 self.drain(cx, ExitReason::Normal);
             }
             Signal::Down { target: Target::Process(server), reason, .. } => {
-                let error = match reason {
-                    // The server may live, and the node had no room for the monitor.
-                    ExitReason::SystemLimit => {
-                        cx.exit(server, ExitReason::Kill);
-                        KeyedError::TooManyServers
-                    }
-                    reason if reason == unserved(server) => KeyedError::NotRunning,
-                    reason => KeyedError::Start(reason),
+                let error = match reason == unserved(server) {
+                    true => KeyedError::NotRunning,
+                    false => KeyedError::Start(reason),
                 };
                 self.on_ended(cx, server.serial, error);
             }
@@ -320,7 +323,7 @@ impl Shard {
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx, ExitReason::Normal) }
             }
-            Task::Kill(serial) => cx.exit(ProcessId { serial, ..cx.me() }, ExitReason::Kill),
+            Task::LookAtServer(serial) => self.look_at_server(cx, serial),
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
         }
     }
@@ -337,8 +340,8 @@ impl Actor for Shard {
             Input::Request { reply_to, payload } => self.on_request(cx, reply_to, &payload),
             Input::Signal(signal) => self.on_signal(cx, signal),
             Input::Message { payload, .. } => {
-                if let Some(Ok(serial)) = payload.strip_prefix(IDLE).map(read_whole) {
-                    self.stop(cx, serial);
+                if let Some(serial) = STARTED.read(&payload) {
+                    self.on_started(cx, serial);
                 } else if let Some(fence) = FenceRequest::read_reply(&payload)
                     && self.phase == Phase::Fencing
                 {
@@ -358,12 +361,28 @@ impl Actor for Shard {
     fn stops_its_children(&self) -> bool {
         true
     }
+
+    fn label(&self) -> Cow<'static, str> {
+        format!("shard {}", self.lease.as_str().trim_start_matches(KEYED_PREFIX)).into()
+    }
+
+    fn describe(&self) -> Description {
+        Description::library()
+    }
 }
 
 impl Drop for Shard {
     /// The servers of a shard that was killed take no more steps.
     fn drop(&mut self) {
         self.tenure.end();
+    }
+}
+
+impl Slot {
+    /// Moves the next look at this server to another time.
+    fn look_at(&mut self, agenda: &mut Agenda<Task>, serial: Serial, at: Instant) {
+        agenda.remove(mem::replace(&mut self.due, at), Task::LookAtServer(serial));
+        agenda.add(at, Task::LookAtServer(serial));
     }
 }
 
@@ -378,4 +397,13 @@ fn wait(asking: &mut Vec<ReplyTo>, reply_to: ReplyTo) -> Option<Found> {
 
 fn answer_all(cx: &mut ActorContext<'_>, asking: Vec<ReplyTo>, found: &Found) {
     asking.into_iter().for_each(|reply_to| answer(cx, reply_to, found));
+}
+
+#[cfg(test)]
+impl Shard {
+    /// A shard that has started this many servers.
+    pub(super) const fn with_activations(mut self, count: u64) -> Self {
+        self.activations = count;
+        self
+    }
 }

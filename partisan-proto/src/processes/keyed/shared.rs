@@ -1,17 +1,20 @@
 //! What the processes of one kind of keyed servers share within a node.
 //!
-//! The end of a lease and the counts are atomic numbers. With messages instead, each renewal would wake every
-//! server, and a server would learn too late that its shard has ended.
+//! The end of a lease, the last use of a server and the counts are atomic numbers. With messages instead, each
+//! renewal would wake every server, each server would need a timer, and a server would learn too late that
+//! its shard has ended.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
-use core::sync::atomic::{AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::{Activation, KeyedOptions};
 use crate::processes::Actor;
 use crate::processes::behaviour::{Behaviour, Engine};
-use crate::types::Instant;
+use crate::processes::description::Description;
+use crate::types::{Duration, Instant, ReplyTo};
 
 /// The live counts of one kind of keyed servers on one node. Reading them takes no lock and no call.
 #[derive(Clone, Debug, Default)]
@@ -33,12 +36,16 @@ pub(super) struct Kind {
     pub(super) options: KeyedOptions,
     pub(super) counts: KeyedCounts,
     pub(super) create: Box<dyn Fn(Activation) -> Box<dyn Hosted> + Send + Sync>,
+    pub(super) describe: fn() -> Description,
 }
 
 /// A behavior of any type.
 pub(super) trait Hosted: Actor {
     /// Whether a handler waits.
     fn is_busy(&self) -> bool;
+
+    /// Removes the requests that the behavior has put aside and not begun.
+    fn take_held_requests(&mut self) -> Vec<ReplyTo>;
 }
 
 /// The time until which the servers of a shard may work.
@@ -47,6 +54,15 @@ pub(super) struct Tenure {
     began: Instant,
     /// In milliseconds. Some targets have no atomic `u64`.
     length: AtomicUsize,
+}
+
+/// What a server and its shard know of each other.
+#[derive(Debug)]
+pub(super) struct Activity {
+    pub(super) tenure: Arc<Tenure>,
+    /// In milliseconds of the tenure. `usize::MAX` while a handler waits.
+    idle_since: AtomicUsize,
+    is_stopping: AtomicBool,
 }
 
 impl KeyedCounts {
@@ -97,6 +113,10 @@ impl<E: Engine> Hosted for Behaviour<E> {
     fn is_busy(&self) -> bool {
         self.engine().is_busy()
     }
+
+    fn take_held_requests(&mut self) -> Vec<ReplyTo> {
+        Self::take_held_requests(self)
+    }
 }
 
 impl Tenure {
@@ -115,7 +135,41 @@ impl Tenure {
     }
 
     pub(super) fn is_valid(&self, now: Instant) -> bool {
-        let elapsed = now.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
-        elapsed < self.length.load(Ordering::Acquire) as u64
+        self.millis(now) < self.length.load(Ordering::Acquire)
+    }
+
+    fn millis(&self, time: Instant) -> usize {
+        let millis = time.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
+        usize::try_from(millis).unwrap_or(usize::MAX)
+    }
+}
+
+impl Activity {
+    pub(super) const fn new(tenure: Arc<Tenure>) -> Self {
+        Self {
+            tenure,
+            idle_since: AtomicUsize::new(usize::MAX),
+            is_stopping: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns when the server was last used, to a millisecond. `None` while a handler waits.
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        let millis = self.idle_since.load(Ordering::Relaxed);
+        (millis < usize::MAX).then(|| self.tenure.began + Duration::from_millis(millis as u64))
+    }
+
+    pub(super) fn set_idle_since(&self, time: Option<Instant>) {
+        let millis = time.map_or(usize::MAX, |time| self.tenure.millis(time));
+        self.idle_since.store(millis, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Makes the server refuse requests from its next step on, also those ahead of the message that stops it.
+    pub(super) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 }

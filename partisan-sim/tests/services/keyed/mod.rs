@@ -67,6 +67,30 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
     });
 }
 
+/// The requests take 4 s together, which is longer than a server may take to stop.
+#[test]
+fn a_hand_over_does_not_wait_for_the_requests_that_a_server_has_not_begun() {
+    sweep(2).run(async |simulation: Simulation| {
+        let ledger = Ledger::start(&simulation, Plan { keys: 1, ..CALM }).await;
+        pass(SECOND).await;
+        let (_, owner, _) = ledger.lock().newest["room 0"];
+        let caller = (0..MACHINES).find(|number| name(*number).id() != owner).unwrap();
+        let rooms = ledger.lock().handles[&caller].clone();
+        let calls = join_all((0..1_600).map(|_| ledger.call(&rooms, "room 0", 20 * SECOND)));
+        let stop = async {
+            pass(SECOND / 10).await;
+            let began = Instant::now();
+            simulation.stop(owner).await;
+            began
+        };
+        let (outcomes, began) = tokio::join!(calls, stop);
+        outcomes.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())?;
+        let pause = ledger.lock().newest["room 0"].2.duration_since(began);
+        assert!(pause < SECOND, "{pause:?}");
+        ledger.check()
+    });
+}
+
 #[test]
 fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
     sweep(2).run(async |simulation: Simulation| {

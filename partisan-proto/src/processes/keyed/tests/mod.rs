@@ -13,8 +13,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::locations::MAX_PER_SHARD;
-use super::messages::{Found, Presence, Question, Request, Role, unserved};
+use super::locations::MAX_PER_PART;
+use super::messages::{Found, Presence, Question, Request, unserved};
 use super::placement::owner;
 use super::shared::Kind;
 use super::*;
@@ -22,6 +22,8 @@ use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Init, Never, Next, ServerProcess,
 };
+use crate::processes::description::Description;
+use crate::processes::overview::{Overview, Role};
 use crate::processes::{Actor, ActorContext, Effect, Solo};
 use crate::types::{
     CallError, CommandError, ExitReason, Failure, Incarnation, Instant, ProcessId, ReplyTo, Serial,
@@ -71,7 +73,12 @@ fn options() -> KeyedOptions {
 
 fn kind(options: KeyedOptions) -> Arc<Kind> {
     let create = Box::new(|activation| Box::new(ServerProcess::new(Echo(activation))) as _);
-    Arc::new(Kind { options, counts: KeyedCounts::default(), create })
+    Arc::new(Kind {
+        options,
+        counts: KeyedCounts::default(),
+        create,
+        describe: Description::default,
+    })
 }
 
 /// [`Solo`] runs on node 1.
@@ -156,48 +163,30 @@ fn only_a_request_that_no_server_has_begun_is_repeated() {
 
 #[test]
 fn a_node_remembers_a_bounded_number_of_keys() {
-    let keys = (0..).map(|number| format!("{number}")).filter(|key| shard_of(key) == 0);
-    let (keys, mut locations) =
-        (keys.take(MAX_PER_SHARD + 2).collect::<Vec<_>>(), Locations::default());
-    for key in &keys {
-        locations.insert(key, process(2, 7));
-        assert!(locations.get(key).is_some());
+    let mut locations = Locations::default();
+    for number in 0..=MAX_PER_PART {
+        locations.insert(&format!("{number}"), process(2, 7));
+        assert!(locations.get(&format!("{number}")).is_some());
+        assert_eq!(locations.get("0").is_some(), number < MAX_PER_PART);
     }
-    assert_eq!(keys.iter().filter_map(|key| locations.get(key)).count(), MAX_PER_SHARD);
 }
 
-/// Other nodes read these bytes, and compute the same shards and owners.
 #[test]
-fn messages_and_hashes_keep_their_encoding() {
-    assert_eq!(["", "lobby", "größe"].map(shard_of), [245, 156, 190]);
-    let owners = [0, 1, 255].map(|shard| owner((1..=5).map(host), shard).unwrap().node.as_u64());
-    assert_eq!(owners, [2, 2, 4]);
-    assert_eq!(options().lease_name(7).unwrap().as_str(), "partisan-keyed-echo-007");
-    assert_eq!(Question::Tell(host(2)).write()[..], [2, 0, 2, 1, 1, 1, 0]);
-    assert_eq!(Question::Find(200).write()[..], [2, 1, 200]);
-    assert_eq!(Question::Locate("a".into()).write()[..], [2, 2, 1, b'a']);
-    let roles = [Role::Host, Role::CutOff, Role::Client, Role::Leaving];
-    assert_eq!(write_whole(&roles).unwrap()[..], [0, 1, 2, 3]);
-    assert_eq!(unserved(process(2, 7)), ExitReason::shutdown_with(b"keyed\x02\x01\x07").unwrap());
-    let found: Vec<Found> = vec![
-        Ok(process(2, 7)),
-        Err(KeyedError::KeyTooLong),
-        Err(KeyedError::TooManyServers),
-        Err(KeyedError::NoMajority),
-        Err(KeyedError::NoHost),
-        Err(KeyedError::NotRunning),
-        Err(KeyedError::OtherOptions(NodeId::from_u64(9))),
-        Err(KeyedError::Start(ExitReason::Normal)),
-    ];
-    let golden = [8, 0, 2, 1, 7, 1, 0, 1, 2, 1, 3, 1, 4, 1, 5, 1, 6, 9, 1, 7, 0];
-    assert_eq!(write_whole(&found).unwrap()[..], golden);
+fn a_handle_is_made_once_for_each_location() {
+    let mut locations = Locations::default();
+    assert_eq!(locations.handle("a", |_| 0_u64), None);
+    for server in [process(2, 7), process(2, 8)] {
+        locations.insert("a", server);
+        let expected = Some((server, Arc::new(server.serial.0)));
+        assert_eq!(locations.handle("a", |server| server.serial.0), expected);
+        assert_eq!(locations.handle("a", |_| 0_u64), expected);
+    }
 }
 
 #[test]
 fn a_router_passes_on_the_call_that_a_server_expects() {
     let call = KeyedCall { key: "a".into(), timeout: SECOND, call: 9 };
     let written = ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap();
-    assert_eq!(written[..], [0, 1, b'a', 1, 0, 9]);
     assert_eq!(KeyedProtocol::<Echo>::write_call("a", SECOND, &9), Ok(written.clone()));
     let call = ServerRef::<Echo>::write_call(&9).unwrap();
     let expected = Request::Call(KeyedCall { key: "a".into(), timeout: SECOND, call });

@@ -1,6 +1,7 @@
 //! The router of a node that only calls.
 
 use super::*;
+use crate::processes::description::Payload;
 use crate::types::{Channels, Instance, NodeName, NodeSpec};
 
 type Outcome = Result<u8, KeyedError>;
@@ -39,6 +40,23 @@ fn a_node_without_a_router_gets_one_empty_request() {
     solo.advance(SECOND);
     assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoHost)));
     assert_eq!(calls(&mut solo), []);
+}
+
+#[test]
+fn a_router_shows_its_failed_calls_and_its_peers() {
+    let mut solo = probed(Ok(host(2)));
+    let call = KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap();
+    let request = solo.request(call.clone());
+    solo.advance(SECOND);
+    let reply = solo.take_reply(request).unwrap().unwrap();
+    let shown = solo.actor().describe().meanings(Payload::Reply { request: &call, reply: &reply });
+    let error = shown[0].decoder.and_then(|decoder| decoder.decode(shown[0].value));
+    assert_eq!((shown[0].subject, error.as_deref()), (Some("a"), Some("Err(NotRunning)")));
+    let mut overview = Overview::default();
+    solo.actor().inspect(solo.now(), &mut overview);
+    let [keyed] = &overview.keyed[..] else { panic!("{overview:?}") };
+    assert_eq!((&*keyed.kind, keyed.role, keyed.failed), ("echo", Role::Client, 1));
+    assert!(keyed.routers.iter().map(|router| router.proposed).eq([SHARDS, 0]));
 }
 
 #[test]

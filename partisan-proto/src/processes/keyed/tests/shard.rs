@@ -1,8 +1,8 @@
 //! The process of one shard.
 
 use super::*;
-use crate::processes::keyed::messages::IDLE;
-use crate::processes::keyed::shard::{MAX_ASKING, MAX_FAILURES, Shard};
+use crate::processes::keyed::messages::STARTED;
+use crate::processes::keyed::shard::{ACTIVATION_BITS, MAX_ASKING, MAX_FAILURES, Shard};
 use crate::processes::leases::LeaseReply;
 use crate::types::write_behind;
 
@@ -24,6 +24,27 @@ fn serving(options: KeyedOptions) -> Solo<Shard> {
 
 fn locate(solo: &mut Solo<Shard>, key: &str) -> ReplyTo {
     solo.request(Question::Locate(key.into()).write())
+}
+
+fn on_started(solo: &mut Solo<Shard>, serial: u64) {
+    solo.message(STARTED.write(&Serial(serial)));
+    solo.run();
+}
+
+/// Takes the effects, and returns the servers that they spawn.
+fn spawned(solo: &mut Solo<Shard>) -> Vec<Box<dyn Actor>> {
+    solo.run();
+    let actors = solo.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Spawn { actor, .. } => Some(actor),
+        _ => None,
+    });
+    actors.collect()
+}
+
+/// Lets a server take its first step, after which it is idle.
+fn start(server: &mut dyn Actor, now: Instant) {
+    let (mut numbers, serials, mut effects) = (0, &mut || Serial(9), Vec::new());
+    server.start(&mut ActorContext::new(now, process(1, 2), &mut numbers, serials, &mut effects));
 }
 
 fn is_killed_within(solo: &mut Solo<Shard>, span: Duration) -> bool {
@@ -51,21 +72,53 @@ fn a_shard_serves_only_with_its_lease_and_a_number() {
 
 #[test]
 fn the_next_server_of_a_key_starts_after_the_end_of_the_last_with_a_greater_number() {
-    let mut solo = serving(options());
+    let mut solo = serving(options().idle(SECOND));
     let asked = [locate(&mut solo, "a"), locate(&mut solo, "a")];
-    answer_call(&mut solo, Ok(()));
+    on_started(&mut solo, 2);
     assert_eq!(
         asked.map(|it| reply(&mut solo, it)),
         [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
     );
-    solo.message(write_behind(IDLE, &Serial(2)).unwrap());
+    start(&mut *spawned(&mut solo).remove(0), solo.now());
+    solo.advance(SECOND);
     let meanwhile = locate(&mut solo, "a");
-    assert_eq!((calls(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
+    assert_eq!((spawned(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
     down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
     assert_eq!(reply(&mut solo, meanwhile), Some(Found::Err(KeyedError::NotRunning)));
     locate(&mut solo, "a");
     solo.run();
     assert!(format!("{:?}", solo.take_effects()).contains(&format!("fence: {}", (3 << 20) + 1)));
+}
+
+#[test]
+fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
+    for (key, is_idle) in [("a", true), ("kept", false)] {
+        let mut solo = serving(options().idle(2 * SECOND).keep("kept").unwrap());
+        locate(&mut solo, key);
+        let mut server = spawned(&mut solo).remove(0);
+        on_started(&mut solo, 2);
+        let is_stopped_within = |solo: &mut Solo<_>, span| {
+            solo.advance(span);
+            solo.take_effects().iter().any(|effect| matches!(effect, Effect::Send(_)))
+        };
+        assert!(!is_stopped_within(&mut solo, 3 * SECOND), "it counts as busy so far");
+        start(&mut *server, solo.now());
+        assert!(!is_stopped_within(&mut solo, SECOND * 3 / 2));
+        assert_eq!(is_stopped_within(&mut solo, SECOND / 2), is_idle);
+    }
+}
+
+#[test]
+fn a_shard_that_has_used_up_its_fencing_numbers_ends() {
+    let lease = options().lease_name(0).unwrap();
+    let shard = Shard::new(Instant::ZERO, kind(options()), lease, process(1, 9_999));
+    let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
+    give_lease(&mut solo, Some(3));
+    let (_, beyond) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    assert!(format!("{:?}", spawned(&mut solo)).contains(&format!("fence: {}", (4 << 20) - 1)));
+    assert_eq!(reply(&mut solo, beyond), Some(Found::Err(KeyedError::NotRunning)));
+    down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
+    assert_eq!(solo.ended(), Some(&ExitReason::Normal));
 }
 
 #[test]
@@ -76,10 +129,10 @@ fn a_start_that_fails_is_not_tried_again_at_once() {
     down(&mut solo, 0, process(1, 2), ExitReason::Killed);
     let second = locate(&mut solo, "a");
     assert_eq!([first, second].map(|it| reply(&mut solo, it)), [Some(error.clone()), Some(error)]);
-    assert!(calls(&mut solo).is_empty());
+    assert!(spawned(&mut solo).is_empty());
     solo.advance(START_PAUSE);
     locate(&mut solo, "a");
-    assert_eq!(calls(&mut solo).len(), 1);
+    assert_eq!(spawned(&mut solo).len(), 1);
 }
 
 #[test]
@@ -99,10 +152,10 @@ fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
         locate(&mut solo, &format!("{number}"));
         down(&mut solo, 0, process(1, 3 + number as u64), ExitReason::Killed);
     }
-    calls(&mut solo);
+    spawned(&mut solo);
     for (number, starts) in [(MAX_FAILURES - 1, 0), (MAX_FAILURES, 1)] {
         locate(&mut solo, &format!("{number}"));
-        assert_eq!(calls(&mut solo).len(), starts);
+        assert_eq!(spawned(&mut solo).len(), starts);
     }
 }
 
@@ -110,7 +163,7 @@ fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
 fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
     let mut solo = serving(options());
     locate(&mut solo, "a");
-    answer_call(&mut solo, Ok(()));
+    on_started(&mut solo, 2);
     solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
     let late = locate(&mut solo, "a");
     assert_eq!(reply(&mut solo, late), Some(Found::Err(KeyedError::NotRunning)));
