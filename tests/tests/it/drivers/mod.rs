@@ -2,6 +2,7 @@
 //! memory, the service simulator and TCP. The cases are actors, so no driver gets a variant of them.
 
 mod cases;
+mod keyed;
 mod scripted;
 
 use std::error::Error;
@@ -61,7 +62,7 @@ macro_rules! under_every_driver {
     )*};
 }
 
-under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop);
+under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
 
 fn config() -> Config {
     let mut config = Config::default();

@@ -12,10 +12,16 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
-use partisan_proto::wire::{Confirm, ControlMessage, Decoded, Frame, Hello, decode};
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
+use partisan_proto::processes::behaviour::ServerProcess;
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
+use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use partisan_proto::wire::{Confirm, ControlMessage, Decoded, Frame, Hello, ServerAt, decode};
 use partisan_proto::{
-    Action, Command, Config, ConnectionId, Contact, Event, Incarnation, Instant, Node, NodeOptions,
-    NodeSpec, Notification, Outbox, Ticket,
+    Action, Command, Config, ConnectionId, Contact, Duration, Event, Incarnation, Instant, Node,
+    NodeOptions, NodeSpec, Notification, Outbox, Ticket,
 };
 use sha2::Sha256;
 
@@ -126,7 +132,7 @@ impl Present {
 
 /// Replays a recording. The two nodes must become members of one cluster, and the message must
 /// arrive.
-fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: bool) {
+fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: bool) -> Present {
     let joiner = if present_joins { "present" } else { "released" };
     let mut lines = recording(release, &format!("{kind}_{joiner}_joins.txt"));
     let mut present = Present::start(Config { manager, ..Config::default() });
@@ -151,6 +157,7 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
     let hello =
         |action: &Action| matches!(action, Action::Deliver(message) if message.payload == "hello");
     assert!(present.told.iter().any(hello));
+    present
 }
 
 #[test]
@@ -167,6 +174,69 @@ fn a_present_node_joins_a_released_one() {
         replay(&release, "pluggable", ManagerConfig::default(), true);
         replay(&release, "hyparview", HyParViewConfig::default().into(), true);
     }
+}
+
+/// Both nodes vote, and the present one runs keyed servers.
+#[test]
+fn a_released_node_gets_one_empty_request_for_keyed_servers_and_no_question_about_numbers() {
+    for release in [first(), second()] {
+        let Present { mut node, told, .. } =
+            replay(&release, "pluggable", ManagerConfig::default(), false);
+        let mut voters = vec![node.spec().name().clone()];
+        voters.extend(told.iter().filter_map(|action| match action {
+            Action::Notify(Notification::NodeUp { spec, .. }) => Some(spec.name().clone()),
+            _ => None,
+        }));
+        let mut host = ProcessHost::new(Instant::from_secs(1), &node, HostOptions::default());
+        let voters = LeaseOptions::new(&voters).length(Duration::from_secs(1));
+        let (leases, spawn) = Service::Leases(voters).program();
+        host.spawn(leases, spawn);
+        let options = KeyedOptions::new("rooms").unwrap().keep("lobby").unwrap();
+        let name = options.router_name().clone();
+        let create = |_| -> ServerProcess<LeaseServer> { unreachable!("there is no majority") };
+        let spawn = SpawnOptions { name: Some(name.clone()), ..SpawnOptions::default() };
+        host.spawn(Box::new(KeyRouter::new(options, create)), spawn);
+
+        let (mut probes, mut about_votes) = (Vec::new(), 0);
+        for frame in frames_in_two_seconds(&mut node, &mut host) {
+            match frame {
+                Frame::Request { header, payload } => match header.to {
+                    ServerAt::Name(to) if to == name => probes.push(payload),
+                    ServerAt::Name(to) if to.as_str() == LEASE_SERVER => about_votes += 1,
+                    to => panic!("{to:?}"),
+                },
+                Frame::Control(ControlMessage::Lease(message)) => {
+                    assert!(message.round < 1 << 63, "a question about numbers");
+                    about_votes += 1;
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(probes, [""]);
+        assert!(about_votes > 0);
+    }
+}
+
+/// Runs the processes of a node whose peer is silent. Returns what the node sends.
+fn frames_in_two_seconds(node: &mut Node, host: &mut ProcessHost) -> Vec<Frame> {
+    let (mut out, mut frames) = (Outbox::default(), Vec::new());
+    for now in (0..20).map(|tenths| Instant::from_secs(1) + Duration::from_millis(100 * tenths)) {
+        let mut next = Some(HostEvent::Node(Event::Wake));
+        while let Some(event) = next {
+            match event {
+                HostEvent::Node(event) => host.handle(node, now, event, &mut out),
+                HostEvent::Ready(process) => host.run(now, process),
+                _ => {}
+            }
+            for action in out.actions.drain(..) {
+                if let Some(Action::Send { frame, .. }) = host.on_action(node, action) {
+                    frames.push(frame);
+                }
+            }
+            next = host.poll(now, node);
+        }
+    }
+    frames
 }
 
 /// The HMAC-SHA-256 of the transcript under the secret.

@@ -8,6 +8,7 @@ mod broadcasts;
 mod built_in;
 mod coverage;
 mod hyparview;
+mod keyed;
 mod later;
 mod members;
 mod messages;

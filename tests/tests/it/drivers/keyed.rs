@@ -1,0 +1,106 @@
+//! The case of keyed servers.
+
+use bytes::Bytes;
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Never, Next, Pending, Protocol, ServerProcess,
+};
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::keyed::{
+    Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
+};
+use partisan_proto::processes::leases::LeaseOptions;
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::{Duration, NodeId, Signal, Target};
+
+use super::scripted::{Log, Scripted, name};
+use super::{Case, DEADLINE};
+
+const LEASE: Duration = Duration::from_secs(2);
+/// The pause between two calls.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// Answers with its fencing number and its node.
+#[derive(Debug)]
+struct Witness(Activation);
+
+impl Protocol for Witness {
+    type Call = ();
+    type Reply = (u64, NodeId);
+    type Cast = Never;
+}
+
+impl GenServer for Witness {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        (): (),
+        _: Caller<Self::Reply>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        CallResult::reply((self.0.fence, cx.me().node))
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+/// A key runs beside a node without keyed servers. That node then becomes a host, and the first host
+/// stops. The key moves with a greater fencing number, and no call fails.
+pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
+    // `LeaseOptions::new` takes names, and a case knows only identifiers.
+    let voters: LeaseOptions = read_whole(&write_whole(&(vec![a], LEASE)).unwrap()).unwrap();
+    let (for_b, for_c) = (voters.clone(), voters.clone());
+    let first_host = Scripted::new(move |cx, input| {
+        if input.is_none() {
+            start(cx, &for_b, host());
+        }
+    });
+    let later_host = Scripted::on_input(move |cx, _| start(cx, &for_c, host()));
+    let (log, mut first_fence) = (log.clone(), None);
+    let mut pending: Option<Pending<Result<(u64, NodeId), KeyedError>>> = None;
+    let client = Scripted::new(move |cx, input| {
+        match input {
+            None => start(cx, &voters, KeyRouter::client(options())),
+            Some(Input::Signal(Signal::Timer { .. })) => {
+                let call = KeyedCall { key: "a".into(), timeout: DEADLINE, call: () };
+                return pending = options().router::<Witness>(a).call(cx, &call, None).ok();
+            }
+            Some(Input::Signal(signal)) => match (pending.unwrap().answer(&signal), first_fence) {
+                (Some(Ok(Ok((fence, node)))), None) if node == b => {
+                    log.push("runs");
+                    first_fence = Some(fence);
+                    cx.send(&Target::Name(c, name("later")), Bytes::new());
+                }
+                (Some(Ok(Ok(answer))), Some(first)) if answer == (first, b) => {}
+                (Some(Ok(Ok((fence, node)))), Some(first)) if node == c && fence > first => {
+                    return log.push("has moved");
+                }
+                (outcome, _) => return log.push(format!("{outcome:?}")),
+            },
+            Some(input) => panic!("{input:?}"),
+        }
+        cx.send_after(PAUSE, cx.me(), Bytes::new());
+    });
+    let processes = vec![(2, "later", later_host), (1, "first", first_host), (0, "client", client)];
+    Case { processes, expected: vec!["runs", "has moved"], stops: Some(1) }
+}
+
+fn options() -> KeyedOptions {
+    KeyedOptions::new("witnesses").unwrap()
+}
+
+fn host() -> KeyRouter {
+    KeyRouter::new(options(), |activation| ServerProcess::new(Witness(activation)))
+}
+
+/// Spawns a lease server and a router.
+fn start(cx: &mut ActorContext<'_>, voters: &LeaseOptions, router: KeyRouter) {
+    let (leases, spawn) = Service::Leases(voters.clone()).program();
+    cx.spawn_with(leases, spawn);
+    let name = Some(options().router_name().clone());
+    cx.spawn_with(Box::new(router), SpawnOptions { name, ..SpawnOptions::default() });
+}
