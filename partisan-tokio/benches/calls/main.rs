@@ -1,7 +1,7 @@
 //! Compares calls with requests and replies over one bare stream, and reliable messages with plain
 //! ones. Also measures monitors and servers. Run it with `cargo bench -p partisan-tokio --bench
 //! calls`, or with `-- --quick` for a short run. Other options: `--only NAME` (`calls`, `monitors`,
-//! `deliveries`, `servers`, `statem`), `--callers N`, `--size BYTES`,
+//! `deliveries`, `servers`, `statem`, `keyed`, `keys`), `--callers N`, `--size BYTES`,
 //! `--lanes N`, `--rounds N`, `--millis N`.
 //!
 //! Two nodes run in one process, each on its own runtime with one thread, connected by loopback
@@ -14,6 +14,7 @@
 
 mod bare;
 mod deliveries;
+mod keyed;
 mod servers;
 
 use std::sync::Arc;
@@ -108,6 +109,12 @@ fn main() {
     let plan = Plan::from_arguments(&arguments);
     if plan.wants("statem") {
         servers::statem(&plan);
+    }
+    if plan.wants("keyed") {
+        keyed::calls(&plan);
+    }
+    if plan.wants("keys") {
+        keyed::growth();
     }
     let bench = Bench::start(plan.lanes);
     if plan.wants("servers") {
