@@ -13,7 +13,7 @@ use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(super) use super::keyed::keyed;
+pub(super) use super::keys::keyed;
 use super::scripted::{Log, Scripted, Steps, describe, name};
 use super::{Case, WAITER};
 

@@ -2,7 +2,7 @@
 //! memory, the service simulator and TCP. The cases are actors, so no driver gets a variant of them.
 
 mod cases;
-mod keyed;
+mod keys;
 mod scripted;
 
 use std::error::Error;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::processes::host::Service;
 use crate::wire::Destination;
 use crate::{Answer, Timer};
 
