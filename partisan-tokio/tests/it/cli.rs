@@ -1,6 +1,7 @@
 //! Tests of the program `partisan`: its processes, files, signals and exit codes.
 #![cfg(all(unix, feature = "cli"))]
 
+mod application;
 mod bounds;
 mod environment;
 mod health;

@@ -287,6 +287,18 @@ pub(crate) enum Ask {
         /// The other node.
         node: Option<String>,
     },
+    /// Show the fullest mailboxes, groups, topics, leases and keyed servers of the node, or of
+    /// another one. The other node may be any program that embeds the library.
+    Overview {
+        /// The other node.
+        node: Option<String>,
+    },
+    /// List the shards and keyed servers of the node and of all connected ones.
+    Shards {
+        /// Only the nodes that have the shard of this key.
+        #[arg(long)]
+        key: Option<String>,
+    },
     /// Show the process that is registered under a name on a node.
     Whereis {
         /// The name of the node.

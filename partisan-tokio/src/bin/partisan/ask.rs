@@ -44,7 +44,7 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     })??;
     let (mut answer, mut reply) =
         answer.ok_or_else(|| Failure::silent("the node closed the connection unanswered"))?;
-    if ask.filter(&mut reply) {
+    if ask.filter(&mut reply) || explain_unknown_command(&mut reply) {
         answer = serde_json::to_string(&reply).unwrap_or(answer) + "\n";
     }
     let problem = problem(&reply, matches!(ask, Ask::Health { ready: true }));
@@ -57,6 +57,15 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
         print(&render(&reply))?;
     }
     problem.map_or(Ok(()), |text| Err(Failure::refused(text)))
+}
+
+/// Rewrites the error of a node that does not know the request. Returns whether it was one.
+fn explain_unknown_command(reply: &mut Reply) -> bool {
+    let Reply::Error(text) = reply else { return false };
+    let rest = text.strip_prefix("that is no request: unknown variant `");
+    let Some((command, _)) = rest.and_then(|rest| rest.split_once('`')) else { return false };
+    *text = format!("the node runs an earlier release, which has no `{command}`; upgrade it");
+    true
 }
 
 /// What an answer says is wrong.
@@ -125,6 +134,8 @@ impl Ask {
             Self::Tree { root } => Request::Tree { root },
             Self::Broadcast { text } => Request::Broadcast { text: text.join(" ") },
             Self::Processes { node } => Request::Processes { node },
+            Self::Overview { node } => Request::Overview { node },
+            Self::Shards { key } => Request::Shards { key },
             Self::Whereis { node, name } => Request::Whereis { node, name },
             Self::Calls => Request::Calls,
             Self::Tags { set, remove } => Request::Tags { set, remove },

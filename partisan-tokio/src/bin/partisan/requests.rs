@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
+use partisan_tokio::overview::{Overview, Role};
 use serde::{Deserialize, Serialize};
 
 /// The longest request in bytes, without its newline.
@@ -41,6 +42,16 @@ pub(crate) enum Request {
     Processes {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<String>,
+    },
+    /// The overview of the asked node, or of another one.
+    Overview {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<String>,
+    },
+    /// The shards of the asked node and of the connected ones, or the nodes with the shard of a key.
+    Shards {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
     },
     /// The process that is registered under a name on a node.
     Whereis {
@@ -123,6 +134,8 @@ pub(crate) enum Reply {
     Tree(TreeRow),
     Partitions(Vec<PartitionRow>),
     Processes(Vec<ProcessRow>),
+    Overview(Box<OverviewRow>),
+    Shards(ShardsRow),
     Calls(CallRow),
     Tags(Vec<String>),
     Health(HealthRow),
@@ -247,6 +260,38 @@ pub(crate) struct ProcessRow {
     /// How many monitors watch it.
     pub(crate) watched_by: u64,
     pub(crate) timers: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OverviewRow {
+    pub(crate) node: String,
+    pub(crate) concerns: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) overview: Overview<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShardsRow {
+    /// The shard of the key, if the request named one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) shard: Option<u8>,
+    pub(crate) nodes: Vec<ShardRow>,
+    /// Which nodes did not answer, and why.
+    pub(crate) missing: Vec<String>,
+}
+
+/// What one node has of one kind of keyed servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShardRow {
+    pub(crate) kind: String,
+    pub(crate) node: String,
+    pub(crate) role: Role,
+    /// The number of shards for which the node takes itself for the proposed owner.
+    pub(crate) proposed: usize,
+    pub(crate) shards: Vec<u8>,
+    pub(crate) servers: usize,
+    pub(crate) waiting: usize,
+    pub(crate) failed: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,12 +1,16 @@
 //! Formats answers for people.
 
+mod application;
+
 use std::fmt::Write;
 
 use crate::node::tell::harmless;
 use crate::requests::{CallRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow};
 
-/// Formats a table. Each column is as wide as its widest cell; the last one is not padded.
+/// Formats a table. Each column is as wide as its widest cell; the last one is not padded. No
+/// cell can control the terminal.
 fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows = rows.into_iter().map(|row| row.map(|cell| harmless(&cell)));
     let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
@@ -162,6 +166,8 @@ pub(crate) fn render(reply: &Reply) -> String {
         ),
         Reply::Processes(rows) if rows.is_empty() => "no processes\n".into(),
         Reply::Processes(rows) => processes(rows),
+        Reply::Overview(row) => application::overview(row),
+        Reply::Shards(row) => application::shards(row),
         Reply::Calls(calls) => table(["CALLS", ""], call_rows(calls)),
         Reply::Tags(tags) if tags.is_empty() => "no tags\n".into(),
         Reply::Tags(tags) => format!("{}\n", tags.join("\n")),

@@ -50,13 +50,14 @@ function showKind(card, keyed, me) {
   fillRows(card.querySelector("tbody"), nodes.map(({ node, role, proposed, color, has }) => [[
     node === me ? `${node} (this node)` : node, ROLES[role] ?? role,
     ...has ? [has.shards.length, has.servers, has.waiting, has.failed].map(count) : Array(4).fill("?"), count(proposed),
+    has?.behind ? `${has.behind.name ?? has.behind.label} (${count(has.behind.messages)})` : "",
   ], `${color} ${role === "cut-off" ? "warn" : ""}`]));
 }
 
 function showFullest({ fullest }, behind) {
   byId("idle").hidden = fullest.length > 0;
   fillRows(byId("fullest"), fullest.map((row, at) => [[
-    row.name === null ? row.label : `${row.name} (${row.label})`, row.process ? `${row.process.serial}` : "",
+    row.name === null ? row.label : `${row.name} (${row.label})`, row.process ? `#${row.process.serial}` : "",
     count(row.messages) + (row.is_full ? ", full" : ""),
   ], behind[at] && "warn"]));
 }
@@ -64,8 +65,8 @@ function showFullest({ fullest }, behind) {
 function showTopics(topics, recent) {
   showFigures(byId("topic-figures"), [
     ["in the cluster", count(topics.counts.topics)], ["subscribers here", count(topics.counts.subscribers)],
-    ["published here", count(topics.published)], ["missed here", count(topics.missed), recent.includes(true)],
-    ["requests waiting", count(topics.waiting)],
+    ["published", count(topics.published)], ["missed", count(topics.missed), recent.includes(true)],
+    ["waiting", count(topics.waiting)],
   ]);
   fillRows(byId("losses"), topics.losses.map((loss, at) => [
     [loss.name, count(loss.missed), count(loss.gaps), loss.age.secs ? `${span(loss.age.secs * 1000)} ago` : "now"],
@@ -99,7 +100,7 @@ function showApplication({ name, overview, verdicts }) {
   // Without any of these, the overlay comes first.
   byId("application").classList.toggle("unused", !(topics || groups || leases || keyed.length));
   each(byId("kinds"), keyed, () => byId("kind").content.firstElementChild.cloneNode(true),
-    (card, kind) => showKind(card, kind, name));
+    (card, kind) => showKind(card, { ...kind, behind: mailboxes.fullest[verdicts.behind.indexOf(true)] }, name));
   showFullest(mailboxes, verdicts.behind);
   for (const [id, part] of [["topics-card", topics], ["groups-card", groups], ["leases-card", leases]]) byId(id).hidden = !part;
   if (topics) showTopics(topics, verdicts.recent);

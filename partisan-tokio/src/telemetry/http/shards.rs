@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use partisan_proto::NodeId;
 use partisan_proto::built_in::OVERVIEW;
-use partisan_proto::processes::overview::Overview;
+use partisan_proto::processes::overview::{Mailbox, Overview};
 use serde::Serialize;
 
 use super::cache::PATIENCE;
@@ -22,6 +22,8 @@ pub(super) struct Row {
     servers: usize,
     waiting: usize,
     failed: u64,
+    /// The receiver of any kind that is furthest behind on the node.
+    behind: Option<Mailbox>,
 }
 
 /// Asks the nodes whose routers this node knows, those with proposed shards first. Nodes that do not
@@ -35,13 +37,16 @@ pub(super) async fn ask(node: &Node) -> Vec<Row> {
     let nodes: Vec<NodeId> = nodes.take(MAX_NODES).collect();
     let mut rows = Vec::new();
     for (id, answer) in node.rpc_multicall::<_, Overview>(nodes, OVERVIEW, &(), PATIENCE).await {
-        rows.extend(answer.into_iter().flat_map(|overview| overview.keyed).map(|keyed| Row {
+        let Ok(overview) = answer else { continue };
+        let behind = overview.mailboxes.fullest.into_iter().find(Mailbox::is_behind);
+        rows.extend(overview.keyed.into_iter().map(|keyed| Row {
             kind: keyed.kind,
             node: super::state::name_of(node, id),
             shards: keyed.shards,
             servers: keyed.servers,
             waiting: keyed.waiting,
             failed: keyed.failed,
+            behind: behind.clone(),
         }));
     }
     rows

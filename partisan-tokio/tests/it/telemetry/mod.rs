@@ -1,6 +1,7 @@
 //! Metrics, health and the live page, over loopback.
 #![cfg(feature = "http")]
 
+pub(crate) mod application;
 mod exposition;
 mod page;
 #[cfg(feature = "metrics")]

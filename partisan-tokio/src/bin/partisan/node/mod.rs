@@ -1,5 +1,6 @@
 //! `partisan node`: runs a node until it is told to stop.
 
+mod application;
 pub(crate) mod console;
 mod control;
 mod events;

@@ -7,7 +7,7 @@ use partisan_tokio::{
     Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
 };
 
-use super::{Host, overlay, partitions, processes, wall_clock};
+use super::{Host, application, overlay, partitions, processes, wall_clock};
 use crate::requests::{
     ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, State,
     TreeRow,
@@ -38,6 +38,10 @@ pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
         Request::Tree { root } => tree(node, &root).await.map(Reply::Tree),
         Request::Partitions => return Reply::Partitions(partitions::list(node, &host.ends)),
         Request::Processes { node: of } => all_processes(node, of).await.map(Reply::Processes),
+        Request::Overview { node: of } => overview(node, of).await,
+        Request::Shards { key } => {
+            Ok(Reply::Shards(application::shards(node, key.as_deref()).await))
+        }
         Request::Whereis { node: of, name } => whereis(node, &of, &name).await.map(Reply::Done),
         Request::Calls => processes::calls(node).await.map(Reply::Calls),
         Request::Tags { set, remove } => tags(node, &set, &remove).map(Reply::Tags),
@@ -269,6 +273,12 @@ async fn all_processes(node: &Node, of: Option<String>) -> Result<Vec<ProcessRow
     let name = of.map_or_else(|| Ok(node.name()), |of| member(node, &of))?;
     let rows = processes::processes(node, &name).await;
     rows.map_err(|error| by_name(&error, &name))
+}
+
+async fn overview(node: &Node, of: Option<String>) -> Result<Reply, String> {
+    let name = of.map_or_else(|| Ok(node.name()), |of| member(node, &of))?;
+    let row = application::overview(node, name.id()).await;
+    row.map(|row| Reply::Overview(Box::new(row))).map_err(|error| by_name(&error, &name))
 }
 
 async fn whereis(node: &Node, of: &str, wanted: &str) -> Result<String, String> {

@@ -34,9 +34,11 @@ fn unreachable(own: &NodeSpec, peer: &NodeSpec) -> Option<String> {
     })
 }
 
-/// Replaces control characters in a text from another node. A terminal would execute them.
+/// Replaces control characters in a text from another node, and those that change the direction of the
+/// text behind them. A terminal would execute them.
 pub(crate) fn harmless(text: &str) -> String {
-    let replace = |c: char| if c.is_control() { '\u{fffd}' } else { c };
+    let is_override = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let replace = |c: char| if c.is_control() || is_override(c) { '\u{fffd}' } else { c };
     text.chars().map(replace).collect()
 }
 
@@ -59,6 +61,6 @@ mod tests {
 
     #[test]
     fn texts_of_other_nodes_cannot_control_the_terminal() {
-        assert_eq!(harmless("a\u{1b}[2Jb\nc"), "a\u{fffd}[2Jb\u{fffd}c");
+        assert_eq!(harmless("a\u{1b}[2Jb\nc\u{202e}"), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}");
     }
 }

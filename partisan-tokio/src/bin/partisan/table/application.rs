@@ -1,0 +1,119 @@
+//! Formats overviews and shards for people.
+
+use partisan_tokio::overview::{Groups, Keyed, Leases, Mailboxes, Overview, Topics};
+
+use super::{or_dash, table, yes_or_no};
+use crate::node::tell::harmless;
+use crate::requests::{OverviewRow, ShardsRow};
+
+/// The concerns, and then a paragraph for each part that the application uses.
+pub(super) fn overview(OverviewRow { node, concerns, overview }: &OverviewRow) -> String {
+    let Overview { groups: all_groups, topics: all_topics, leases: all_leases, .. } = overview;
+    let verdict = if concerns.is_empty() { "nothing needs attention" } else { "needs attention" };
+    let mut parts = vec![line(&format!("{node}: {verdict}")) + &warnings(concerns)];
+    parts.push(mailboxes(&overview.mailboxes));
+    parts.extend(all_groups.iter().map(groups));
+    parts.extend(all_topics.iter().map(topics));
+    parts.extend(all_leases.iter().map(leases));
+    parts.extend(overview.keyed.iter().map(keyed));
+    parts.join("\n")
+}
+
+pub(super) fn shards(ShardsRow { shard, nodes, missing }: &ShardsRow) -> String {
+    let head = match (shard, nodes.is_empty()) {
+        (None, false) => String::new(),
+        (None, true) => line("no keyed servers"),
+        (Some(shard), false) => line(&format!("the key is in shard {shard}, which is on:")),
+        (Some(shard), true) => line(&format!("the key is in shard {shard}, which no node has now")),
+    };
+    let rows = nodes.iter().map(|row| {
+        [
+            row.kind.clone(),
+            row.node.clone(),
+            row.role.to_string(),
+            row.proposed.to_string(),
+            row.shards.len().to_string(),
+            row.servers.to_string(),
+            row.waiting.to_string(),
+            row.failed.to_string(),
+        ]
+    });
+    let columns = ["KIND", "NODE", "ROLE", "PROPOSED", "SHARDS", "SERVERS", "WAITING", "FAILED"];
+    head + &list(columns, rows) + &warnings(missing)
+}
+
+fn mailboxes(Mailboxes { inbox, named, processes, fullest, .. }: &Mailboxes) -> String {
+    let (count, all) = (processes.mailboxes, [inbox, named, processes]);
+    let messages = all.iter().fold(0_usize, |sum, total| sum.saturating_add(total.messages));
+    let rows = fullest.iter().map(|row| {
+        [
+            row.messages.to_string(),
+            yes_or_no(Some(row.is_full)),
+            or_dash(row.process.map(|process| process.serial.0.to_string())),
+            or_dash(row.name.clone()),
+            row.label.clone(),
+        ]
+    });
+    line(&format!("Mailboxes: processes {count}, messages waiting {messages}"))
+        + &list(["WAITING", "FULL", "PROCESS", "NAME", "LABEL"], rows)
+}
+
+fn groups(Groups { counts, largest, .. }: &Groups) -> String {
+    let (all, members, here) = (counts.groups, counts.members, counts.local_members);
+    let rows =
+        largest.iter().map(|it| [it.members.to_string(), it.nodes.to_string(), it.name.clone()]);
+    line(&format!("Groups: {all}, members {members}, members here {here}"))
+        + &list(["MEMBERS", "NODES", "GROUP"], rows)
+}
+
+fn topics(topics: &Topics) -> String {
+    let Topics { counts, published, missed, gaps, waiting, largest, losses, .. } = topics;
+    let (all, subscribers) = (counts.topics, counts.subscribers);
+    let largest = largest.iter().map(|it| [it.subscribers.to_string(), it.name.clone()]);
+    let losses = losses.iter().map(|loss| {
+        let age = format!("{} s ago", loss.age.as_secs());
+        [loss.missed.to_string(), loss.gaps.to_string(), age, loss.name.clone()]
+    });
+    line(&format!(
+        "Topics: {all}, subscribers here {subscribers}, published {published}, missed {missed}, \
+         gaps {gaps}, requests waiting {waiting}"
+    )) + &list(["MISSED", "GAPS", "LAST LOSS", "TOPIC"], losses)
+        + &list(["SUBSCRIBERS", "TOPIC"], largest)
+}
+
+fn leases(leases: &Leases<String>) -> String {
+    let Leases { voters, is_starting, held, waiting, .. } = leases;
+    let majority = yes_or_no(Some(leases.has_majority()));
+    let starting = if *is_starting { "; this voter is still starting" } else { "" };
+    let rows = voters.iter().map(|it| [it.node.clone(), yes_or_no(Some(it.is_connected))]);
+    line(&format!(
+        "Leases: majority {majority}, held here {held}, requests waiting {waiting}{starting}"
+    )) + &list(["VOTER", "CONNECTED"], rows)
+}
+
+fn keyed(keyed: &Keyed<String>) -> String {
+    let Keyed { kind, shards, servers, waiting, failed, routers, .. } = keyed;
+    let rows =
+        routers.iter().map(|it| [it.node.clone(), it.role.to_string(), it.proposed.to_string()]);
+    line(&format!(
+        "Keyed servers of {kind}: shards here {}, servers here {servers}, calls waiting {waiting}, \
+         failed {failed}",
+        shards.len()
+    )) + &list(["NODE", "ROLE", "PROPOSED SHARDS"], rows)
+}
+
+/// A table, or nothing if it has no rows.
+fn list<const N: usize>(
+    head: [&str; N],
+    rows: impl ExactSizeIterator<Item = [String; N]>,
+) -> String {
+    if rows.len() == 0 { String::new() } else { table(head, rows) }
+}
+
+fn warnings(texts: &[String]) -> String {
+    texts.iter().map(|text| line(&format!("! {text}"))).collect()
+}
+
+fn line(text: &str) -> String {
+    harmless(text) + "\n"
+}
