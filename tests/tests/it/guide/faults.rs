@@ -26,6 +26,7 @@ struct Test {
 }
 
 pub async fn all_users_see_the_same_chat(simulation: Simulation) -> Result<()> {
+    simulation.decode::<(usize, String)>("lobby"); // for the report
     let (database, screens) = Default::default();
     let test = Test { simulation: simulation.clone(), database, screens };
     for name in NODES {
