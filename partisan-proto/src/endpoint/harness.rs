@@ -105,16 +105,16 @@ enum Step {
     /// The nodes take one turn.
     Turn,
     /// A client sends a message to a program on one of the nodes.
-    Send(Request),
+    Send(ClientAction),
     /// A client calls a program, with a timeout in milliseconds.
-    Call(Request, u8),
+    Call(ClientAction, u8),
     Fault(Fault),
 }
 
 /// The boolean names a node, and the number behind it one of its sockets.
 #[derive(Debug, Arbitrary)]
 enum Fault {
-    Exit(Request, ExitReason),
+    Exit(ClientAction, ExitReason),
     /// The bytes for a socket wait, or go on.
     Clog(bool, u8, bool),
     Cut(bool, u8),
@@ -129,8 +129,9 @@ enum Fault {
     Remove(bool),
 }
 
+/// The client of one node addresses a program on the same node or on the other one.
 #[derive(Clone, Copy, Debug, Arbitrary)]
-struct Request {
+struct ClientAction {
     from: bool,
     to: bool,
     program: u8,
@@ -321,7 +322,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn request(&mut self, request: Request, verb: Verb) {
+    fn request(&mut self, request: ClientAction, verb: Verb) {
         let programs = &self.harness.programs;
         let Some(place) = usize::from(request.program).checked_rem(programs.len()) else { return };
         let Program { name, message, call, .. } = &programs[place];

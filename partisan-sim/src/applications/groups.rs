@@ -12,6 +12,7 @@ use partisan_proto::processes::behaviour::{
 use partisan_proto::processes::groups::{
     GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer,
 };
+use partisan_proto::processes::host::Service;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::read_whole;
 use partisan_proto::{Duration, ExitReason, ProcessId, ProcessName, Signal};
@@ -55,7 +56,7 @@ impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, _: usize) {
         world.set_program(Rc::new(|_, _| {
             vec![
-                process(server_name(), ServerProcess::new(GroupServer::default())),
+                Service::Groups.program(),
                 process(process_name(WATCHER), ServerProcess::new(Watcher::default())),
             ]
         }));

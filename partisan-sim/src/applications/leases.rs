@@ -7,14 +7,13 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use partisan_proto::processes::behaviour::{Pending, ServerProcess};
-use partisan_proto::processes::leases::{
-    LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
-};
+use partisan_proto::processes::behaviour::Pending;
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Duration, ExitReason, Instant, NodeName, ProcessId, ProcessName, Signal};
 
-use super::{Application, broken, process, process_name};
+use super::{Application, broken, process_name};
 use crate::check::{Violation, ViolationKind};
 use crate::world::{World, node_name};
 
@@ -79,10 +78,7 @@ fn voters(nodes: usize) -> Vec<NodeName> {
 impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, nodes: usize) {
         let options = LeaseOptions::new(&voters(nodes)).length(LENGTH);
-        world.set_program(Rc::new(move |_, _| {
-            let server = ServerProcess::new(LeaseServer::new(options.clone()));
-            vec![process(process_name(LEASE_SERVER), server)]
-        }));
+        world.set_program(Rc::new(move |_, _| vec![Service::Leases(options.clone()).program()]));
     }
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {

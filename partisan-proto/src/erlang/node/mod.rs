@@ -42,7 +42,7 @@ use membership::{FullMesh, HyParView, Membership};
 use monitors::Owner;
 use peers::Peer;
 use processes::Seen;
-use requests::Request;
+use requests::PendingRequest;
 use timers::{Timer, Timers};
 use watchers::Watchers;
 
@@ -71,7 +71,7 @@ pub struct Node {
     names: OrderedSet<String>,
     /// Messages from this node to itself.
     local: VecDeque<(RefKind, Term)>,
-    requests: OrderedMap<u64, Request>,
+    requests: OrderedMap<u64, PendingRequest>,
     /// How many of the requests are checks of watchers, and not of the application.
     checks: usize,
     /// The monitors of this node, by the reference that the other side made.

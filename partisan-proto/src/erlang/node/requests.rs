@@ -24,7 +24,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request that waits for its answer. Its number is that of the pid that calls.
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct PendingRequest {
     /// `None` for the check of a watcher.
     ticket: Option<Ticket>,
     node: NodeName,
@@ -114,7 +114,7 @@ impl Node {
         let _ = self.send_to(&to.node, to.kind, request, Origin::Protocol);
         let (deadline, kind) = (self.now + CHECK_TIMEOUT, Kind::Monitor(Owner::Watcher(watcher)));
         self.checks += 1;
-        self.wait(number, Request { ticket: None, node: to.node, deadline, kind });
+        self.wait(number, PendingRequest { ticket: None, node: to.node, deadline, kind });
     }
 
     /// What the answer to a call must contain.
@@ -177,12 +177,17 @@ impl Node {
         self.send_to(&to.node, to.kind, content, Origin::Application)?;
         self.wait(
             number,
-            Request { ticket: Some(ticket), node: to.node, deadline: self.now + timeout, kind },
+            PendingRequest {
+                ticket: Some(ticket),
+                node: to.node,
+                deadline: self.now + timeout,
+                kind,
+            },
         );
         Ok(())
     }
 
-    fn wait(&mut self, number: u64, request: Request) {
+    fn wait(&mut self, number: u64, request: PendingRequest) {
         self.timers.set(request.deadline, Timer::Request(number));
         self.requests.insert(number, request);
     }
@@ -214,7 +219,12 @@ impl Node {
         self.send_if_ready(&to.node, frame);
         self.wait(
             number,
-            Request { ticket: Some(ticket), node: to.node, deadline: self.now + timeout, kind },
+            PendingRequest {
+                ticket: Some(ticket),
+                node: to.node,
+                deadline: self.now + timeout,
+                kind,
+            },
         );
         Ok(())
     }
@@ -249,7 +259,7 @@ impl Node {
             Some([_, Term::Integer(number)]) => u64::try_from(*number).unwrap_or_default(),
             _ => 0,
         };
-        let waits = |request: &Request| matches!(request.kind, Kind::Acknowledged(..));
+        let waits = |request: &PendingRequest| matches!(request.kind, Kind::Acknowledged(..));
         if *clock == self.clock(number) && self.requests.get(&number).is_some_and(waits) {
             self.finish(number, Ok(Answer::Done));
         } else {
@@ -377,7 +387,9 @@ impl Node {
         if let Some(reason) = self.take_early_down(&monitor) {
             return self.end_call(number, reason);
         }
-        if let Some(Request { kind: Kind::Call(_, known), .. }) = self.requests.get_mut(&number) {
+        if let Some(PendingRequest { kind: Kind::Call(_, known), .. }) =
+            self.requests.get_mut(&number)
+        {
             *known = Some(monitor.clone());
             self.calls.insert(monitor, number);
         }
@@ -444,7 +456,7 @@ impl Node {
 
     /// Ends the requests to a node that went down. Acknowledged messages are sent again later.
     pub(super) fn fail_requests(&mut self, node: &NodeName) {
-        let waits = |(number, request): (&u64, &Request)| {
+        let waits = |(number, request): (&u64, &PendingRequest)| {
             let lost = request.node == *node && !matches!(request.kind, Kind::Acknowledged(..));
             lost.then_some(*number)
         };

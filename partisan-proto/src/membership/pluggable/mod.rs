@@ -70,7 +70,7 @@ pub struct Pluggable {
     former: Former,
     /// When this node last knew that it has moved and had met no member.
     moved: Option<Instant>,
-    asked: moved::Asked,
+    asked: moved::AskedAddresses,
 }
 
 impl Pluggable {
@@ -138,7 +138,7 @@ impl Pluggable {
             was_referred: false,
             former,
             moved: None,
-            asked: moved::Asked::new(),
+            asked: moved::AskedAddresses::new(),
         })
     }
 

@@ -20,7 +20,7 @@ const AFTER_MOVE: Duration = Duration::from_secs(300);
 
 /// The addresses that were asked lately, and when, by the node that had them. There is at most one
 /// entry for each node that the strategy dials.
-pub(super) type Asked = OrderedMap<NodeId, (Instant, Arc<[Address]>)>;
+pub(super) type AskedAddresses = OrderedMap<NodeId, (Instant, Arc<[Address]>)>;
 
 impl Pluggable {
     /// Asks which node listens at the addresses that `former` had.

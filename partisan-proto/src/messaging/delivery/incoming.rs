@@ -50,13 +50,13 @@ impl Arrival {
 
 /// An ordered message that waits for another one.
 #[derive(Debug, Hash)]
-pub(super) struct Held {
+pub(super) struct EarlyMessage {
     after: u64,
     since: Instant,
     pub(super) arrival: Arrival,
 }
 
-impl Held {
+impl EarlyMessage {
     fn order(&self) -> Option<u64> {
         self.arrival.terms.order.map(|order| order.order)
     }
@@ -78,7 +78,7 @@ pub(super) struct Incoming {
     /// The messages that have arrived and wait for others.
     waiting: OrderedSet<u64>,
     /// The messages that wait for an earlier one of the same order, by number.
-    held: OrderedMap<u64, Held>,
+    held: OrderedMap<u64, EarlyMessage>,
     /// The same messages, as pairs of the number that they wait for and their own.
     after: OrderedSet<(u64, u64)>,
     /// Those of them whose predecessor behind a gap was delivered.
@@ -269,13 +269,13 @@ impl Incoming {
     /// Keeps a message that waits for another one.
     pub(super) fn hold(&mut self, sequence: u64, after: u64, since: Instant, mut arrival: Arrival) {
         arrival.unshare();
-        self.held.insert(sequence, Held { after, since, arrival });
+        self.held.insert(sequence, EarlyMessage { after, since, arrival });
         self.after.insert((after, sequence));
     }
 
     /// Takes out a message that waited for another one. Returns since when it waited.
     pub(super) fn take_held(&mut self, sequence: u64) -> Option<(Instant, Arrival)> {
-        let Held { after, since, arrival } = self.held.remove(&sequence)?;
+        let EarlyMessage { after, since, arrival } = self.held.remove(&sequence)?;
         self.after.remove(&(after, sequence));
         self.released.remove(&sequence);
         Some((since, arrival))

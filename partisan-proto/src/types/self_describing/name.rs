@@ -10,15 +10,15 @@ use serde::ser::{self, Impossible, Serialize, Serializer};
 
 /// The name of the struct or enum as which this value is written, if it is one.
 pub(super) fn name_of_value(value: &(impl Serialize + ?Sized)) -> Option<&'static str> {
-    value.serialize(Asked).err().and_then(|Name(name)| name)
+    value.serialize(NameProbe).err().and_then(|Name(name)| name)
 }
 
 /// The name of the struct or enum as which this type is read, if it is one.
 pub(super) fn name_of_type<'de, T: Deserialize<'de>>() -> Option<&'static str> {
-    T::deserialize(Asked).err().and_then(|Name(name)| name)
+    T::deserialize(NameProbe).err().and_then(|Name(name)| name)
 }
 
-struct Asked;
+struct NameProbe;
 
 /// The answer, which serde carries as an error.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ macro_rules! without_name {
 
 type No = Impossible<(), Name>;
 
-impl Serializer for Asked {
+impl Serializer for NameProbe {
     type Ok = ();
     type Error = Name;
     type SerializeSeq = No;
@@ -157,7 +157,7 @@ impl Serializer for Asked {
     }
 }
 
-impl<'de> Deserializer<'de> for Asked {
+impl<'de> Deserializer<'de> for NameProbe {
     type Error = Name;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Name> {

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::AsyncServerProcess;
-use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_proto::processes::groups::GroupServer;
+use partisan_proto::processes::host::Service;
 use partisan_proto::{Config, Duration, Instant};
 
 use super::{Cache, CacheCall, CacheReply, Database, MAX_AGE, server_name};
@@ -44,7 +43,7 @@ impl Application for Trial {
         let database = self.database.clone();
         world.set_program(Rc::new(move |_, _| {
             vec![
-                process(groups::server_name(), ServerProcess::new(GroupServer::default())),
+                Service::Groups.program(),
                 process(server_name(), AsyncServerProcess::of_async(Cache::new(database.clone()))),
             ]
         }));

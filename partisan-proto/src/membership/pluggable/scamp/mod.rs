@@ -74,7 +74,7 @@ pub struct Scamp {
     /// Stays of this node up to this incarnation are over.
     ended: Incarnation,
     random: Random,
-    view: OrderedMap<NodeId, Held>,
+    view: OrderedMap<NodeId, ViewEntry>,
     sessions: OrderedMap<NodeId, Session>,
     removals: Removals,
     past: Past,
@@ -87,7 +87,7 @@ pub struct Scamp {
 
 /// A node of the view.
 #[derive(Clone, Debug)]
-struct Held {
+struct ViewEntry {
     incarnation: Incarnation,
     spec: Arc<NodeSpec>,
     /// When its subscription was kept.
@@ -146,7 +146,7 @@ impl Scamp {
                 && scamp.view.len() < config.max_view
             {
                 let (since, seen) = (Instant::ZERO, Instant::ZERO);
-                scamp.view.insert(other, Held { incarnation, spec, since, seen });
+                scamp.view.insert(other, ViewEntry { incarnation, spec, since, seen });
             }
         }
         scamp
@@ -204,7 +204,7 @@ impl Scamp {
             }
             None => {
                 let (since, seen, spec) = (cx.now, cx.now, spec.clone());
-                self.view.insert(id, Held { incarnation, spec, since, seen });
+                self.view.insert(id, ViewEntry { incarnation, spec, since, seen });
                 true
             }
         };
@@ -225,7 +225,7 @@ impl Scamp {
         out: &mut Outcomes,
         node: NodeId,
         reason: CloseReason,
-    ) -> Option<Held> {
+    ) -> Option<ViewEntry> {
         let held = self.view.remove(&node)?;
         out.push(Outcome::Left { node });
         out.push(Outcome::Changed);
