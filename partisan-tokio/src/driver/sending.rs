@@ -135,10 +135,9 @@ impl Driver {
         connection: &Arc<Connection>,
         frame: Outgoing<'_>,
     ) -> Result<(), EnqueueError> {
-        if self.intercept_and_enqueue(connection, frame)? == Congestion::Congested
-            && self.events.try_send(LoopEvent::Congested(connection.id)).is_err()
-        {
-            connection.queue.retry_congestion_notice();
+        if self.intercept_and_enqueue(connection, frame)? == Congestion::Congested {
+            let congested = LoopEvent::Congested(connection.id);
+            connection.queue.report_congestion(|| self.events.try_send(congested).is_ok());
         }
         Ok(())
     }

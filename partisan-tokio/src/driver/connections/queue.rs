@@ -266,10 +266,18 @@ impl Queue {
         self.load.store(self.load() + added, Ordering::Relaxed);
     }
 
-    /// The core could not be told that the queue is almost full. The next frame tries again.
-    pub(crate) fn retry_congestion_notice(&self) {
-        self.state.lock().gauge.on_report_lost();
-        self.relief.notify_waiters();
+    /// Runs `notify` after [`Congestion::Congested`], unless the queue has drained since. The lock keeps
+    /// this report in order with that of [`Queue::drained`]. In the other order the core would take an
+    /// empty lane for congested, and no report would end that.
+    ///
+    /// If `notify` returns `false`, the report is lost, and the next frame causes another one.
+    pub(crate) fn report_congestion(&self, notify: impl FnOnce() -> bool) {
+        let mut state = self.state.lock();
+        if state.gauge.is_congested() && !notify() {
+            state.gauge.on_report_lost();
+            drop(state);
+            self.relief.notify_waiters();
+        }
     }
 
     /// Whether the core must be told that there is room again.
@@ -283,7 +291,7 @@ impl Queue {
         self.has_calls_waiting() && state.gauge.is_low(self.load())
     }
 
-    /// Runs `tell` if the core must be told that there is room again.
+    /// Runs `notify` if the core must be told that there is room again.
     pub(crate) fn drained(&self, notify: impl FnOnce()) {
         let mut state = self.state.lock();
         if state.gauge.drains(self.load()) || self.has_room_for_calls(&state) {
@@ -461,6 +469,23 @@ mod tests {
         queue.written(256, 256);
         enqueue(&queue, &message).unwrap();
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
+    }
+
+    #[test]
+    fn congestion_is_not_reported_after_the_queue_has_drained() {
+        let (queue, message) = (Queue::new(LIMITS), Bytes::from(vec![0; 1018]));
+        let mut reports = Vec::new();
+        assert_eq!(enqueue(&queue, &message), Ok(Congestion::Congested));
+        queue.written(1024, 1024);
+        queue.drained(|| reports.push("drained"));
+        queue.report_congestion(|| panic!("the report is outdated"));
+
+        assert_eq!(enqueue(&queue, &message), Ok(Congestion::Congested));
+        queue.report_congestion(|| {
+            reports.push("congested");
+            true
+        });
+        assert_eq!(reports, ["drained", "congested"]);
     }
 
     #[test]

@@ -209,9 +209,13 @@ async fn send_later(
         return;
     }
     // A frame that finds no room is lost, as if the connection had broken.
-    if let Ok(Congestion::Congested) = enqueue(&connection, passage) {
-        // This fails when the event loop has ended; then no task needs the result.
-        _ = events.send(LoopEvent::Congested(connection.id)).await;
+    if let Ok(Congestion::Congested) = enqueue(&connection, passage)
+        && let Ok(place) = events.reserve().await
+    {
+        connection.queue.report_congestion(|| {
+            place.send(LoopEvent::Congested(connection.id));
+            true
+        });
     }
 }
 
