@@ -460,7 +460,12 @@ impl Node {
     }
 
     pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
-        self.driver.gate.send(&self.requests, request).await.then_some(()).ok_or(NodeError::Stopped)
+        self.driver
+            .entrance
+            .send(&self.requests, request)
+            .await
+            .then_some(())
+            .ok_or(NodeError::Stopped)
     }
 
     /// Sends a request to the event loop, and waits for its reply.

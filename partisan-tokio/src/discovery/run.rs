@@ -144,7 +144,7 @@ impl Task {
         tracing::debug!(?id, ?command, "joining a found contact");
         let (sender, reply) = oneshot::channel();
         if let Some(requests) = self.driver.requests.upgrade()
-            && self.driver.gate.send(&requests, LoopRequest::Command(command, sender)).await
+            && self.driver.entrance.send(&requests, LoopRequest::Command(command, sender)).await
         {
             self.replies.push((id, reply));
         }

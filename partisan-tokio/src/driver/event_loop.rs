@@ -29,7 +29,7 @@ use crate::driver::status::Status;
 use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
 use crate::io::tls::secret::NewSecrets;
-use crate::types::gate::Guarded;
+use crate::types::entrance::Guarded;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::scheduling::pass;
 

@@ -35,7 +35,7 @@ use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
-use crate::types::gate::Gate;
+use crate::types::entrance::Entrance;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
@@ -106,7 +106,7 @@ pub(crate) struct Driver {
     /// Takes the requests of handles to the event loop. The node stops when the last handle is gone.
     pub(crate) requests: mpsc::WeakSender<LoopRequest>,
     /// Each request and each operation passes this on its way into the queue.
-    pub(crate) gate: Gate,
+    pub(crate) entrance: Entrance,
     /// One permit for each byte of payload that may wait for the event loop. Closed when that has ended.
     pub(super) loop_room: Arc<Semaphore>,
     /// One permit for each message that may wait for the event loop in a run.
@@ -176,15 +176,15 @@ impl Driver {
         let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
         let (operations, operation_queue) = mpsc::unbounded_channel();
         let loop_room = Arc::new(Semaphore::new(limits.loop_bytes));
-        let gate = Gate::default();
+        let entrance = Entrance::default();
         let queues = LoopQueues {
             events: event_queue,
-            requests: gate.guard(request_queue),
-            operations: gate.guard(operation_queue),
+            requests: entrance.guard(request_queue),
+            operations: entrance.guard(operation_queue),
         };
         let operations = OperationSender::new(
             operations,
-            gate.clone(),
+            entrance.clone(),
             Arc::clone(&loop_room),
             limits.loop_bytes,
         );
@@ -232,7 +232,7 @@ impl Driver {
             me: node,
             events,
             requests: requests.downgrade(),
-            gate,
+            entrance,
             loop_room,
             run_room: Arc::new(Semaphore::new(super::connections::MAX_IN_RUNS)),
         };

@@ -1,9 +1,9 @@
 //! Errors, and small types that every module uses.
 
 pub(crate) mod discovery_error;
+pub(crate) mod entrance;
 pub(crate) mod error;
 pub(crate) mod excerpt;
-pub(crate) mod gate;
 pub(crate) mod id_hasher;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;

@@ -194,3 +194,25 @@ fn the_program_refuses_providers_that_it_cannot_use() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_machine_asks_no_provider() {
+    struct Counts(tokio::sync::mpsc::UnboundedSender<()>);
+
+    impl Discover for Counts {
+        fn discover(&mut self) -> Discovering<'_> {
+            self.0.send(()).unwrap();
+            Box::pin(std::future::pending())
+        }
+    }
+
+    let (network, mut settings) = (SimulatedNetwork::new(1), settings("a@127.0.0.1"));
+    settings.driver.network = Some(network.clone());
+    let node = Node::start(settings).await.unwrap();
+    let (lookup, mut lookups) = tokio::sync::mpsc::unbounded_channel();
+    network.pause(node.id());
+    node.discover(Counts(lookup)).detach();
+    assert!(tokio::time::timeout(DEADLINE, lookups.recv()).await.is_err());
+    network.resume(node.id());
+    assert_eq!(soon(lookups.recv()).await, Some(()));
+}

@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::order::{Sender, UnderWay};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
+use crate::types::entrance::Entrance;
 use crate::types::error::NodeError;
-use crate::types::gate::Gate;
 
 /// How many bytes one operation counts in addition to its payload.
 const OPERATION_BYTES: usize = 256;
@@ -67,7 +67,7 @@ pub(crate) struct OperationSender(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     queue: mpsc::UnboundedSender<QueuedOperation>,
-    gate: Gate,
+    entrance: Entrance,
     room: Arc<Semaphore>,
     max_bytes: usize,
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
@@ -78,11 +78,11 @@ struct Inner {
 impl OperationSender {
     pub(crate) fn new(
         queue: mpsc::UnboundedSender<QueuedOperation>,
-        gate: Gate,
+        entrance: Entrance,
         room: Arc<Semaphore>,
         max_bytes: usize,
     ) -> Self {
-        Self(Arc::new(Inner { queue, gate, room, max_bytes, signals: Sender::default() }))
+        Self(Arc::new(Inner { queue, entrance, room, max_bytes, signals: Sender::default() }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
@@ -145,9 +145,9 @@ impl OperationSender {
     }
 
     fn enqueue(&self, operation: Operation, reservation: Reservation) -> Result<(), Stopped> {
-        let (Inner { queue, gate, .. }, queued) =
-            (&*self.0, QueuedOperation { operation, reservation });
-        gate.pass(queued, |queued| queue.send(queued)).and_then(Result::ok).ok_or(Stopped)
+        let queued = QueuedOperation { operation, reservation };
+        let sent = self.0.entrance.pass(queued, |queued| self.0.queue.send(queued));
+        sent.and_then(Result::ok).ok_or(Stopped)
     }
 }
 

@@ -5,7 +5,7 @@
 //! gone. If the value holds the sender of a reply, its caller waits forever. If it holds a handle of
 //! the node, it is never freed.
 //!
-//! So each such value is written under the read lock of a [`Gate`], and the gate closes before the
+//! So each such value is written under the read lock of an [`Entrance`], which closes before the
 //! receivers are dropped. Either the sender is refused, or the receiver drops the value. To receive
 //! until the closed queue is empty would not do: a sender that is never polled again keeps its place.
 
@@ -16,16 +16,16 @@ use tokio::sync::mpsc;
 
 use super::sync::RwLock;
 
-/// The entrance to the queues of one event loop.
+/// The way into the queues of one event loop.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gate {
+pub(crate) struct Entrance {
     is_closed: Arc<RwLock<bool>>,
 }
 
-impl Gate {
-    /// Ties the receivers of the queues to this gate.
+impl Entrance {
+    /// Ties the receivers of the queues to this entrance.
     pub(crate) fn guard<R>(&self, receivers: R) -> Guarded<R> {
-        Guarded { gate: self.clone(), receivers }
+        Guarded { entrance: self.clone(), receivers }
     }
 
     /// Waits for room in a queue, and adds the value. Returns `false` if the loop has ended.
@@ -35,7 +35,7 @@ impl Gate {
     }
 
     /// Lets `write` add the value to a queue, without a wait. Returns `None` if the loop has ended. The
-    /// value is then dropped outside the lock, so its `Drop` may use the gate.
+    /// value is then dropped outside the lock, so its `Drop` may use the entrance.
     #[inline]
     pub(crate) fn pass<T, R>(&self, value: T, write: impl FnOnce(T) -> R) -> Option<R> {
         let is_closed = self.is_closed.read();
@@ -43,10 +43,10 @@ impl Gate {
     }
 }
 
-/// The receivers of queues. Dropping this closes their gate first.
+/// The receivers of queues. Dropping this closes their entrance first.
 #[derive(Debug)]
 pub(crate) struct Guarded<R> {
-    gate: Gate,
+    entrance: Entrance,
     receivers: R,
 }
 
@@ -66,7 +66,7 @@ impl<R> DerefMut for Guarded<R> {
 
 impl<R> Drop for Guarded<R> {
     fn drop(&mut self) {
-        *self.gate.is_closed.write() = true;
+        *self.entrance.is_closed.write() = true;
     }
 }
 
@@ -78,23 +78,23 @@ mod tests {
 
     #[test]
     fn a_request_that_has_its_place_when_the_loop_ends_is_refused_and_dropped() {
-        let (gate, (queue, receiver)) = (Gate::default(), mpsc::channel(1));
-        let (receiver, place) = (gate.guard(receiver), queue.try_reserve().unwrap());
+        let (entrance, (queue, receiver)) = (Entrance::default(), mpsc::channel(1));
+        let (receiver, place) = (entrance.guard(receiver), queue.try_reserve().unwrap());
         let (request, mut reply) = oneshot::channel::<()>();
         drop(receiver);
-        assert_eq!(gate.pass(request, |request| place.send(request)), None);
+        assert_eq!(entrance.pass(request, |request| place.send(request)), None);
         assert_eq!(reply.try_recv(), Err(TryRecvError::Closed));
     }
 
     #[test]
     fn the_end_of_the_loop_waits_for_a_request_that_is_being_written_and_drops_it() {
-        let (gate, (queue, receiver)) = (Gate::default(), mpsc::channel(1));
-        let (receiver, place) = (gate.guard(receiver), queue.try_reserve().unwrap());
+        let (entrance, (queue, receiver)) = (Entrance::default(), mpsc::channel(1));
+        let (receiver, place) = (entrance.guard(receiver), queue.try_reserve().unwrap());
         let (request, mut reply) = oneshot::channel::<()>();
-        let ending = gate.pass(request, |request| {
+        let ending = entrance.pass(request, |request| {
             let ending = std::thread::spawn(|| drop(receiver));
             // A writer that waits keeps further readers out.
-            while gate.is_closed.try_read().is_some() {
+            while entrance.is_closed.try_read().is_some() {
                 std::thread::yield_now();
             }
             place.send(request);
