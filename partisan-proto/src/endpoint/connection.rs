@@ -23,7 +23,7 @@ pub(super) struct Connection {
     pub(super) queue: SendQueue,
     /// The driver knows that there is something to write, and has not written all of it since.
     pub(super) is_writing: bool,
-    /// The peer whose processes get no signals while this queue is full.
+    /// The peer to which processes send no signals, because this queue is full.
     pub(super) holds_signals_to: Option<NodeId>,
     /// Frames that have passed the interposers. The first one waits for room at its receiver.
     pub(super) arrived: VecDeque<Frame>,
@@ -37,7 +37,7 @@ pub(super) struct Connection {
     /// The bytes that are decrypted and not decoded yet.
     input: BytesMut,
     /// The last frame of the handshake has arrived. Before that, long frames are not allowed.
-    is_shaken: bool,
+    has_handshake: bool,
     /// The connector's hello, if it offers TLS, until the acceptor's hello answers it.
     offer: Option<Box<Hello>>,
     /// The acceptor's hello. The connector's node gets it after the TLS handshake.
@@ -72,7 +72,7 @@ impl Connection {
             heard_at: now,
             is_busy: false,
             input: BytesMut::new(),
-            is_shaken: false,
+            has_handshake: false,
             offer: None,
             answer: None,
             tls: None,
@@ -107,7 +107,7 @@ impl Connection {
         max_frame: u32,
         encryptor: Option<&Encryptor>,
     ) -> Result<Option<Frame>, CloseReason> {
-        let limit = if self.is_shaken { max_frame } else { MIN_FRAME_LIMIT.min(max_frame) };
+        let limit = if self.has_handshake { max_frame } else { MIN_FRAME_LIMIT };
         let frame = loop {
             match wire::decode(&mut self.input, limit)? {
                 Decoded::Frame(frame) => break frame,
@@ -127,7 +127,7 @@ impl Connection {
                 self.answer = Some(hello);
                 return Ok(None);
             }
-            Frame::Control(ref message) => self.is_shaken |= message.is_handshake(),
+            Frame::Control(ref message) => self.has_handshake |= message.is_handshake(),
             _ => {}
         }
         Ok(Some(frame))
@@ -150,14 +150,16 @@ impl Connection {
     }
 
     /// Notes a hello of either side. Returns whether the connection turns to TLS with it. Only the
-    /// acceptor's hello does that, and then this node has the role `role`.
+    /// acceptor's hello does that, so `role` is `Acceptor` if this node sends the hello, and `Connector`
+    /// if it receives it.
     fn on_hello(
         &mut self,
         hello: &Hello,
         role: Role,
         encryptor: Option<&Encryptor>,
     ) -> Result<bool, CloseReason> {
-        let Some(encryptor) = encryptor.filter(|_| !self.is_shaken && self.tls.is_none()) else {
+        let Some(encryptor) = encryptor.filter(|_| !self.has_handshake && self.tls.is_none())
+        else {
             return Ok(false);
         };
         if !hello.begins_tls() {
@@ -203,7 +205,7 @@ impl Connection {
     }
 
     /// Whether the peer has sent the last frame of its handshake.
-    pub(super) const fn is_shaken(&self) -> bool {
-        self.is_shaken
+    pub(super) const fn has_handshake(&self) -> bool {
+        self.has_handshake
     }
 }

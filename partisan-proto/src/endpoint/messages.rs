@@ -30,14 +30,6 @@ impl Senders {
     }
 }
 
-/// The application's subscription to one handler.
-#[derive(Debug)]
-pub(super) struct Subscriber {
-    pub(super) queue: Subscription,
-    /// The application was told of broadcasts, and has not taken all of them since.
-    is_told: bool,
-}
-
 /// Messages and broadcasts.
 impl Endpoint {
     /// Sends a message without a guarantee that it arrives: see [`Command::Send`].
@@ -144,32 +136,31 @@ impl Endpoint {
             return Err(CommandError::UnknownHandler(handler));
         }
         self.unsubscribe(handler);
-        self.subscriptions.insert(handler, Subscriber { queue, is_told: false });
+        self.subscriptions.insert(handler, queue);
         Ok(())
     }
 
     /// Takes the next broadcast of a subscription, or the number of those that a lossy one has dropped.
     pub fn recv_broadcast(&mut self, handler: HandlerId) -> Option<Next> {
-        let subscriber = self.subscriptions.get_mut(&handler)?;
-        let next = subscriber.queue.pop(self.host.flow());
-        subscriber.is_told = next.is_some();
+        let next = self.subscriptions.get_mut(&handler)?.pop(self.host.flow());
         next.inspect(|_| self.on_room_made())
     }
 
     /// Ends a subscription, and drops the broadcasts in it.
     pub fn unsubscribe(&mut self, handler: HandlerId) {
-        if let Some(mut subscriber) = self.subscriptions.remove(&handler) {
-            subscriber.queue.close(self.host.flow());
+        if let Some(mut queue) = self.subscriptions.remove(&handler) {
+            queue.close(self.host.flow());
             self.on_room_made();
         }
     }
 
     pub(super) fn deliver_broadcast(&mut self, message: Arc<BroadcastMessage>) {
         let handler = message.handler;
-        let Some(subscriber) = self.subscriptions.get_mut(&handler) else { return };
-        subscriber.queue.push(message, self.host.flow());
-        if !core::mem::replace(&mut subscriber.is_told, true) {
-            self.events.push(EndpointEvent::Broadcasts(handler));
+        let Some(queue) = self.subscriptions.get_mut(&handler) else { return };
+        let was_empty = queue.is_empty();
+        queue.push(message, self.host.flow());
+        if was_empty {
+            self.events.announce(EndpointEvent::Broadcasts(handler));
         }
     }
 
@@ -195,7 +186,7 @@ impl Endpoint {
     pub(super) fn wake_senders(&mut self) {
         let has_new_routes = self.senders.routes_version != self.node.routes().version();
         if self.senders.wake_at.take_if(|at| *at <= self.now || has_new_routes).is_some() {
-            self.events.push(EndpointEvent::Writable);
+            self.events.announce(EndpointEvent::Writable);
         }
     }
 }

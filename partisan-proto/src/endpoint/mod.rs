@@ -71,11 +71,12 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
+use core::task::Waker;
 
 use self::connection::Connection;
 use self::discovery::Discoveries;
 use self::frames::Interposition;
-use self::messages::{Senders, Subscriber};
+use self::messages::Senders;
 use self::options::Entropy;
 use self::output::Events;
 use self::tls::Encryptor;
@@ -86,7 +87,8 @@ use crate::messaging::interposition::Side;
 use crate::node::process_host::{HostEvent, ProcessHost};
 use crate::node::readiness::{NotReady, Readiness};
 use crate::node::{Node, NodeOptions};
-use crate::processes::host::Catch;
+use crate::processes::host::{Catch, NameRefused};
+use crate::processes::mailbox::Subscription;
 use crate::types::{
     CommandError, ConfigError, ConnectionId, HandlerId, Incarnation, Instant, NodeId, NodeSpec,
     Serial, Ticket,
@@ -138,7 +140,8 @@ pub struct Endpoint {
     /// Why the node refused the process that the application is spawning.
     not_spawned: Option<CommandError>,
     catch: Catch,
-    subscriptions: BTreeMap<HandlerId, Subscriber>,
+    waker: Option<Waker>,
+    subscriptions: BTreeMap<HandlerId, Subscription>,
     senders: Senders,
 }
 
@@ -191,6 +194,7 @@ impl Endpoint {
         let mut endpoint = Self {
             now,
             catch: options.host.catch,
+            waker: options.waker,
             host: ProcessHost::new(now, &node, options.host),
             node,
             out,
@@ -299,6 +303,9 @@ impl Endpoint {
                 self.stop(now);
                 Ok(Answer::Done)
             }
+            Command::Register { name, .. } if self.host.has_mailbox(&name) => {
+                Err(NameRefused::InUse.error(name))
+            }
             command => {
                 let ticket = self.ticket();
                 self.handle(Event::Command { ticket, command });
@@ -391,6 +398,10 @@ impl Endpoint {
             let Some(process) = self.ready.pop_front() else { break };
             self.host.run(self.now, process);
             self.senders.on_room();
+            self.settle();
+        }
+        if let Some(waker) = &self.waker {
+            self.host.resume(self.now, waker);
             self.settle();
         }
         for id in self.blocked.clone() {

@@ -4,12 +4,14 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::task::Waker;
 
 use crate::config::Config;
 use crate::connections::{FLUSH_DEADLINE, QueueLimits};
 use crate::interface::Snapshot;
 use crate::messaging::interposition::DELAYED_MESSAGES;
 use crate::node::process_host::HostOptions;
+use crate::processes::host::PROCESS_GRACE;
 use crate::types::{Address, ConfigError, Duration, NodeName, Seed, SpecError, Tag};
 
 /// What an [`Endpoint`](super::Endpoint) starts with.
@@ -32,6 +34,10 @@ pub struct EndpointOptions {
     pub host: HostOptions,
     /// The other limits.
     pub limits: Limits,
+    /// Ends the sleep of the driver, from any thread. With it the handlers of an `AsyncServer` may await
+    /// any future, such as a channel from a worker thread. Each turn then asks every actor that
+    /// [waits](crate::processes::Actor::is_waiting). Without it they may await only their context.
+    pub waker: Option<Waker>,
     pub(super) since_1970: Duration,
     pub(super) entropy: Entropy,
 }
@@ -57,6 +63,7 @@ impl EndpointOptions {
             stored: None,
             host: HostOptions::default(),
             limits: Limits::default(),
+            waker: None,
             since_1970,
             entropy: Entropy(Box::new(entropy)),
         }
@@ -103,7 +110,7 @@ impl Default for Limits {
             events: 1 << 16,
             delayed_messages: DELAYED_MESSAGES,
             flush_deadline: FLUSH_DEADLINE,
-            process_grace: Duration::from_secs(5),
+            process_grace: PROCESS_GRACE,
         }
     }
 }

@@ -122,6 +122,14 @@ impl Events {
         self.queue.extend(missed.into_iter().chain([event]));
     }
 
+    /// Adds an event that says that the application can go on with something. Beyond the limit it is
+    /// added only if no equal one waits.
+    pub(super) fn announce(&mut self, event: EndpointEvent) {
+        if self.queue.len() < self.max || !self.queue.iter().rev().any(|other| *other == event) {
+            self.push(event);
+        }
+    }
+
     /// Adds an event if there is room.
     pub(super) fn offer(&mut self, event: EndpointEvent) {
         match self.queue.len() < self.max {

@@ -169,9 +169,9 @@ impl Endpoint {
             }
             HostEvent::Ready(process) => self.ready.push_back(process),
             HostEvent::Readable(Destination::Process(ProcessAt { serial, .. })) => {
-                self.events.push(EndpointEvent::Inputs(self.process_id(serial)));
+                self.events.announce(EndpointEvent::Inputs(self.process_id(serial)));
             }
-            HostEvent::Readable(mailbox) => self.events.push(EndpointEvent::Messages(mailbox)),
+            HostEvent::Readable(mailbox) => self.events.announce(EndpointEvent::Messages(mailbox)),
             HostEvent::Report { process, report } => {
                 self.events.offer(EndpointEvent::Report { process, report });
             }

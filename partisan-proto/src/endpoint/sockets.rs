@@ -220,7 +220,7 @@ impl Endpoint {
         let has_room = self.deadlines.len() < self.node.config().connections.max_pending;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match connection.phase {
-            Phase::Open if flush => connection.begin_flush(connection.is_shaken() || has_room),
+            Phase::Open if flush => connection.begin_flush(connection.has_handshake() || has_room),
             Phase::Open | Phase::Dialing { .. } => return self.release(id),
             Phase::Flushing { .. } | Phase::Lingering => return,
         }

@@ -559,3 +559,98 @@ fn endpoints_encrypt_with_those_that_can_and_a_requirement_refuses_the_others() 
     net.run_for(Duration::ZERO);
     assert!(net[0].is_stopped() && inbox(&mut net, 1) == [vec![7; 300_000]]);
 }
+
+#[test]
+fn a_subscriber_that_has_taken_the_last_broadcast_is_told_of_the_next() {
+    let mut net = cluster(2, |_, _| {});
+    let handler = HandlerId::of(&"default".parse().unwrap());
+    net[1].subscribe(handler, Subscription::lossy(Load::MAILBOX)).unwrap();
+    for _ in 0..2 {
+        let (now, key, payload) = (net.now(), Bytes::new(), Bytes::new());
+        net[0].broadcast(now, Broadcast { handler, key, payload }).unwrap();
+        net.run_for(SECOND);
+        assert!(net.events(1).contains(&EndpointEvent::Broadcasts(handler)));
+        assert!(net[1].recv_broadcast(handler).is_some());
+    }
+}
+
+#[test]
+fn the_events_of_an_application_that_only_receives_stay_bounded() {
+    let mut net = cluster(1, |_, options| options.limits.events = 4);
+    net.events(0);
+    let (now, endpoint) = (net.now(), &mut net[0]);
+    for _ in 0..100 {
+        endpoint.send(now, message(endpoint.id(), "x")).unwrap();
+        assert!(endpoint.recv(INBOX).is_some());
+    }
+    assert_eq!(net.events(0), vec![EndpointEvent::Messages(Destination::Inbox); 4]);
+}
+
+#[test]
+fn a_command_gives_no_process_the_name_of_a_mailbox() {
+    let mut net = cluster(1, |_, _| {});
+    net[0].open_mailbox(&Destination::name("mail").unwrap(), Load::MAILBOX).unwrap();
+    let (now, process) = (net.now(), attach(&mut net, 0).serial);
+    net.events(0);
+    let ticket = net[0].command(now, Command::Register { name: name("mail"), process });
+    let result = Err(CommandError::NameTaken { name: name("mail"), holder: Serial::NODE });
+    assert_eq!(net.events(0), [EndpointEvent::Reply { ticket, result }]);
+    assert_eq!(net[0].node().whereis(&name("mail")), None);
+}
+
+#[test]
+fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
+    use core::sync::atomic::{AtomicBool, Ordering};
+    use core::task::Poll;
+    use std::sync::OnceLock;
+
+    use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
+
+    /// Answers when another thread has called the waker that it has left here.
+    #[derive(Debug)]
+    struct Waits(Arc<OnceLock<Waker>>);
+
+    impl Protocol for Waits {
+        type Call = ();
+        type Reply = ();
+        type Cast = ();
+    }
+
+    impl AsyncServer for Waits {
+        async fn handle_call(&mut self, (): (), _: &AsyncContext) {
+            let left = &*self.0;
+            core::future::poll_fn(|task| match left.set(task.waker().clone()) {
+                Ok(()) => Poll::Pending,
+                Err(_) => Poll::Ready(()),
+            })
+            .await;
+        }
+    }
+
+    struct Woken(AtomicBool);
+
+    impl alloc::task::Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    let (left, driver) = (Arc::new(OnceLock::new()), Arc::new(Woken(AtomicBool::new(false))));
+    let mut net = cluster(1, |_, options| options.waker = Some(Arc::clone(&driver).into()));
+    let (now, me) = (net.now(), attach(&mut net, 0));
+    let server = AsyncServerProcess::of_async(Waits(Arc::clone(&left)));
+    let options = SpawnOptions { name: Some(name("waits")), ..SpawnOptions::default() };
+    net[0].spawn(now, server, options).unwrap();
+    let server = ServerRef::<Waits>::named(me.node, name("waits"));
+    net[0].act(now, me, |cx| _ = server.call(cx, &(), None).unwrap()).unwrap();
+    net.run_for(SECOND);
+    assert_eq!(net[0].receive(me), None);
+
+    driver.0.store(false, Ordering::Relaxed);
+    left.get().unwrap().wake_by_ref();
+    assert!(driver.0.load(Ordering::Relaxed));
+    let now = net.now();
+    assert_eq!(net[0].poll_io(now), None);
+    let answer = net[0].receive(me);
+    assert!(matches!(answer, Some(Input::Signal(Signal::Answer { result: Ok(_), .. }))));
+}

@@ -6,6 +6,7 @@ use partisan_proto::ConfigError;
 use partisan_proto::config::duration_text;
 use partisan_proto::connections::{FLUSH_DEADLINE, QueueLimits};
 use partisan_proto::messaging::interposition::DELAYED_MESSAGES;
+use partisan_proto::processes::host::PROCESS_GRACE;
 use partisan_proto::processes::mailbox::{Load, OVERFLOW_BYTES};
 use serde::{Deserialize, Serialize};
 
@@ -107,7 +108,7 @@ impl Default for DriverConfig {
             shutdown_grace: Duration::from_secs(12),
             accept_backlog: 1024,
             answer_deadline: Duration::from_secs(5),
-            process_grace: Duration::from_secs(5),
+            process_grace: PROCESS_GRACE,
             running_functions: 4096,
             delayed_messages: DELAYED_MESSAGES,
             read_chunk: 64 << 10,

@@ -177,6 +177,7 @@ impl ProcessHost {
     fn forget(&mut self, process: Serial) -> Option<Process> {
         let entry = self.processes.remove(&process)?;
         self.mailboxes.remove_process(process);
+        self.resumable.remove(&process);
         if let Some(at) = entry.deadline {
             self.deadlines.remove(&(at, process));
         }

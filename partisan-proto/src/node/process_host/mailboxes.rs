@@ -105,6 +105,11 @@ impl ProcessHost {
         of_application.map(|(_, mailbox)| &mailbox.destination)
     }
 
+    /// Whether a mailbox of [`ProcessHost::open`] has this name. The node does not know these names.
+    pub(crate) fn has_mailbox(&self, name: &ProcessName) -> bool {
+        matches!(self.mailboxes.directory.named(name.as_str()), Some(Key::Named(_)))
+    }
+
     /// What waits in the mailbox of a destination. `None` if it has no mailbox.
     #[must_use]
     pub fn waiting(&self, destination: &Destination) -> Option<Load> {

@@ -31,7 +31,8 @@
 //! **The host does not own its node.** Each effect of a process reaches the node as an ordinary event, one
 //! at a time, so a simulator can record and check it. The price is the rule of [`ProcessHost::poll`].
 //!
-//! The host never calls [`Actor::resume`]: an actor must wait only for what it has asked its context for.
+//! An actor that waits for something outside its context goes on only if the driver calls
+//! [`ProcessHost::resume`].
 
 mod effects;
 mod functions;
@@ -47,6 +48,7 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::task::{Context, Waker};
 
 use self::effects::Awaited;
 use self::functions::Functions;
@@ -87,6 +89,8 @@ pub struct ProcessHost {
     awaited: VecDeque<Awaited>,
     /// The processes for which [`HostEvent::Ready`] is due.
     ready: VecDeque<Serial>,
+    /// The actors that [wait](Actor::is_waiting) for something outside their context.
+    resumable: BTreeSet<Serial>,
     /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
     blocked: Vec<Head>,
     retry_at: Option<Instant>,
@@ -226,6 +230,7 @@ impl ProcessHost {
             spare: Vec::new(),
             awaited: VecDeque::new(),
             ready: VecDeque::new(),
+            resumable: BTreeSet::new(),
             blocked: Vec::new(),
             retry_at: None,
             routes_version: node.routes().version(),
@@ -309,25 +314,32 @@ impl ProcessHost {
         let position = self.next_position(process);
         let Some(entry) = self.processes.get_mut(&process) else { return };
         entry.is_ready = false;
-        let input = position.and_then(|at| self.mailboxes.take(Key::Process(process), at));
-        let mut filled = Vec::new();
-        let step = Step {
-            now,
-            serials: &mut || next_serial(&mut self.last_serial),
-            effects: &mut self.spare,
-            mailboxes: Some(&mut |offer| self.mailboxes.offer(offer, &mut filled)),
-            catch: &self.options.catch,
-        };
-        match (&entry.state, input) {
-            (State::Starting, _) => {
-                entry.state = State::Running;
-                entry.runner.start(step);
-            }
-            (_, Some(input)) => entry.runner.handle(step, input.into()),
-            (_, None) => return,
+        if matches!(entry.state, State::Starting) {
+            entry.state = State::Running;
+            self.step(now, process, Runner::start);
+        } else if let Some(input) =
+            position.and_then(|at| self.mailboxes.take(Key::Process(process), at))
+        {
+            self.step(now, process, |runner, step| runner.handle(step, input.into()));
         }
-        filled.into_iter().for_each(|key| self.on_entry(key, true));
-        self.after_step(now, process);
+    }
+
+    /// Lets each actor go on that [waits](Actor::is_waiting) for something outside its context, such as
+    /// a channel. The driver calls this once in each turn, after the steps of [`ProcessHost::run`] and when
+    /// [`ProcessHost::poll`] has returned `None`. `waker` is called when another turn is needed.
+    pub fn resume(&mut self, now: Instant, waker: &Waker) {
+        for process in core::mem::take(&mut self.resumable) {
+            let before = self.effects.len();
+            self.step(now, process, |runner, step| {
+                if !runner.output().is_ending() {
+                    runner.resume(step, &mut Context::from_waker(waker));
+                }
+            });
+            // An actor that stops to have its effects performed may not have left the waker anywhere.
+            if self.effects.len() > before && self.resumable.contains(&process) {
+                waker.wake_by_ref();
+            }
+        }
     }
 
     /// A copy of the input that [`ProcessHost::run`] would give to an actor now.
@@ -386,6 +398,26 @@ impl ProcessHost {
     #[must_use]
     pub const fn counters(&self) -> HostCounters {
         self.counters
+    }
+
+    /// Runs one step of an actor, and queues its effects.
+    fn step(&mut self, now: Instant, process: Serial, run: impl FnOnce(&mut Runner, Step<'_>)) {
+        let Some(Process { runner, .. }) = self.processes.get_mut(&process) else { return };
+        let mut filled = Vec::new();
+        let step = Step {
+            now,
+            serials: &mut || next_serial(&mut self.last_serial),
+            effects: &mut self.spare,
+            mailboxes: Some(&mut |offer| self.mailboxes.offer(offer, &mut filled)),
+            catch: &self.options.catch,
+        };
+        run(runner, step);
+        match runner.actor().is_waiting() {
+            true => self.resumable.insert(process),
+            false => self.resumable.remove(&process),
+        };
+        filled.into_iter().for_each(|key| self.on_entry(key, true));
+        self.after_step(now, process);
     }
 
     fn after_step(&mut self, now: Instant, process: Serial) {

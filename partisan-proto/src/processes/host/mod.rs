@@ -31,4 +31,4 @@ pub use output::{Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_P
 pub use panics::{Catch, catch_panic, panic_text};
 pub use runner::{Intake, Runner, Step};
 pub use service::{Service, is_service};
-pub use stop::{Stop, StopStep};
+pub use stop::{PROCESS_GRACE, Stop, StopStep};

@@ -6,6 +6,9 @@ use super::Directory;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
+/// The default time in which processes must end when their node stops.
+pub const PROCESS_GRACE: Duration = Duration::from_secs(5);
+
 /// How long the servers of the library and the last answers may take, unless the grace is shorter.
 const LAST_PHASE: Duration = Duration::from_secs(1);
 

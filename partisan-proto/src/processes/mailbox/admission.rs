@@ -62,11 +62,11 @@ enum State {
 
 impl Admission {
     /// For a mailbox that is full when it has `max` messages or `max` bytes. The message that
-    /// crosses the limit of bytes is still accepted.
+    /// crosses the limit of bytes is still accepted, and an empty mailbox always has room.
     #[must_use]
     pub fn new(max: Load) -> Self {
         Self {
-            max,
+            max: Load { messages: max.messages.max(1), bytes: max.bytes.max(1) },
             load: Load::default(),
             state: State::Open,
             is_paused: false,

@@ -34,7 +34,8 @@ impl Subscription {
         Self { is_lossy: true, ..Self::lossless(max) }
     }
 
-    /// A queue that drops nothing. While it is full, neighbors are asked to send no more.
+    /// A queue that drops nothing. While it is full, neighbors are asked to send no more. The
+    /// broadcasts of the node itself do not wait, and are queued beyond the limit.
     #[must_use]
     pub fn lossless(max: Load) -> Self {
         let admission = Admission::new(max);
@@ -68,6 +69,12 @@ impl Subscription {
             0 => self.pop_message(flow).map(Next::Message),
             missed => Some(Next::Missed(missed)),
         }
+    }
+
+    /// Whether [`Subscription::pop`] has nothing to return.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.missed == 0
     }
 
     /// Accepts no more messages. The subscriber can still take those that wait.

@@ -207,3 +207,9 @@ fn a_neighbor_goes_on_when_all_subscribers_of_the_handler_have_room() {
     both[1].pop(flow);
     assert_eq!(requests(flow), [(1, RESUME)]);
 }
+
+#[test]
+fn a_mailbox_with_a_limit_of_zero_takes_one_message_at_a_time() {
+    let mailbox = filled(Admission::new(Load::default()), &mut FlowControl::default());
+    assert_eq!(mailbox.load().messages, 1);
+}
