@@ -305,11 +305,14 @@ impl ProcessAct {
         matches!(self, Self::Alias { .. } | Self::Monitor { alias: Some(_), .. })
     }
 
-    /// The node to which this act sends a monitor, a link or an exit signal.
+    /// The node to which this act sends a monitor, a link or an exit signal, if the act must wait for
+    /// room there. A monitor with an alias never waits, since later messages may name the alias.
     #[must_use]
-    pub const fn signaled_node(&self) -> Option<NodeId> {
+    pub const fn needs_room_at(&self) -> Option<NodeId> {
         match self {
-            Self::Monitor { target, .. } | Self::Exit { target, .. } => Some(target.node()),
+            Self::Monitor { target, alias: None, .. } | Self::Exit { target, .. } => {
+                Some(target.node())
+            }
             Self::Link(other) | Self::Unlink(other) => Some(other.node),
             _ => None,
         }

@@ -233,12 +233,18 @@ impl Node {
         }
     }
 
-    /// Sends a payload if that needs no wait. Returns whether this is done: the message was sent or
-    /// refused for good.
-    pub(crate) fn send_now(&self, to: NodeId, payload: &Bytes, options: &SendOptions) -> bool {
+    /// Sends a payload if that needs no wait. Returns `false` if the sender must wait.
+    #[inline]
+    pub(crate) fn send_now(
+        &self,
+        to: NodeId,
+        payload: &Bytes,
+        options: &SendOptions,
+    ) -> Result<bool, SendError> {
         match self.attempt(to, Payload::Shared(payload), options) {
-            Ok(()) => true,
-            Err(blocked) => blocked.is_final(options),
+            Ok(()) => Ok(true),
+            Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+            Err(_) => Ok(false),
         }
     }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use partisan_proto::interface::Lane;
 use partisan_proto::processes::host::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::CallError;
+use partisan_proto::types::{CallError, ChannelId};
 use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::behaviour::{
     CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
@@ -286,4 +287,15 @@ async fn the_output_of_an_actor_leaves_before_its_node_stops() {
     tokio::join!(a.shutdown(), read);
     eventually(|| !b.is_connected(a.id())).await;
     assert_eq!(a.counters().reported_warnings, 0);
+}
+
+#[tokio::test]
+async fn a_message_of_an_actor_that_can_never_be_sent_is_reported() {
+    let node = start("a@127.0.0.1").await;
+    spawn(&node, |cx, _| {
+        let lane = Lane { channel: ChannelId(99), key: None };
+        cx.send_on(&cx.me().into(), lane, Bytes::new());
+    })
+    .await;
+    eventually(|| node.counters().reported_warnings == 1).await;
 }

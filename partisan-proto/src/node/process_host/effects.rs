@@ -126,11 +126,16 @@ impl ProcessHost {
                 self.on_spawned(process, spawner, result);
             }
             (Some(Awaited::Register(process)), Err(error)) => self.on_name_refused(process, &error),
-            (Some(Awaited::First(process, effect)), Err(error)) if is_passing(&error) => {
+            (Some(Awaited::First(process, effect)), Err(error)) if is_temporary(&error) => {
                 self.block(now, process, effect);
             }
+            (Some(Awaited::First(process, _)), Err(error)) => {
+                if let Some(output) = self.output(process) {
+                    output.on_refused(error);
+                }
+                self.poll_output(now, process);
+            }
             (Some(Awaited::Again(head)), result) => self.on_retried(now, head, result),
-            // Messages and broadcasts are best effort.
             _ => {}
         }
     }
@@ -169,7 +174,7 @@ impl ProcessHost {
 
     fn on_retried(&mut self, now: Instant, head: Head, result: Result<(), CommandError>) {
         let (process, place) = head;
-        if result.as_ref().is_err_and(is_passing) {
+        if result.as_ref().is_err_and(is_temporary) {
             return self.wait_for_peer(now, head);
         }
         self.take(now, process, place);
@@ -220,8 +225,8 @@ impl ProcessHost {
     fn obstacle(&self, node: &Node, effect: &Effect) -> Option<Obstacle> {
         match effect {
             Effect::Send(send) => self.obstacle_of(node, send),
-            Effect::Act(act) if !act.begins_alias() => {
-                self.without_signal_room.contains(&act.signaled_node()?).then_some(Obstacle::Peer)
+            Effect::Act(act) => {
+                self.without_signal_room.contains(&act.needs_room_at()?).then_some(Obstacle::Peer)
             }
             _ => None,
         }
@@ -246,6 +251,6 @@ fn command_of(effect: &Effect) -> Option<Command> {
 }
 
 /// Whether a later attempt may succeed in the same session.
-const fn is_passing(error: &CommandError) -> bool {
+const fn is_temporary(error: &CommandError) -> bool {
     matches!(error, CommandError::QueueFull(_) | CommandError::LaneDown(_))
 }

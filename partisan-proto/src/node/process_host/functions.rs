@@ -13,9 +13,9 @@ use super::mailboxes::{Entry, Key};
 use crate::interface::{Request, Servant};
 use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
-use crate::processes::host::{Catch, NameRefused};
+use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
-use crate::types::{Bounded, ExitReason, Failure, ProcessName, ReplyTo, write_whole};
+use crate::types::{Bounded, Failure, ProcessName, ReplyTo, write_whole};
 
 /// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
 /// work belongs in a process, which can answer later.
@@ -33,7 +33,7 @@ pub(super) struct Functions {
 
 impl ProcessHost {
     /// Offers a function to all nodes. The caller of a function that panics gets
-    /// [`ExitReason::Panicked`].
+    /// [`ExitReason::Panicked`](crate::ExitReason::Panicked).
     ///
     /// # Errors
     /// If the name is reserved, or another function has it.
@@ -96,7 +96,9 @@ impl ProcessHost {
                 self.serve_built_in(node, reply_to, &name, &payload).transpose()?
             }
             Servant::Function(name) => match self.functions.functions.get_mut(&name) {
-                Some(function) => caught(self.options.catch, || function(payload.clone())),
+                Some(function) => {
+                    catch_as_failure(self.options.catch, || function(payload.clone()))
+                }
                 None => Err(Failure::NoFunction),
             },
         };
@@ -131,7 +133,7 @@ impl ProcessHost {
     ) -> Result<(), Failure> {
         let spawnable = self.functions.spawnables.get(&request.spawnable);
         let spawnable = spawnable.ok_or(Failure::NoFunction)?;
-        let actor = caught(self.options.catch, || spawnable(&request.argument))?;
+        let actor = catch_as_failure(self.options.catch, || spawnable(&request.argument))?;
         let spawner = Spawner::Peer(RemoteSpawn::new(reply_to, request), request.limit());
         self.spawn_for(spawner, actor, request.options());
         Ok(())
@@ -164,11 +166,4 @@ fn offer<T>(
     }
     offers.insert(name, offer);
     Ok(())
-}
-
-/// Runs code of the application, and turns its panic into a failure.
-fn caught<T>(catch: Catch, mut code: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-    let mut result = Err(Failure::NoFunction);
-    catch(&mut || result = code()).map_err(|text| Failure::Exited(ExitReason::panicked(&text)))?;
-    result
 }

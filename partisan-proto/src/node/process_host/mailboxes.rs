@@ -145,10 +145,12 @@ impl ProcessHost {
     pub(super) fn deliver(&mut self, node: &Node, delivery: Delivery) -> Option<Delivery> {
         let Delivery { from, destination, .. } = &delivery;
         let Some(key) = self.mailboxes.find(destination) else {
-            let is_unclaimed = !matches!(destination, Destination::Process(_));
-            let is_returned = is_unclaimed && self.options.returns_unclaimed;
-            self.counters.undeliverable +=
-                u64::from(!is_returned || *destination != Destination::Inbox);
+            let is_returned =
+                self.options.returns_unclaimed && !matches!(destination, Destination::Process(_));
+            // Only the inbox is sure to have a receiver at the driver.
+            if !(is_returned && *destination == Destination::Inbox) {
+                self.counters.undeliverable += 1;
+            }
             return is_returned.then_some(delivery);
         };
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
@@ -157,12 +159,11 @@ impl ProcessHost {
             self.counters.delivered += 1;
             self.counters.overflowed += u64::from(!admission.has_room());
         }
+        // A driver that cannot stop reading a connection has not asked for admission. Only `Hold` can
+        // slow its peer, so the mailbox asks for that without patience.
         if !admission.admits_local() && *from != self.me.node {
-            admission.admits(
-                Arrival::Indirect(destination),
-                Sender::of(node.routes(), *from),
-                flow,
-            );
+            let sender = Sender::of(node.routes(), *from);
+            admission.admits(Arrival::Indirect(destination), sender, flow);
         }
         self.put(key, Entry::Message(delivery));
         None
@@ -190,13 +191,18 @@ impl ProcessHost {
     pub(super) fn put(&mut self, key: Key, entry: Entry) {
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
         let Some(mailbox) = all.get_mut(&key) else { return };
-        if entry.bytes().is_some_and(|bytes| !mailbox.admission.add(bytes, flow)) {
+        let bytes = entry.bytes();
+        if bytes.is_some_and(|bytes| !mailbox.admission.add(bytes, flow)) {
             self.counters.unopened += 1;
             return;
         }
         mailbox.entries.push_back(entry);
         let is_first = mailbox.entries.len() == 1;
-        self.on_entry(key, is_first);
+        // A message behind other entries changes nothing for its receiver. To ask an actor that takes no
+        // work would search the whole mailbox.
+        if is_first || bytes.is_none() {
+            self.on_entry(key, is_first);
+        }
     }
 
     /// Tells the driver if the receiver of a mailbox has something to do with its new entries.
@@ -282,7 +288,7 @@ impl Mailboxes {
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
-        // The sender may have ended. So the last message wakes all, and no one waits for an empty mailbox.
+        // A sender that is woken may have ended. So the last message wakes all senders.
         if mailbox.admission.load().messages == 0 {
             self.woken.append(&mut mailbox.senders);
         } else if mailbox.admission.has_room() {
@@ -310,7 +316,7 @@ impl Mailboxes {
         let Some(Mailbox { senders, .. }) = self.all.get_mut(&key) else { return };
         if senders.len() == senders.capacity() {
             senders.retain(|(sender, _)| self.directory.contains(*sender));
-            // So that the next search for ended senders is far away.
+            // Doubles the capacity, so that this search for ended senders stays rare.
             senders.reserve(senders.len());
         }
         senders.push_back(head);
@@ -319,7 +325,11 @@ impl Mailboxes {
     /// Removes the signals about a monitor, a call or a timer that a process has taken back.
     pub(super) fn revoke(&mut self, process: Serial, number: u64) {
         let is_kept = |entry: &Entry| !matches!(entry, Entry::Other(it) if it.is_about(number));
-        self.all.entry(Key::Process(process)).and_modify(|one| one.entries.retain(is_kept));
+        if let Some(mailbox) =
+            self.all.get_mut(&Key::Process(process)).filter(|one| one.has_signals())
+        {
+            mailbox.entries.retain(is_kept);
+        }
     }
 
     /// The receivers for one event of the node. The inbox keeps its promise until
@@ -345,6 +355,10 @@ impl Mailboxes {
 impl Mailbox {
     const fn new(destination: Destination, admission: Admission) -> Self {
         Self { destination, admission, entries: VecDeque::new(), senders: VecDeque::new() }
+    }
+
+    pub(super) fn has_signals(&self) -> bool {
+        self.entries.len() > self.admission.load().messages
     }
 }
 

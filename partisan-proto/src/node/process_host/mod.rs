@@ -57,7 +57,7 @@ use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Event, Outbox};
 use crate::processes::behaviour::Report;
-use crate::processes::host::{Catch, Place, Runner, Step, Stop, catch_panic};
+use crate::processes::host::{Catch, Intake, Place, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket};
@@ -430,6 +430,9 @@ impl ProcessHost {
         let entry =
             self.processes.get(&process).filter(|one| matches!(one.state, State::Running))?;
         let mailbox = self.mailboxes.get(Key::Process(process))?;
+        if !mailbox.has_signals() && entry.runner.intake() != Intake::All {
+            return None;
+        }
         entry.runner.next_position(mailbox.entries.iter().map(Into::into))
     }
 

@@ -337,3 +337,56 @@ fn an_overview_names_the_fullest_mailboxes_and_reads_the_servers_that_run() {
     rig.settle();
     assert!(rig.host.overview(rig.now).groups.is_some());
 }
+
+#[test]
+fn a_message_that_can_never_be_sent_is_reported_and_one_for_an_absent_peer_is_not() {
+    let mut rig = Rig::new();
+    let sender = rig.attach(plain());
+    let (to, channel, destination) = (NodeId::from_u64(7), ChannelId::DEFAULT, Destination::Inbox);
+    let send = Send { to, channel, key: None, destination, relay: false, payload: Bytes::new() };
+    rig.act(sender, |cx| cx.send_with(send.clone()));
+    assert_eq!(rig.host.counters().warnings, 0);
+    rig.act(sender, |cx| cx.send_with(Send { to: sender.node, channel: ChannelId(99), ..send }));
+    assert_eq!(rig.host.counters().warnings, 1);
+}
+
+#[test]
+fn a_message_for_an_actor_that_takes_no_work_causes_no_search_of_its_mailbox() {
+    use core::sync::atomic::{AtomicUsize, Ordering};
+
+    /// Is always full, and counts the searches that reach the signal of its monitor.
+    #[derive(Debug)]
+    struct Full(ProcessId, Arc<AtomicUsize>);
+
+    impl Actor for Full {
+        fn start(&mut self, cx: &mut ActorContext<'_>) {
+            cx.monitor(self.0);
+        }
+
+        fn handle(&mut self, _: &mut ActorContext<'_>, input: Input) {
+            panic!("{input:?}");
+        }
+
+        fn is_full(&self) -> bool {
+            true
+        }
+
+        fn awaits(&self, _: u64) -> bool {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            false
+        }
+    }
+
+    let (mut rig, searches) = (Rig::new(), Arc::new(AtomicUsize::new(0)));
+    let [watched, sender] = [(); 2].map(|()| rig.attach(plain()));
+    let full = rig.host.spawn(Box::new(Full(watched, Arc::clone(&searches))), plain());
+    rig.settle();
+    rig.act(watched, |cx| {
+        cx.send(&full.into(), Bytes::new());
+        cx.end(ExitReason::Normal);
+    });
+    assert!(searches.swap(0, Ordering::Relaxed) > 0);
+    rig.act(sender, |cx| cx.send(&full.into(), Bytes::new()));
+    assert_eq!(rig.host.waiting(&Destination::of(&full.into())).unwrap().messages, 2);
+    assert_eq!(searches.load(Ordering::Relaxed), 0);
+}

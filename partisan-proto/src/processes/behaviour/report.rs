@@ -112,8 +112,8 @@ pub enum Report {
         /// How many effects are dropped.
         effects: usize,
     },
-    /// Output of an actor has waited and cannot be sent. One report stands for all such effects
-    /// until nothing waits.
+    /// Output of an actor cannot be sent: it has waited in vain, is too long, or names an unknown
+    /// channel or handler. One report stands for all such effects until nothing waits.
     OutputFailed {
         /// Why the first one cannot be sent.
         error: crate::types::CommandError,
@@ -215,7 +215,7 @@ impl fmt::Display for Report {
                 write!(f, "the process was ended while {effects} of its messages waited for room")
             }
             Self::OutputFailed { error } => {
-                write!(f, "messages that waited for room are dropped: {error}")
+                write!(f, "messages of the process are dropped: {error}")
             }
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
             Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),

@@ -28,7 +28,7 @@ pub use directory::{Directory, NameRefused};
 pub use input::{Queued, urgent_signal};
 pub use line::Place;
 pub use output::{Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output};
-pub use panics::{Catch, catch_panic, panic_text};
+pub use panics::{Catch, catch_as_failure, catch_panic, panic_text};
 pub use runner::{Intake, Runner, Step};
 pub use service::{Service, is_service};
 pub use stop::{PROCESS_GRACE, Stop, StopStep};

@@ -183,6 +183,23 @@ impl Output {
         self.on_failed(error);
     }
 
+    /// Notes that a new message or broadcast was refused for good. Both are best effort, so a peer that
+    /// cannot be reached is not reported. An effect that fails however often it is repeated is reported.
+    #[cold]
+    pub fn on_refused(&mut self, error: CommandError) {
+        if matches!(
+            error,
+            CommandError::PayloadTooLarge { .. }
+                | CommandError::BroadcastTooLarge { .. }
+                | CommandError::KeyTooLong { .. }
+                | CommandError::UnknownChannel(_)
+                | CommandError::ReservedChannel
+                | CommandError::UnknownHandler(_)
+        ) {
+            self.on_failed(error);
+        }
+    }
+
     /// Notes that an effect that has waited cannot be sent at all.
     pub fn on_failed(&mut self, error: CommandError) {
         let state = self.state.get_or_insert_default();

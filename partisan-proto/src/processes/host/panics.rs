@@ -2,6 +2,8 @@
 
 use alloc::string::String;
 
+use crate::types::{ExitReason, Failure};
+
 /// Runs code of the application. Returns the text of its panic, if it panics and the driver catches
 /// panics.
 pub type Catch = fn(&mut dyn FnMut()) -> Result<(), String>;
@@ -17,6 +19,19 @@ pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
     #[cfg(not(any(test, feature = "std")))]
     let outcome = Ok::<_, alloc::boxed::Box<dyn core::any::Any + Send>>(code).map(|code| code());
     outcome.map_err(|panic| panic_text(&*panic))
+}
+
+/// Runs code of the application for a caller.
+///
+/// # Errors
+/// The failure of the code, or [`Failure::Exited`] with the text of its panic.
+pub fn catch_as_failure<T>(
+    catch: Catch,
+    mut code: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut result = Err(Failure::NoFunction);
+    catch(&mut || result = code()).map_err(|text| Failure::Exited(ExitReason::panicked(&text)))?;
+    result
 }
 
 /// The text of a panic that was caught.

@@ -22,6 +22,9 @@
 //! Its mailbox then sends [`Hold`] to each peer that sends to it, and [`Resume`] when it has room.
 //! It accepts the messages that are on their way, so the lane goes on with its other traffic.
 //!
+//! The protocol simulator has no TCP window that could slow a sender. A full mailbox there sends
+//! [`Hold`] at once, and holds up no connection.
+//!
 //! With windows as in HTTP/2, each sender would count each message, and a window would have to be
 //! divided among all nodes that may send. Here a message costs nothing while no mailbox is full.
 //!

@@ -111,7 +111,7 @@ impl<'a> Performer<'a> {
         let node = self.process.node();
         match effect {
             Effect::Act(act) => match signaled_peer(self.process, &act) {
-                Some(peer) if !act.begins_alias() && !node.has_signal_room(peer).await => {
+                Some(peer) if !node.has_signal_room(peer).await => {
                     self.block(Effect::Act(act));
                 }
                 _ => act_later(self.process, act).await,
@@ -121,9 +121,12 @@ impl<'a> Performer<'a> {
                 self.send(send);
             }
             Effect::Broadcast(broadcast) => {
-                let sent = node.command(Command::Broadcast(broadcast.clone())).await;
-                if let Err(NodeError::Command(CommandError::QueueFull(_))) = sent {
-                    self.block(Effect::Broadcast(broadcast));
+                match node.command(Command::Broadcast(broadcast.clone())).await {
+                    Err(NodeError::Command(CommandError::QueueFull(_))) => {
+                        self.block(Effect::Broadcast(broadcast));
+                    }
+                    Err(NodeError::Command(error)) => self.output.on_refused(error),
+                    _ => {}
                 }
             }
             Effect::Register(name) => {
@@ -139,8 +142,10 @@ impl<'a> Performer<'a> {
 
     #[inline]
     fn send(&mut self, send: interface::Send) {
-        if !self.process.node().send_now(send.to, &send.payload, &options_of(&send)) {
-            self.block(Effect::Send(send));
+        match self.process.node().send_now(send.to, &send.payload, &options_of(&send)) {
+            Ok(false) => self.block(Effect::Send(send)),
+            Err(SendError::Command(error)) => self.output.on_refused(error),
+            Ok(true) | Err(_) => {}
         }
     }
 
@@ -198,7 +203,7 @@ pub(crate) fn wait_for_room(
             Box::pin(async move { node.broadcast_when_possible(broadcast).await.map(drop) })
         }
         Effect::Act(act) => {
-            let peer = act.signaled_node();
+            let peer = act.needs_room_at();
             Box::pin(async move {
                 if let Some(peer) = peer {
                     node.signal_room(peer).await;
@@ -216,9 +221,9 @@ fn options_of(send: &interface::Send) -> SendOptions {
     options.with_destination(send.destination.clone())
 }
 
-/// The other node to which an act sends a signal.
+/// The other node at which an act needs room for a signal.
 fn signaled_peer(process: &Process, act: &ProcessAct) -> Option<NodeId> {
-    act.signaled_node().filter(|node| *node != process.id().node)
+    act.needs_room_at().filter(|node| *node != process.id().node)
 }
 
 /// Logs a report and counts errors and warnings.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use partisan_proto::processes::host::{catch_as_failure, catch_panic};
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
@@ -76,8 +77,9 @@ impl Functions {
 
     /// The code of a process, if it is registered and the argument can be decoded.
     pub(crate) fn code(&self, name: &ProcessName, argument: &[u8]) -> Result<Code, Failure> {
-        let factory = self.factories.lock().get(name).cloned();
-        factory.ok_or(Failure::NoFunction)?(argument).map_err(|_| Failure::NotUnderstood)
+        let factory = self.factories.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
+        // The application's `Deserialize` reads the bytes of a peer here, in the event loop.
+        catch_as_failure(catch_panic, || factory(argument).map_err(|_| Failure::NotUnderstood))
     }
 
     /// Runs a function in another task, which answers the request, if the function exists and not too
@@ -188,4 +190,17 @@ fn not_serialized(error: postcard::Error) -> Failure {
         "the result cannot be sent: {}",
         NotWritten(&error)
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_over_the_argument_of_a_spawn_reaches_only_the_caller() {
+        let functions = Functions::new(1);
+        functions.add_factory("worker", Arc::new(|_| panic!("bad argument"))).unwrap();
+        let failure = functions.code(&"worker".parse().unwrap(), &[]).err();
+        assert_eq!(failure, Some(Failure::Exited(ExitReason::panicked("bad argument"))));
+    }
 }

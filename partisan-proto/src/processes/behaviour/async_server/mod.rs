@@ -42,7 +42,8 @@
 //! ```
 //!
 //! The same server runs on tokio and in both simulators. On tokio, and so in the service simulator, its
-//! handlers can await any future, such as timers, channels, locks and sockets. The protocol simulator
+//! handlers can await any future, such as timers, channels, locks and sockets. So can those on an
+//! [`Endpoint`](crate::endpoint::Endpoint) whose options have a waker. The protocol simulator
 //! knows only what [`AsyncContext`] offers, alone or combined: a handler that awaits something else
 //! there waits forever.
 
