@@ -1,8 +1,8 @@
 //! Compares nodes with bare streams on one machine: `cargo bench -p partisan-tokio --bench
 //! loopback`, or with `-- --quick` for a short run. Other options: `--only NAME` (`stalled`,
-//! `head-of-line`, `one-way`, `ping-pong`), `--size BYTES`, `--rounds N`, `--millis N`, `--threads
-//! N`. With `--tls` the nodes share a secret, so that they encrypt, and the bare streams are those of
-//! `tokio-rustls`.
+//! `head-of-line`, `one-way`, `ping-pong`, `stream`), `--size BYTES`, `--rounds N`, `--millis N`,
+//! `--threads N`. With `--tls` the nodes share a secret, so that they encrypt, and the bare streams
+//! are those of `tokio-rustls`.
 //!
 //! There are two processes of this program, each with a runtime of two threads, connected by
 //! loopback TCP. *Nodes* send with `send_bytes` to the inbox, and its reader counts the messages.
@@ -10,6 +10,9 @@
 //! 64 KiB. Its reader counts frames directly, without a mailbox. *Codec* is the same with
 //! `LengthDelimitedCodec`, `feed` and `flush`. The three take turns in every round. Rates and
 //! ratios are medians of the rounds. CPU time is that of the whole process, including the kernel.
+//!
+//! `stream` compares `Node::open_stream` with a TCP stream that has no frames and no queue. Both are
+//! written in blocks of 64 KiB.
 //!
 //! On a machine with two cores only the ratios are meaningful, and single ones vary by a third.
 //! `docs/performance.md` has the present ones.
@@ -20,12 +23,14 @@ mod measure;
 mod node;
 mod peer;
 mod process;
+mod stream;
 mod tls;
 
 use std::time::Duration;
 
 use bare::Framing;
 use measure::{Bench, Beside, Carrier, Cell, Rate};
+use stream::Pipe;
 use tokio::runtime::Runtime;
 
 /// The options of the command line.
@@ -93,6 +98,9 @@ fn main() {
     if plan.wants("ping-pong") {
         table(&plan, "Ping-pong: rounds a second", |carrier, cell| bench.ping_pong(carrier, cell));
     }
+    if plan.wants("stream") {
+        streams(&plan, &mut bench);
+    }
 }
 
 fn runtime(plan: &Plan) -> Runtime {
@@ -156,6 +164,25 @@ fn row(plan: &Plan, cell: Cell, run: &mut impl FnMut(Carrier, Cell) -> Rate) {
         ratio(2),
         of(&|round| total(&round[0]) / total(&round[1])),
     );
+}
+
+fn streams(plan: &Plan, bench: &mut Bench) {
+    println!("\nA stream of bytes; CPU in us for each MiB, sender + receiver; ratios are to bare");
+    println!("{:>11} | {:>7} {:>5} | {:>9} {:>9}", "", "MiB/s", "ratio", "CPU", "CPU ratio");
+    let rounds: Vec<[Rate; 3]> =
+        (0..plan.rounds).map(|_| Pipe::ALL.map(|(_, it)| bench.stream(it, plan.time))).collect();
+    let of = |what: &dyn Fn(&[Rate; 3]) -> f64| median(rounds.iter().map(what).collect());
+    let (mebibyte, total) = (f64::from(1 << 20), |rate: Rate| rate.cpu[0] + rate.cpu[1]);
+    for (row, (name, _)) in Pipe::ALL.iter().enumerate() {
+        let cpu = |side: usize| 1e6 * mebibyte * of(&|round| round[row].cpu[side]);
+        println!(
+            "{name:>11} | {:>7.0} {:>5.2} | {:>9} {:>9.2}",
+            of(&|round| round[row].per_second) / mebibyte,
+            of(&|round| round[row].per_second / round[0].per_second),
+            format!("{:.0}+{:.0}", cpu(0), cpu(1)),
+            of(&|round| total(round[row]) / total(round[0])),
+        );
+    }
 }
 
 fn head_of_line(plan: &Plan, bench: &mut Bench) {

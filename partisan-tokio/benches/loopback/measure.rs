@@ -1,4 +1,4 @@
-//! The three measurements.
+//! The measurements.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use crate::link::{Link, PINGERS, Ping, ping, plain};
 use crate::node::{self, Lanes};
 use crate::peer::Peer;
 use crate::process::{cpu, memory};
+use crate::stream::{self, Pipe};
 use crate::tls;
 
 /// The parameters of one measurement.
@@ -29,9 +30,9 @@ pub(crate) struct Cell {
 /// The result of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rate {
-    /// Messages, or round trips of a ping, in a second.
+    /// Messages, round trips of a ping, or bytes of a stream in a second.
     pub(crate) per_second: f64,
-    /// The CPU time for each message in seconds, of this process and of the peer.
+    /// The CPU time for each of them in seconds, of this process and of the peer.
     pub(crate) cpu: [f64; 2],
 }
 
@@ -128,6 +129,22 @@ impl Bench {
             }
             senders.join_all().await.iter().sum()
         });
+        let theirs = self.peer.received(sent).cpu - theirs;
+        Rate::new(sent, start.elapsed(), [cpu() - ours, theirs])
+    }
+
+    /// One sender writes a stream of bytes as fast as it can.
+    pub(crate) fn stream(&mut self, pipe: Pipe, time: Duration) -> Rate {
+        let theirs = self.peer.begin().cpu;
+        let (ours, start) = (cpu(), Instant::now());
+        let (runtime, until) = (&self.runtime, start + time);
+        let sending = match pipe {
+            Pipe::Bare => {
+                runtime.spawn(stream::send_bare(self.peer.raw, self.connector.clone(), until))
+            }
+            _ => runtime.spawn(stream::send(Node::clone(&self.node), self.there, pipe, until)),
+        };
+        let sent = runtime.block_on(sending).expect("no panic").expect("the peer reads");
         let theirs = self.peer.received(sent).cpu - theirs;
         Rate::new(sent, start.elapsed(), [cpu() - ours, theirs])
     }

@@ -13,13 +13,13 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::process::{cpu, memory};
-use crate::{bare, node, tls};
+use crate::{bare, node, stream, tls};
 
 /// The argument that starts this program as the second process.
 pub(crate) const ROLE: &str = "--peer";
 
-/// The number of received messages. A counter for each thread would be faster, but both sides use
-/// this one.
+/// The number of received messages, or of the bytes of a stream. A counter for each thread would be
+/// faster, but both sides use this one.
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
 
 /// Adds to the number of received messages.
@@ -38,10 +38,14 @@ pub(crate) fn run(runtime: &Runtime, encrypted: bool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let bare = listener.local_addr().expect("bound");
         let (acceptor, certificate) = encrypted.then(tls::acceptor).unzip();
-        tokio::spawn(bare::serve(listener, acceptor));
+        tokio::spawn(bare::serve(listener, acceptor.clone()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let raw = listener.local_addr().expect("bound");
+        tokio::spawn(stream::serve_bare(listener, acceptor));
+        tokio::spawn(stream::serve(node.listen_for_streams(stream::name()).await.expect("free")));
         let certificate = certificate.map(|certificate| hex(&certificate)).unwrap_or_default();
         let address = node.spec().addresses()[0].clone();
-        (format!("{address} {bare} {certificate}"), (node, stalled))
+        (format!("{address} {bare} {raw} {certificate}"), (node, stalled))
     });
     say(&addresses);
     for line in std::io::stdin().lines() {
@@ -87,6 +91,8 @@ pub(crate) struct Used {
 pub(crate) struct Peer {
     pub(crate) node: Address,
     pub(crate) bare: SocketAddr,
+    /// Takes bare streams without frames.
+    pub(crate) raw: SocketAddr,
     /// The certificate of the bare streams, if they are encrypted.
     pub(crate) certificate: Option<CertificateDer<'static>>,
     child: Child,
@@ -109,11 +115,12 @@ impl Peer {
         let mut line = String::new();
         from.read_line(&mut line).expect("the second process tells its addresses");
         let mut words = line.split_whitespace();
-        let mut word = || words.next().expect("two addresses");
-        let (node, bare) = (word(), word());
+        let mut word = || words.next().expect("three addresses");
+        let (node, bare, raw) = (word(), word(), word());
         Self {
             node: node.parse().expect("an address"),
             bare: bare.parse().expect("an address"),
+            raw: raw.parse().expect("an address"),
             certificate: words.next().map(|hex| bytes(hex).into()),
             child,
             to,
