@@ -82,6 +82,10 @@ impl Batch {
             wire::encode_relayed(header, payload.len(), &mut self.copied);
             return self.put_payload(Payload::Shared(payload));
         }
+        if let Frame::Request { header, payload } = frame {
+            wire::encode_request(header, payload.len(), &mut self.copied);
+            return self.put_payload(Payload::Shared(payload));
+        }
         if let Frame::Hello(hello) = frame {
             self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
         }
