@@ -116,6 +116,7 @@ pub use partisan_proto::processes::groups::{MemberChange, SendOutcome};
 pub use partisan_proto::processes::keyed::{Activation, KeyedCounts, KeyedError, KeyedOptions};
 pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
 pub use partisan_proto::processes::overview;
+pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
 pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};
 pub use partisan_proto::types::{CallError, Compression, Failure, ReplyTo};
 pub use partisan_proto::wire::{Destination, PartitionId};

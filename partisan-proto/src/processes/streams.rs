@@ -14,9 +14,16 @@
 //! | <----------------------------- empty  |  the application has confirmed the whole stream
 //! ```
 //!
-//! **Order.** Each piece says at which offset it stands. The receiver refuses a piece that comes
-//! before an earlier one, for example because a queue had no room for that one. The sender repeats
-//! what was refused.
+//! **The window.** The receiver chooses it ([`StreamWindow`]), as in TCP, and it stays the same for
+//! the whole stream. A stream carries at most one window in each round trip. The price of a wide
+//! window is memory on both sides, since the sender keeps each piece until it is answered. Senders of
+//! earlier releases use at most [`WINDOW`] pieces of it.
+//!
+//! **Order.** Each piece says at which offset it stands. A piece waits for room on its connection, as
+//! every call does. It is refused if a node has too many open calls or the mailbox is full, and the
+//! receiver then refuses all later pieces. The sender repeats them after a pause of 1 ms, which doubles
+//! up to 100 ms while no piece is taken. It also halves the number of pieces that it keeps on their
+//! way, and adds one for each piece that is taken. Otherwise each refusal would waste a whole window.
 //!
 //! **The end.** A sender that is told [`Progress::Confirmed`] knows that the receiver had every byte
 //! and said that all is well. If one side ends before, or the connection is lost, both sides are told.
@@ -29,11 +36,12 @@
 //! Each call has exactly one outcome and keeps its lane, so a stream needs no frames of its own.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
+use super::retry::Retry;
 use super::{ActorContext, Input};
 use crate::interface::{Lane, Server, Signal};
 use crate::types::{
@@ -44,7 +52,7 @@ use crate::types::{
 /// The greatest number of bytes in a piece.
 pub const MAX_PIECE: usize = 64 << 10;
 
-/// How many pieces may wait in the mailbox of a receiver.
+/// The number of pieces in the default [`StreamWindow`].
 pub const WINDOW: usize = 16;
 
 /// The first bytes of a request that opens a stream. No call to a server begins with them.
@@ -53,8 +61,53 @@ const OPENING: &[u8] = &[0xFF, b's', b't', 1];
 /// The length of the offset in front of each piece.
 const OFFSET: usize = size_of::<u64>();
 
-/// The time until pieces are repeated that found no room.
-const PAUSE: Duration = Duration::from_millis(20);
+/// How much of a stream may be sent and not taken by its receiver. The default is 1 MiB.
+///
+/// To fill a link, choose at least its bandwidth times its round trip: 6.25 MB for 1 Gbit/s and 50 ms.
+/// Pieces that the link cannot carry yet wait for their lane, and messages on that lane wait until
+/// no piece waits. So give a stream with a wide window a channel of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamWindow {
+    pieces: usize,
+}
+
+/// The size for a [`StreamWindow`] is beyond its limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("a stream cannot have a window of {bytes} bytes; choose 1 byte to 64 MiB")]
+#[non_exhaustive]
+pub struct InvalidWindow {
+    /// The size that was refused.
+    pub bytes: usize,
+}
+
+impl StreamWindow {
+    /// The widest window: 64 MiB, which fills a link of 10 Gbit/s with a round trip of 50 ms.
+    pub const MAX: Self = Self { pieces: (64 << 20) / MAX_PIECE };
+
+    /// A window of this many bytes, rounded up to whole pieces of [`MAX_PIECE`].
+    ///
+    /// # Errors
+    /// [`InvalidWindow`] if `bytes` is 0 or beyond [`StreamWindow::MAX`].
+    pub const fn new(bytes: usize) -> Result<Self, InvalidWindow> {
+        let pieces = bytes.div_ceil(MAX_PIECE);
+        if pieces == 0 || pieces > Self::MAX.pieces {
+            return Err(InvalidWindow { bytes });
+        }
+        Ok(Self { pieces })
+    }
+
+    /// The number of pieces. A piece counts the same whether it is full or not.
+    #[must_use]
+    pub const fn pieces(self) -> usize {
+        self.pieces
+    }
+}
+
+impl Default for StreamWindow {
+    fn default() -> Self {
+        Self { pieces: WINDOW }
+    }
+}
 
 /// The answer to an opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +154,33 @@ impl Piece {
     }
 }
 
+/// Uses the memory of answered pieces again, for a sender that is fast.
+///
+/// An allocator may give the memory of a window back to the system, and the next pieces then wait for
+/// new pages. The pool keeps the memory of as many pieces as were on their way at one time.
+#[derive(Debug, Default)]
+pub struct PiecePool {
+    /// An empty handle to the memory of each piece, oldest first.
+    handles: VecDeque<BytesMut>,
+}
+
+impl PiecePool {
+    /// Takes a piece to send it. Leaves an empty one, which has the memory of the oldest piece if
+    /// that one was dropped.
+    pub fn take(&mut self, piece: &mut Piece) -> Piece {
+        // An empty piece may have no memory, and its handle would then block the pool.
+        if piece.is_empty() {
+            return Piece::default();
+        }
+        let taken = Piece(piece.0.split());
+        self.handles.push_back(core::mem::take(&mut piece.0));
+        if self.handles[0].try_reclaim(OFFSET + MAX_PIECE) {
+            piece.0 = self.handles.pop_front().unwrap_or_default();
+        }
+        taken
+    }
+}
+
 /// The sending side of a stream, as a part of an actor.
 #[derive(Debug)]
 pub struct OutgoingStream {
@@ -108,16 +188,20 @@ pub struct OutgoingStream {
     /// The number of the call that opens the stream, until it is answered.
     opening: Option<u64>,
     receiver: Option<ProcessId>,
+    /// The receiver's window, in pieces.
     window: usize,
+    /// How many pieces may be on their way: the window, or fewer after a refusal.
+    limit: usize,
     /// How many bytes were sent.
     sent: u64,
     has_ended: bool,
     /// The pieces that have no answer yet, each with the number of its call.
     unanswered: VecDeque<(u64, Bytes)>,
-    /// The pieces that found no room.
-    refused: Vec<Bytes>,
-    /// The timer until those are repeated.
-    timer: Option<u64>,
+    /// The pieces that must be repeated, in the order of their offsets.
+    refused: VecDeque<Bytes>,
+    /// No piece is sent from a refusal until `retry` fires.
+    is_paused: bool,
+    retry: Retry,
 }
 
 /// What a signal means for a stream that is being sent.
@@ -151,11 +235,13 @@ impl OutgoingStream {
             opening: Some(opening),
             receiver: None,
             window: 0,
+            limit: 0,
             sent: 0,
             has_ended: false,
             unanswered: VecDeque::new(),
-            refused: Vec::new(),
-            timer: None,
+            refused: VecDeque::new(),
+            is_paused: false,
+            retry: Retry::default(),
         }
     }
 
@@ -163,7 +249,7 @@ impl OutgoingStream {
     #[must_use]
     pub fn room(&self) -> usize {
         match self.refused.is_empty() && !self.has_ended {
-            true => self.window.saturating_sub(self.unanswered.len()),
+            true => self.limit.saturating_sub(self.unanswered.len()),
             false => 0,
         }
     }
@@ -191,6 +277,14 @@ impl OutgoingStream {
         }
     }
 
+    fn repeat(&mut self, cx: &mut ActorContext<'_>) {
+        while self.unanswered.len() < self.limit
+            && let Some(piece) = self.refused.pop_front()
+        {
+            self.call(cx, piece);
+        }
+    }
+
     /// Handles a signal. Returns `None` if it does not concern the stream.
     pub fn handle(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) -> Option<Progress> {
         match signal {
@@ -203,11 +297,9 @@ impl OutgoingStream {
                 let (_, piece) = self.unanswered.remove(place)?;
                 Some(self.on_answer(cx, piece, result))
             }
-            Signal::Timer { number, .. } if self.timer == Some(*number) => {
-                self.timer = None;
-                let mut refused = core::mem::take(&mut self.refused);
-                refused.sort_unstable_by_key(|piece| offset_of(piece));
-                refused.into_iter().for_each(|piece| self.call(cx, piece));
+            Signal::Timer { number, .. } if self.retry.on_timer(*number) => {
+                (self.is_paused, self.limit) = (false, self.limit.div_ceil(2));
+                self.repeat(cx);
                 Some(Progress::Continues)
             }
             _ => None,
@@ -221,7 +313,8 @@ impl OutgoingStream {
         };
         match read_whole::<Acceptance>(answer) {
             Ok(Acceptance { receiver, window }) => {
-                (self.receiver, self.window) = (Some(receiver), (window as usize).clamp(1, WINDOW));
+                let window = (window as usize).clamp(1, StreamWindow::MAX.pieces);
+                (self.receiver, self.window, self.limit) = (Some(receiver), window, window);
                 Progress::Continues
             }
             Err(_) => Progress::Failed(CallError::Failed(Failure::NotUnderstood)),
@@ -236,13 +329,22 @@ impl OutgoingStream {
     ) -> Progress {
         match result {
             Ok(_) if piece.len() == OFFSET => return Progress::Confirmed,
-            Ok(_) => {}
-            Err(error) if found_no_room(error) => self.refused.push(piece),
+            Ok(_) => {
+                self.limit = self.window.min(self.limit + 1);
+                self.retry.on_progress();
+            }
+            Err(error) if found_no_room(error) => {
+                let place = self.refused.partition_point(|it| offset_of(it) < offset_of(&piece));
+                self.refused.insert(place, piece);
+                self.is_paused = true;
+            }
             Err(error) => return Progress::Failed(error.clone()),
         }
-        // Later pieces are refused as well, so all of them are repeated together.
-        if self.unanswered.is_empty() && !self.refused.is_empty() {
-            self.timer = Some(cx.send_after(PAUSE, cx.me(), Bytes::new()));
+        if !self.is_paused {
+            self.repeat(cx);
+        } else if self.unanswered.is_empty() {
+            // Later pieces are refused as well, so the pause begins when all have their answers.
+            self.retry.set(cx);
         }
         Progress::Continues
     }
@@ -306,8 +408,13 @@ impl IncomingStream {
     /// Accepts the stream that a request opens ([`opening_header`]). The calling process receives it,
     /// even if the request came to another one. Its mailbox needs room for [`WINDOW`] pieces.
     pub fn accept(cx: &mut ActorContext<'_>, opening: ReplyTo) -> Self {
+        Self::accept_with(cx, opening, StreamWindow::default())
+    }
+
+    /// As [`IncomingStream::accept`], with another window. The mailbox needs room for its pieces.
+    pub fn accept_with(cx: &mut ActorContext<'_>, opening: ReplyTo, window: StreamWindow) -> Self {
         let sender = opening.caller();
-        let acceptance = Acceptance { receiver: cx.me(), window: WINDOW as u32 };
+        let acceptance = Acceptance { receiver: cx.me(), window: window.pieces as u32 };
         cx.reply(opening, write_whole(&acceptance).map_err(|_| Failure::NotUnderstood));
         Self { sender, monitor: cx.monitor(sender), received: 0 }
     }
@@ -337,6 +444,8 @@ impl IncomingStream {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec::Vec;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -374,6 +483,7 @@ mod tests {
 
     #[derive(Debug, Default)]
     struct Receiver {
+        window: StreamWindow,
         stream: Option<IncomingStream>,
         data: Vec<u8>,
         end: Option<Arrival>,
@@ -384,7 +494,7 @@ mod tests {
             let Some(stream) = &mut self.stream else {
                 let Input::Request { reply_to, payload } = input else { return };
                 assert_eq!(opening_header(&payload).unwrap(), "header");
-                return self.stream = Some(IncomingStream::accept(cx, reply_to));
+                return self.stream = Some(IncomingStream::accept_with(cx, reply_to, self.window));
             };
             match stream.handle(cx, &input) {
                 Some(Arrival::Piece(bytes, receipt)) => {
@@ -402,9 +512,13 @@ mod tests {
     }
 
     /// Lets two actors talk. `chance` decides which calls find no room.
-    fn talk(data: &[u8], mut chance: impl FnMut() -> bool) -> (Solo<Sender>, Solo<Receiver>) {
-        let sender = Sender { data: data.to_vec(), stream: None, end: None };
-        let (mut sender, mut receiver) = (Solo::start(sender), Solo::start(Receiver::default()));
+    fn talk(
+        data: &[u8],
+        window: StreamWindow,
+        mut chance: impl FnMut() -> bool,
+    ) -> (Solo<Sender>, Solo<Receiver>) {
+        let mut sender = Solo::start(Sender { data: data.to_vec(), stream: None, end: None });
+        let mut receiver = Solo::start(Receiver { window, ..Receiver::default() });
         let mut last = None;
         for _ in 0..10_000 {
             for effect in sender.take_effects() {
@@ -435,14 +549,80 @@ mod tests {
         (sender, receiver)
     }
 
+    /// Takes the numbers of the calls that a sender has made.
+    fn calls(sender: &mut Solo<Sender>) -> Vec<u64> {
+        sender.run();
+        let number = |effect| match effect {
+            Effect::Act(ProcessAct::Call { number, .. }) => Some(number),
+            _ => None,
+        };
+        sender.take_effects().into_iter().filter_map(number).collect()
+    }
+
+    fn answer(sender: &mut Solo<Sender>, calls: &[u64], result: &Result<Bytes, CallError>) {
+        for number in calls.iter().copied() {
+            sender.signal(Signal::Answer { number, result: result.clone() });
+            sender.run();
+        }
+    }
+
+    /// A sender of 2,000 pieces whose stream was accepted with this window.
+    fn accepted(window: u32) -> Solo<Sender> {
+        let data = alloc::vec![7; 200_000];
+        let mut sender = Solo::start(Sender { data, stream: None, end: None });
+        let acceptance = write_whole(&Acceptance { receiver: sender.me(), window }).unwrap();
+        let opening = calls(&mut sender);
+        answer(&mut sender, &opening, &Ok(acceptance));
+        sender
+    }
+
+    #[test]
+    fn a_window_has_whole_pieces_and_limits() {
+        let pieces = |bytes| StreamWindow::new(bytes).map(StreamWindow::pieces);
+        assert_eq!([1, MAX_PIECE, MAX_PIECE + 1, 64 << 20].map(pieces), [1, 1, 2, 1_024].map(Ok));
+        assert_eq!(StreamWindow::new(1 << 20), Ok(StreamWindow::default()));
+        for bytes in [0, (64 << 20) + 1, usize::MAX] {
+            assert_eq!(pieces(bytes), Err(InvalidWindow { bytes }));
+        }
+    }
+
+    #[test]
+    fn a_sender_fills_the_window_of_its_receiver_within_the_limits() {
+        let sent = [0, 16, 100, u32::MAX].map(|window| calls(&mut accepted(window)).len());
+        assert_eq!(sent, [1, 16, 100, 1_024]);
+    }
+
+    #[test]
+    fn refusals_lengthen_the_pause_and_halve_the_pieces_until_some_are_taken() {
+        let (mut sender, full) = (accepted(16), Err(CallError::Failed(Failure::Overloaded)));
+        let mut sent = calls(&mut sender);
+        for (pause, pieces) in [(1, 8), (2, 4), (4, 2), (8, 1), (16, 1)] {
+            answer(&mut sender, &sent, &full);
+            sender.advance(Duration::from_millis(pause - 1));
+            assert_eq!(calls(&mut sender), []);
+            sender.advance(Duration::from_millis(1));
+            sent = calls(&mut sender);
+            assert_eq!(sent.len(), pieces);
+        }
+        for pieces in [2, 4, 8, 16, 16] {
+            answer(&mut sender, &sent, &Ok(Bytes::new()));
+            sent = calls(&mut sender);
+            assert_eq!(sent.len(), pieces);
+        }
+        answer(&mut sender, &sent, &full);
+        sender.advance(Duration::from_millis(1));
+        assert_eq!(calls(&mut sender).len(), 8);
+    }
+
     proptest! {
         #[test]
         fn everything_arrives_in_order_whatever_finds_no_room(
             data in proptest::collection::vec(any::<u8>(), 0..5_000),
+            pieces in 1_usize..60,
             refusals in proptest::collection::vec(any::<bool>(), 0..60),
         ) {
             let mut refusals = refusals.into_iter();
-            let (sender, receiver) = talk(&data, || refusals.next().unwrap_or(false));
+            let (sender, receiver) = talk(&data, StreamWindow { pieces }, || refusals.next().unwrap_or(false));
             prop_assert_eq!(&sender.actor().end, &Some(Progress::Confirmed));
             prop_assert_eq!(&receiver.actor().data, &data);
             prop_assert!(matches!(receiver.actor().end, Some(Arrival::End(_))));
@@ -451,7 +631,7 @@ mod tests {
 
     #[test]
     fn a_sender_that_ends_early_is_reported_to_the_receiver() {
-        let (_, mut receiver) = talk(&[7; 100], || false);
+        let (_, mut receiver) = talk(&[7; 100], StreamWindow::default(), || false);
         let monitor = receiver.actor().stream.as_ref().unwrap().monitor;
         let (target, reason) = (receiver.me().into(), ExitReason::Killed);
         receiver.signal(Signal::Down { number: monitor, target, reason, tag: 0 });
@@ -468,6 +648,23 @@ mod tests {
         sender.signal(Signal::Answer { number, result: Err(CallError::NoConnection) });
         sender.run();
         assert_eq!(sender.actor().end, Some(Progress::Failed(CallError::NoConnection)));
+    }
+
+    #[test]
+    fn a_pool_uses_the_memory_of_a_piece_again_once_that_is_dropped() {
+        let (mut pool, mut piece) = (PiecePool::default(), Piece::default());
+        assert!(pool.take(&mut piece).is_empty());
+        let (mut sent, mut places) = (VecDeque::new(), Vec::new());
+        for number in 0..20 {
+            assert!(piece.is_empty());
+            piece.add(&[number; 10]);
+            sent.push_back(pool.take(&mut piece).at(0));
+            places.extend(sent.back().map(|piece| piece.as_ptr()));
+            if sent.len() > 3 {
+                assert_eq!(sent.pop_front().unwrap()[OFFSET..], [number - 3; 10]);
+            }
+        }
+        assert_eq!((pool.handles.len(), &places[..15]), (4, &places[5..]));
     }
 
     #[test]

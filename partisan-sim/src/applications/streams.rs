@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::streams::{
-    Arrival, IncomingStream, OutgoingStream, Piece, Progress, Receipt, opening_header,
+    Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress, Receipt, StreamWindow,
+    WINDOW, opening_header,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{Failure, ReplyTo, Target, read_whole, write_whole};
@@ -69,6 +70,19 @@ struct Order {
     length: u64,
     /// How long the receiver takes for each piece.
     pause: Duration,
+}
+
+impl Order {
+    /// Streams take turns with a narrow, the default and a wide window.
+    fn window(&self) -> StreamWindow {
+        let pieces = [1, WINDOW, 4 * WINDOW][self.stream as usize % 3];
+        StreamWindow::new(pieces * MAX_PIECE).expect("within the limits")
+    }
+
+    /// The bytes of a piece. The longest streams have more pieces than their window.
+    fn piece(&self) -> u64 {
+        (40_000 / self.window().pieces() as u64).min(5_000)
+    }
 }
 
 /// The byte of a stream at this offset.
@@ -200,7 +214,7 @@ impl Sender {
             if self.quits.is_some_and(|offset| self.sent >= offset) {
                 return cx.end(ExitReason::Normal);
             }
-            let end = self.order.length.min(self.sent + 5_000);
+            let end = self.order.length.min(self.sent + self.order.piece());
             let data: Vec<u8> =
                 (self.sent..end).map(|offset| byte(self.order.stream, offset)).collect();
             let mut piece = Piece::default();
@@ -294,7 +308,7 @@ impl Receiver {
 
 impl Actor for Receiver {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.stream = Some(IncomingStream::accept(cx, self.opening));
+        self.stream = Some(IncomingStream::accept_with(cx, self.opening, self.order.window()));
         self.ledger.note(self.order.stream, |record| record.receiver = Some(cx.me()));
     }
 

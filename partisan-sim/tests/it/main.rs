@@ -26,6 +26,7 @@ mod servers;
 mod set_back;
 mod silence;
 mod spans;
+mod streams;
 mod supervisors;
 mod topics;
 mod tree_check;

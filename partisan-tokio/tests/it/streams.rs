@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::FutureExt;
 use partisan_tokio::{
     CallError, CallOptions, Config, Failure, Node, ProcessName, StreamError, StreamListener,
-    StreamReader, StreamWriter,
+    StreamReader, StreamWindow, StreamWriter,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
@@ -21,7 +21,12 @@ async fn listen(node: &Node) -> StreamListener {
 
 /// Opens a stream from one node to another.
 async fn open(from: &Node, to: &Node) -> (StreamWriter, StreamReader) {
+    open_with(from, to, StreamWindow::default()).await
+}
+
+async fn open_with(from: &Node, to: &Node, window: StreamWindow) -> (StreamWriter, StreamReader) {
     let mut listener = listen(to).await;
+    listener.set_window(window);
     let options = CallOptions::default();
     let (writer, reader) =
         tokio::join!(from.open_stream((to.id(), depot()), "header", options), listener.accept());
@@ -66,8 +71,16 @@ async fn a_value_beyond_the_greatest_frame_arrives_whole() {
 
 #[tokio::test]
 async fn a_reader_that_pauses_holds_up_its_writer_and_nothing_else() {
+    for bytes in [64 << 10, 1 << 20, 8 << 20] {
+        let written = write_to_a_paused_reader(StreamWindow::new(bytes).unwrap()).await;
+        assert!((bytes..bytes + 450_000).contains(&written), "{written} in a window of {bytes}");
+    }
+}
+
+/// Returns how many bytes the writer takes before it waits. All of them arrive later.
+async fn write_to_a_paused_reader(window: StreamWindow) -> usize {
     let (a, b) = pair().await;
-    let (mut writer, mut reader) = open(&a, &b).await;
+    let (mut writer, mut reader) = open_with(&a, &b, window).await;
     let mut written = 0;
     let block = data(10_000);
     // Both nodes are idle once a call has gone to and fro some times and nothing more was taken.
@@ -81,7 +94,6 @@ async fn a_reader_that_pauses_holds_up_its_writer_and_nothing_else() {
             }
         }
     }
-    assert!((1_000_000..1_500_000).contains(&written), "{written}");
     let read = async {
         let mut read = 0;
         while let Some(piece) = reader.next().await.unwrap() {
@@ -93,6 +105,28 @@ async fn a_reader_that_pauses_holds_up_its_writer_and_nothing_else() {
     let (outcome, read) = tokio::join!(writer.finish(), read);
     outcome.unwrap();
     assert_eq!(read, written);
+    written
+}
+
+#[tokio::test]
+async fn a_stream_arrives_whole_if_a_node_allows_fewer_calls_than_its_window() {
+    for (max_asked, max_served) in [(3, 100), (100, 3)] {
+        let (mut a, mut b) = (settings("a@127.0.0.1"), settings("b@127.0.0.1"));
+        (a.config.calls.max_asked, b.config.calls.max_served) = (max_asked, max_served);
+        let (a, b) = pair_of(a, b).await;
+        let (mut writer, mut reader) = open_with(&a, &b, StreamWindow::MAX).await;
+        let (sent, mut received) = (data(2_000_000), Vec::new());
+        let send = async {
+            writer.write_all(&sent).await.unwrap();
+            writer.finish().await.unwrap();
+        };
+        let receive = async {
+            reader.read_to_end(&mut received).await.unwrap();
+            reader.confirm().unwrap();
+        };
+        soon(async { tokio::join!(send, receive) }).await;
+        assert!(received == sent);
+    }
 }
 
 #[tokio::test]

@@ -9,16 +9,16 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
+use partisan_proto::processes::description::Description;
 use partisan_proto::processes::streams::{
-    Arrival, IncomingStream, Receipt, WINDOW, opening_header,
+    Arrival, IncomingStream, Receipt, StreamWindow, opening_header,
 };
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::{Failure, ReplyTo, read_whole};
 use partisan_proto::{ExitReason, ProcessId, ProcessName};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
-use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::PollSender;
+use tokio::sync::mpsc;
 
 use super::StreamError;
 use crate::api::Node;
@@ -30,6 +30,7 @@ use crate::types::error::NodeError;
 /// name.
 pub struct StreamListener {
     process: Process,
+    window: StreamWindow,
     /// The stream that is being accepted. It is kept when [`StreamListener::accept`] is canceled.
     opening: Option<BoxFuture<'static, Option<StreamReader>>>,
 }
@@ -49,7 +50,7 @@ impl Node {
     /// As [`Node::spawn_with`].
     pub async fn listen_for_streams(&self, name: ProcessName) -> Result<StreamListener, NodeError> {
         let process = self.attach(SpawnOptions::default().name(name)).await?;
-        Ok(StreamListener { process, opening: None })
+        Ok(StreamListener { process, window: StreamWindow::default(), opening: None })
     }
 }
 
@@ -58,6 +59,21 @@ impl StreamListener {
     #[must_use]
     pub fn process(&self) -> ProcessId {
         self.process.id()
+    }
+
+    /// Sets the window of the streams that are accepted from now on. The default of 1 MiB allows
+    /// 20 MiB/s on a link with a round trip of 50 ms.
+    ///
+    /// ```
+    /// # use partisan_tokio::{Node, ProcessName, StreamWindow};
+    /// # async fn listen(node: Node) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut listener = node.listen_for_streams(ProcessName::new("backups")?).await?;
+    /// listener.set_window(StreamWindow::new(8 << 20)?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub const fn set_window(&mut self, window: StreamWindow) {
+        self.window = window;
     }
 
     /// The next stream. `None` once the node has stopped. Cancel safe: no stream is lost.
@@ -73,7 +89,7 @@ impl StreamListener {
             let Input::Request(request) = self.process.receive().await? else { continue };
             let (node, opening) = (self.process.node().clone(), request.reply_to);
             self.opening = match opening_header(&request.payload) {
-                Some(header) => Some(Box::pin(receive(node, opening, header))),
+                Some(header) => Some(Box::pin(receive(node, opening, header, self.window))),
                 None => Some(Box::pin(refuse(node, opening, Failure::NotUnderstood))),
             };
         }
@@ -87,17 +103,19 @@ async fn refuse(node: Node, opening: ReplyTo, why: Failure) -> Option<StreamRead
 }
 
 /// Starts the process that receives a stream.
-async fn receive(node: Node, opening: ReplyTo, header: Bytes) -> Option<StreamReader> {
-    let (to, pieces) = mpsc::channel(1);
-    let receiver = Receiver {
-        opening,
-        stream: None,
-        to: PollSender::new(to),
-        arrived: VecDeque::new(),
-        confirmation: None,
-    };
+async fn receive(
+    node: Node,
+    opening: ReplyTo,
+    header: Bytes,
+    window: StreamWindow,
+) -> Option<StreamReader> {
+    // The window bounds both channels.
+    let ((to, pieces), (report, taken)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let receipts = VecDeque::new();
+    let receiver =
+        Receiver { opening, window, stream: None, to, taken, receipts, has_ended: false };
     // The number of pieces bounds their bytes.
-    let options = SpawnOptions::default().mailbox(WINDOW, usize::MAX);
+    let options = SpawnOptions::default().mailbox(window.pieces(), usize::MAX);
     let Ok(process) = node.spawn_actor_with(options, receiver).await else {
         return refuse(node, opening, Failure::Overloaded).await;
     };
@@ -107,7 +125,8 @@ async fn receive(node: Node, opening: ReplyTo, header: Bytes) -> Option<StreamRe
         header,
         sender: opening.caller(),
         piece: Bytes::new(),
-        last: None,
+        taken: Taken { report, pieces: 0, max: window.pieces().div_ceil(4) },
+        has_ended: false,
         failure: None,
         process,
     })
@@ -119,13 +138,13 @@ async fn receive(node: Node, opening: ReplyTo, header: Bytes) -> Option<StreamRe
 /// sender is told that the stream has failed.
 #[derive(Debug)]
 pub struct StreamReader {
-    pieces: mpsc::Receiver<Delivery>,
+    pieces: mpsc::UnboundedReceiver<Delivery>,
     header: Bytes,
     sender: ProcessId,
     /// What has arrived and was not read yet.
     piece: Bytes,
-    /// Confirms the stream. Present once it has ended.
-    last: Option<oneshot::Sender<()>>,
+    taken: Taken,
+    has_ended: bool,
     failure: Option<StreamError>,
     /// A stream without a reader is over.
     process: KillOnDrop,
@@ -135,8 +154,28 @@ pub struct StreamReader {
 #[derive(Debug)]
 enum Delivery {
     Piece(Bytes),
-    End(oneshot::Sender<()>),
+    End,
     Failed(StreamError),
+}
+
+/// The pieces that the reader has taken, and of which the receiving process does not know yet.
+#[derive(Debug)]
+struct Taken {
+    report: mpsc::UnboundedSender<usize>,
+    pieces: usize,
+    /// While more pieces wait, one report stands for this many: a quarter of the window. Their
+    /// receipts then leave in one write.
+    max: usize,
+}
+
+impl Taken {
+    fn on_piece(&mut self, has_more: bool) {
+        self.pieces += 1;
+        if !has_more || self.pieces == self.max {
+            // This fails when the stream has failed. The reader learns that after the last piece.
+            _ = self.report.send(std::mem::take(&mut self.pieces));
+        }
+    }
 }
 
 impl StreamReader {
@@ -171,8 +210,11 @@ impl StreamReader {
     /// [`StreamError::NotRead`] if the stream was not read to its end; [`StreamError::Dropped`] or
     /// [`StreamError::ConnectionLost`] if the sender does not wait any more.
     pub fn confirm(mut self) -> Result<(), StreamError> {
-        let last = self.last.take().ok_or(StreamError::NotRead)?;
-        if last.send(()).is_ok() {
+        if !self.has_ended {
+            return Err(StreamError::NotRead);
+        }
+        // The end counts as a piece.
+        if self.taken.report.send(self.taken.pieces + 1).is_ok() {
             self.process.release();
             return Ok(());
         }
@@ -184,10 +226,13 @@ impl StreamReader {
 
     /// Waits until there is something to read, or the stream has ended.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
-        if self.piece.is_empty() && self.last.is_none() && self.failure.is_none() {
+        if self.piece.is_empty() && !self.has_ended && self.failure.is_none() {
             match ready!(self.pieces.poll_recv(cx)) {
-                Some(Delivery::Piece(piece)) => self.piece = piece,
-                Some(Delivery::End(last)) => self.last = Some(last),
+                Some(Delivery::Piece(piece)) => {
+                    self.piece = piece;
+                    self.taken.on_piece(!self.pieces.is_empty());
+                }
+                Some(Delivery::End) => self.has_ended = true,
                 Some(Delivery::Failed(error)) => self.failure = Some(error),
                 None => self.failure = Some(StreamError::Node(NodeError::Stopped)),
             }
@@ -226,66 +271,63 @@ impl AsyncRead for StreamReader {
 #[derive(Debug)]
 struct Receiver {
     opening: ReplyTo,
+    window: StreamWindow,
     stream: Option<IncomingStream>,
-    to: PollSender<Delivery>,
-    /// What the reader has no room for yet. The sender gets the receipt of a piece when the reader has
-    /// taken it.
-    arrived: VecDeque<(Delivery, Option<Receipt>)>,
-    /// The last receipt, which the reader gives.
-    confirmation: Option<(oneshot::Receiver<()>, Receipt)>,
+    to: mpsc::UnboundedSender<Delivery>,
+    /// How many more pieces the reader has taken.
+    taken: mpsc::UnboundedReceiver<usize>,
+    /// The receipts of the pieces that the reader has not taken, in order.
+    receipts: VecDeque<Receipt>,
+    /// The last receipt is that of the end.
+    has_ended: bool,
 }
 
 impl Actor for Receiver {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.stream = Some(IncomingStream::accept(cx, self.opening));
+        self.stream = Some(IncomingStream::accept_with(cx, self.opening, self.window));
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: processes::Input) {
         let arrival = self.stream.as_mut().and_then(|stream| stream.handle(cx, &input));
-        self.arrived.push_back(match arrival {
-            Some(Arrival::Piece(bytes, receipt)) => (Delivery::Piece(bytes), Some(receipt)),
+        let delivery = match arrival {
+            Some(Arrival::Piece(bytes, receipt)) => {
+                self.receipts.push_back(receipt);
+                Delivery::Piece(bytes)
+            }
             Some(Arrival::End(receipt)) => {
-                let (last, confirmed) = oneshot::channel();
-                self.confirmation = Some((confirmed, receipt));
-                (Delivery::End(last), None)
+                self.receipts.push_back(receipt);
+                self.has_ended = true;
+                Delivery::End
             }
             Some(Arrival::Lost(reason)) => {
-                let error = match reason {
+                cx.end(ExitReason::Normal);
+                Delivery::Failed(match reason {
                     ExitReason::NoConnection => StreamError::ConnectionLost,
                     _ => StreamError::Dropped,
-                };
-                (Delivery::Failed(error), None)
+                })
             }
             Some(Arrival::Refused) | None => return,
-        });
+        };
+        // This fails when the reader was dropped, which ends this process.
+        _ = self.to.send(delivery);
+    }
+
+    fn describe(&self) -> Description {
+        Description::library()
     }
 
     fn is_waiting(&self) -> bool {
-        !self.arrived.is_empty() || self.confirmation.is_some()
+        !self.receipts.is_empty()
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
-        while !self.arrived.is_empty() {
-            let Poll::Ready(room) = self.to.poll_reserve(task) else { return };
-            let Some((delivery, receipt)) = self.arrived.pop_front().filter(|_| room.is_ok())
-            else {
-                return cx.end(ExitReason::Killed);
-            };
-            let failed = matches!(delivery, Delivery::Failed(_));
-            let _ = self.to.send_item(delivery);
-            if let Some(receipt) = receipt {
-                receipt.give(cx);
-            }
-            if failed {
-                return cx.end(ExitReason::Normal);
-            }
-        }
-        if let Some((confirmed, receipt)) = &mut self.confirmation
-            && let Poll::Ready(confirmed) = Pin::new(confirmed).poll(task)
+        while self.is_waiting()
+            && let Poll::Ready(taken) = self.taken.poll_recv(task)
         {
-            if confirmed.is_ok() {
-                receipt.give(cx);
-            }
+            let Some(pieces) = taken else { return cx.end(ExitReason::Killed) };
+            self.receipts.drain(..pieces).for_each(|receipt| receipt.give(cx));
+        }
+        if self.has_ended && self.receipts.is_empty() {
             cx.end(ExitReason::Normal);
         }
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
-use partisan_proto::processes::streams::{OutgoingStream, Piece, Progress};
+use partisan_proto::processes::description::Description;
+use partisan_proto::processes::streams::{OutgoingStream, Piece, PiecePool, Progress};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::write_whole;
 use partisan_proto::{ExitReason, Target};
@@ -23,6 +24,10 @@ use crate::api::calls::CallOptions;
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
 
+/// How many pieces may wait for the process that sends them. Several of them share the task switches
+/// and the system call.
+const QUEUED: usize = 4;
+
 type Outcome = Result<(), StreamError>;
 
 /// The sending end of a stream of bytes: see [`Node::open_stream`].
@@ -34,6 +39,7 @@ pub struct StreamWriter {
     pieces: PollSender<Piece>,
     /// The bytes that are not sent yet.
     piece: Piece,
+    pool: PiecePool,
     /// The last piece was sent.
     has_ended: bool,
     outcome_receiver: oneshot::Receiver<Outcome>,
@@ -49,7 +55,8 @@ impl Node {
     /// limit the wait until the stream is accepted, and choose its lane: give long streams a channel of
     /// their own.
     ///
-    /// A stream has no limit. The receiver slows the sender down: at most 1 MiB waits at the receiver.
+    /// A stream has no limit. The receiver slows the sender down: its
+    /// [window](super::StreamListener::set_window) bounds what waits there, by default to 1 MiB.
     ///
     /// ```
     /// use partisan_tokio::{CallOptions, LocalCluster, ProcessName};
@@ -91,7 +98,7 @@ impl Node {
     ) -> Result<StreamWriter, StreamError> {
         let header = write_whole(header).map_err(StreamError::Header)?;
         let CallOptions { timeout, lane } = options.into();
-        let (pieces, source) = mpsc::channel(1);
+        let (pieces, source) = mpsc::channel(QUEUED);
         let (opened, is_open) = oneshot::channel();
         let (outcome_sender, mut outcome_receiver) = oneshot::channel();
         let opening = Opening { to: to.into(), header, lane, timeout, opened };
@@ -110,6 +117,7 @@ impl Node {
         Ok(StreamWriter {
             pieces: PollSender::new(pieces),
             piece: Piece::default(),
+            pool: PiecePool::default(),
             has_ended: false,
             outcome_receiver,
             outcome: None,
@@ -160,7 +168,7 @@ impl StreamWriter {
             return Poll::Ready(Err(StreamError::Ended));
         }
         let room = ready!(self.pieces.poll_reserve(cx));
-        let piece = std::mem::take(&mut self.piece);
+        let piece = self.pool.take(&mut self.piece);
         let sent = room.and_then(|()| self.pieces.send_item(piece));
         Poll::Ready(sent.map_err(|_| {
             let error = failure(&mut self.outcome_receiver);
@@ -259,6 +267,10 @@ impl Actor for Sender {
             }
             None => {}
         }
+    }
+
+    fn describe(&self) -> Description {
+        Description::library()
     }
 
     fn is_waiting(&self) -> bool {
