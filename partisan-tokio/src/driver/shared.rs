@@ -191,11 +191,9 @@ impl Driver {
         let Instance { node, incarnation: birth } = core.instance();
         let own = ProcessId { node, birth, serial: Serial::NODE };
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
+        let published = Published::new(View::new(core, None), HashMap::default());
         let driver = Self {
-            published: ArcSwap::from_pointee(Published::new(
-                View::new(core, None),
-                HashMap::default(),
-            )),
+            published: ArcSwap::from_pointee(published),
             version: watch::Sender::new(0),
             stopped: watch::Sender::new(false),
             is_over: AtomicBool::new(false),
