@@ -46,13 +46,9 @@ pub(crate) struct Row {
 /// How an event is drawn. Nodes are indexes of [`Sequence::nodes`].
 #[derive(Debug)]
 pub(crate) enum Shape {
-    /// A message between two nodes.
-    Arrow {
-        from: usize,
-        to: usize,
-        /// The row of its arrival, with a fraction. `None` if it has not arrived.
-        arrival: Option<f64>,
-    },
+    /// A message. Each receiver has the row of its arrival, with a fraction, or `None` if its copy
+    /// has not arrived. The sender may be among them.
+    Arrows { from: usize, to: Vec<(usize, Option<f64>)> },
     /// An event at these nodes.
     Dots(Vec<usize>),
 }
@@ -187,18 +183,24 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
     };
     let mut group = Group::new().add(hint(row.text.as_str()));
     match row.shape {
-        Shape::Arrow { from, to, arrival: Some(arrival) } => {
-            let (start, end) = ((grid.x(from), y), (grid.x(to), grid.y(arrival)));
-            group = group.add(line(start, end, &format!("flight {stroke}"))).add(dot(from, 2.5));
-            group = group.add(head(start, end, 9.0).set("class", fill));
-        }
-        Shape::Arrow { from, to, arrival: None } => {
-            let x = grid.x(to) + (grid.x(from) - grid.x(to)).signum() * grid.column / 4.0;
-            group = group.add(line((grid.x(from), y), (x, y), &format!("flight lost {stroke}")));
-            group = group.add(dot(from, 2.5));
-            for slope in [-4.0, 4.0] {
-                group = group.add(line((x - 4.0, y - slope), (x + 4.0, y + slope), "flight s-bad"));
+        Shape::Arrows { from, ref to } => {
+            let start = (grid.x(from), y);
+            for &(to, arrival) in to.iter().filter(|(to, _)| *to != from) {
+                if let Some(arrival) = arrival {
+                    let end = (grid.x(to), grid.y(arrival));
+                    group = group.add(line(start, end, &format!("flight {stroke}")));
+                    group = group.add(head(start, end, 9.0).set("class", fill));
+                    continue;
+                }
+                let x = grid.x(to) + (start.0 - grid.x(to)).signum() * grid.column / 4.0;
+                group = group.add(line(start, (x, y), &format!("flight lost {stroke}")));
+                for slope in [-4.0, 4.0] {
+                    group =
+                        group.add(line((x - 4.0, y - slope), (x + 4.0, y + slope), "flight s-bad"));
+                }
             }
+            let is_local = to.iter().any(|(to, _)| *to == from);
+            group = group.add(dot(from, if is_local { 4.5 } else { 2.5 }));
         }
         Shape::Dots(ref nodes) => {
             group = nodes.iter().fold(group, |group, node| group.add(dot(*node, 4.5)));

@@ -15,6 +15,8 @@ use crate::world::naming::NodeNames;
 
 /// The most letters of the text of an event.
 pub(super) const MAX_TEXT: usize = 300;
+/// The last row of a report and of its picture.
+const FAILS: &str = "the test fails";
 
 /// A run that failed. Its `Display` form is the report.
 #[derive(Clone, Debug)]
@@ -72,6 +74,8 @@ struct Line<'a> {
     /// The node, or the sender and the receiver.
     place: String,
     text: String,
+    /// When the copies of a message arrive. Empty for other events.
+    arrival: String,
     tone: Tone,
 }
 
@@ -109,6 +113,7 @@ impl<'a> Narrator<'a> {
         report += &table(last);
         // Runs that differ go on after their difference.
         let end = last.last().map_or(at, |line| line.event.at.max(at));
+        report += &format!("{:>9}  {FAILS}\n", seconds(end));
         let picture = self.sequence(heading, (last, all - last.len()), end).picture();
         Failure {
             seed,
@@ -142,8 +147,12 @@ impl<'a> Narrator<'a> {
 
     fn line(&self, event: &'a Event) -> Line<'a> {
         let (place, text, tone) = match &event.what {
-            What::Sent { from, to, content, .. } => {
-                let place = if from == to { from.to_string() } else { format!("{from} -> {to}") };
+            What::Sent { from, content, copies } => {
+                let place = match copies[..] {
+                    [(to, _)] if to == *from => from.to_string(),
+                    [(to, _)] => format!("{from} -> {to}"),
+                    _ => format!("{from} -> {} nodes", copies.len()),
+                };
                 (place, content.text(&self.recording.types), content.tone)
             }
             What::Happened { node, tone, text } => {
@@ -160,7 +169,9 @@ impl<'a> Narrator<'a> {
                 (String::new(), format!("{words}: {}", list(links, *change)), tone)
             }
         };
-        Line { event, place: self.clean(&place), text: cut(&self.clean(&text), MAX_TEXT), tone }
+        let [place, text, arrival] =
+            [place, text, arrival_of(event)].map(|it| cut(&self.clean(&it), MAX_TEXT));
+        Line { event, place, text, arrival, tone }
     }
 
     /// The diagram of these lines, of which the first has the number `first`.
@@ -177,12 +188,15 @@ impl<'a> Narrator<'a> {
         let nodes: Vec<_> = self.recording.nodes.iter().filter(|it| is_shown(it.id())).collect();
         let column = |node| nodes.iter().position(|name| name.id() == node);
         let row = |Line { event, text, tone, .. }: &Line<'_>| {
-            let columns: Vec<_> = nodes_of(event).into_iter().filter_map(column).collect();
-            let shape = match (&event.what, &columns[..]) {
-                (What::Sent { arrival, .. }, &[from, to]) if from != to => {
-                    Shape::Arrow { from, to, arrival: arrival.map(|it| row_of(it, first)) }
+            let shape = match &event.what {
+                What::Sent { from, copies, .. } => {
+                    let arrow = |(to, arrival): &(NodeId, Option<Arrival>)| {
+                        Some((column(*to)?, arrival.map(|it| row_of(it, first))))
+                    };
+                    let to = copies.iter().filter_map(arrow).collect();
+                    Shape::Arrows { from: column(*from).unwrap_or_default(), to }
                 }
-                _ => Shape::Dots(columns),
+                _ => Shape::Dots(nodes_of(event).into_iter().filter_map(column).collect()),
             };
             let condition = |node| event.conditions.get(&node).copied().unwrap_or(Condition::Well);
             let conditions = nodes.iter().map(|name| condition(name.id())).collect();
@@ -190,7 +204,7 @@ impl<'a> Narrator<'a> {
         };
         let failure = Row {
             time: seconds(end),
-            text: "the test fails".into(),
+            text: FAILS.into(),
             shape: Shape::Dots(Vec::new()),
             tone: Tone::Failure,
             conditions: Vec::new(),
@@ -208,16 +222,27 @@ impl<'a> Narrator<'a> {
 fn table(lines: &[Line<'_>]) -> String {
     let width = lines.iter().map(|line| line.place.chars().count()).max().unwrap_or_default();
     let mut table = String::new();
-    for Line { event, place, text, .. } in lines {
-        let arrival = match &event.what {
-            What::Sent { arrival: Some(it), .. } => format!("  (arrives at {})", seconds(it.at)),
-            What::Sent { from, to, .. } if from != to => "  (has not arrived)".into(),
-            _ => String::new(),
-        };
+    for Line { event, place, text, arrival, .. } in lines {
         // Writing to a string does not fail.
         _ = writeln!(table, "{:>9}  {place:<width$}  {text}{arrival}", seconds(event.at));
     }
     table
+}
+
+/// When the copies of a message arrive, in parentheses.
+fn arrival_of(event: &Event) -> String {
+    let What::Sent { from, copies, .. } = &event.what else { return String::new() };
+    let copy = |(to, arrival): &(NodeId, Option<Arrival>)| match arrival {
+        Some(arrival) => format!("{to} at {}", seconds(arrival.at)),
+        None if to == from => format!("{to} at once"),
+        None => format!("not yet {to}"),
+    };
+    match copies[..] {
+        [(to, _)] if to == *from => String::new(),
+        [(_, Some(arrival))] => format!("  (arrives at {})", seconds(arrival.at)),
+        [(_, None)] => "  (has not arrived)".into(),
+        _ => format!("  (reaches {})", copies.iter().map(copy).collect::<Vec<_>>().join(", ")),
+    }
 }
 
 /// The row of an arrival: below the event before it, and below earlier arrivals.
@@ -227,7 +252,9 @@ fn row_of(Arrival { after, rank, .. }: Arrival, first: usize) -> f64 {
 
 fn nodes_of(event: &Event) -> Vec<NodeId> {
     match &event.what {
-        What::Sent { from, to, .. } => vec![*from, *to],
+        What::Sent { from, copies, .. } => {
+            copies.iter().map(|(to, _)| *to).chain([*from]).collect()
+        }
         What::Happened { node, .. } => node.iter().copied().collect(),
         What::Links(_, links) => links.iter().flat_map(|(from, to)| [*from, *to]).collect(),
     }

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::Simulation;
 use super::trouble::for_how_long;
 use crate::draw::{Label, Stream};
+use crate::picture::sequence::Tone;
 
 /// Separates the random streams of these classes from those of `FaultClass`.
 const FIRST_STREAM: u64 = 1 << 32;
@@ -147,6 +148,10 @@ impl Simulation {
     /// Limits the links from a node to some others to this speed, and keeps the queues of their
     /// default channels full of bulk data for this time. The receivers drop the data.
     pub async fn flood(&self, from: NodeId, to: &[NodeId], bytes_per_second: u64, span: Duration) {
+        let text = "fills links with bulk data, so other senders wait for room";
+        self.0
+            .recorder
+            .with(|it| it.add_text(self.elapsed(), Some(from), Tone::Fault, text.into()));
         let mut tasks = JoinSet::new();
         for &to in to {
             self.network().slow(from, to, Some(bytes_per_second));

@@ -139,6 +139,8 @@ fn faults_by_hand_and_their_effects_are_told() {
         server.cast(&'a').await;
         two.register_function("refuse", |()| async { Err::<(), _>("sold out") })?;
         let _: Result<(), RequestError> = one.rpc(two.id(), "refuse", &(), SECOND).await;
+        one.broadcast("default", "to both").await?;
+        pass(SECOND).await;
         let network = simulation.network();
         network.cut(one.id(), two.id());
         let options = CallOptions::from(SECOND);
@@ -154,6 +156,7 @@ fn faults_by_hand_and_their_effects_are_told() {
     let told = [
         ": 'a'",
         r#"n2 -> n1 error of refuse: "sold out""#,
+        r#"n1 -> 2 nodes broadcast to default: "to both" (reaches n"#,
         "links are cut: n1 <-> n2",
         "n1 -> n2 call never: Some(7) (has not arrived)",
         "n1 call never fails: no answer within the timeout",
@@ -225,7 +228,8 @@ fn a_report_is_bounded_and_the_text_of_the_application_stays_text() {
     let escaped = r"</text><script>&\u{1b}[2J\u{202e}\0é";
     let report = found.to_string();
     let lines: Vec<_> = report.lines().collect();
-    assert!(lines.len() == 5 && lines[0].ends_with(escaped), "{found}");
+    assert!(lines.len() == 6 && lines[0].ends_with(escaped), "{found}");
+    assert!(lines[5].ends_with("the test fails"), "{found}");
     assert_eq!(lines[1], "the last 3 of 1003 events:");
     assert_in_order(
         &found,

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
+use partisan_proto::NodeId;
 use partisan_proto::wire::{self, Decoded, Frame};
 
 /// The longest frame that is read.
 const LONGEST: u32 = 1 << 30;
+
+/// The number of an event, and the receiver of one copy of its message.
+type CopyId = (usize, NodeId);
 
 /// The directions of connections on which bytes are under way, by their numbers.
 #[derive(Debug, Default)]
@@ -18,8 +22,8 @@ struct Direction {
     partial: BytesMut,
     sent: usize,
     received: usize,
-    /// Where each recorded message ends, and the number of its event.
-    under_way: VecDeque<(usize, usize)>,
+    /// Where each recorded message ends.
+    under_way: VecDeque<(usize, CopyId)>,
     /// The bytes are no frames, for example because they are for a node of Erlang.
     is_foreign: bool,
 }
@@ -44,17 +48,17 @@ impl Connections {
         frames
     }
 
-    /// Notes that the message of an event has arrived once the bytes up to `end` have.
-    pub(super) fn expect(&mut self, direction: u64, end: usize, event: usize) {
-        self.0.entry(direction).or_default().under_way.push_back((end, event));
+    /// Notes that a copy has arrived once the bytes up to `end` have.
+    pub(super) fn expect(&mut self, direction: u64, end: usize, copy: CopyId) {
+        self.0.entry(direction).or_default().under_way.push_back((end, copy));
     }
 
-    /// Returns the events whose messages have arrived with these bytes.
-    pub(super) fn on_received(&mut self, number: u64, length: usize) -> Vec<usize> {
+    /// Returns the copies that have arrived with these bytes.
+    pub(super) fn on_received(&mut self, number: u64, length: usize) -> Vec<CopyId> {
         let Some(direction) = self.0.get_mut(&number) else { return Vec::new() };
         direction.received += length;
         let count = direction.under_way.partition_point(|(end, _)| *end <= direction.received);
-        let arrived = direction.under_way.drain(..count).map(|(_, event)| event).collect();
+        let arrived = direction.under_way.drain(..count).map(|(_, copy)| copy).collect();
         if direction.received == direction.sent
             && direction.partial.is_empty()
             && !direction.is_foreign

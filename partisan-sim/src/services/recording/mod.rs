@@ -79,8 +79,8 @@ pub(super) struct Event {
 
 #[derive(Debug)]
 pub(super) enum What {
-    /// Something is sent. Within one node, it has no arrival.
-    Sent { from: NodeId, to: NodeId, content: Content, arrival: Option<Arrival> },
+    /// Something is sent to one node, or at once to several. A copy within a node has no arrival.
+    Sent { from: NodeId, content: Content, copies: Vec<(NodeId, Option<Arrival>)> },
     /// Something happens at a node, or in the test.
     Happened { node: Option<NodeId>, tone: Tone, text: String },
     /// Some links change in the same way.
@@ -173,13 +173,13 @@ impl Recording {
             NetworkEvent::Sent { direction, from, to, data } => {
                 for (frame, end) in self.connections.on_sent(direction, data) {
                     for number in self.on_frame(at, (from, to), &frame) {
-                        self.connections.expect(direction, end, number);
+                        self.connections.expect(direction, end, (number, to));
                     }
                 }
             }
             NetworkEvent::Received { direction, length } => {
-                for number in self.connections.on_received(direction, length) {
-                    self.on_arrival(at, number);
+                for (number, to) in self.connections.on_received(direction, length) {
+                    self.on_arrival(at, number, to);
                 }
             }
             _ => {}
@@ -207,10 +207,12 @@ impl Recording {
         contents.into_iter().filter_map(|content| self.add_sent(at, (from, to), content)).collect()
     }
 
-    fn on_arrival(&mut self, at: Duration, number: usize) {
+    fn on_arrival(&mut self, at: Duration, number: usize, to: NodeId) {
         let after = (self.dropped + self.events.len()).saturating_sub(1);
         let event = number.checked_sub(self.dropped).and_then(|place| self.events.get_mut(place));
-        if let Some(Event { what: What::Sent { arrival, .. }, .. }) = event {
+        if let Some(Event { what: What::Sent { copies, .. }, .. }) = event
+            && let Some((_, arrival)) = copies.iter_mut().find(|(node, _)| *node == to)
+        {
             *arrival = Some(Arrival { at, after, rank: self.arrivals });
             self.arrivals += 1;
         }
@@ -249,8 +251,38 @@ impl Recording {
         (from, to): (NodeId, NodeId),
         content: Content,
     ) -> Option<usize> {
-        let is_wanted = self.scope.has_library || content.tone != Tone::Library;
-        is_wanted.then(|| self.add(at, What::Sent { from, to, content, arrival: None }))
+        if content.tone == Tone::Library && !self.scope.has_library {
+            return None;
+        }
+        let number = self.add_copy(at, (from, to), &content);
+        let copies = vec![(to, None)];
+        Some(number.unwrap_or_else(|| self.add(at, What::Sent { from, content, copies })))
+    }
+
+    /// Adds a receiver to the event of the same message, as the copies of a publication are. Returns
+    /// its number. The copy passes no other message to its receiver, so their order stays.
+    fn add_copy(
+        &mut self,
+        at: Duration,
+        (from, to): (NodeId, NodeId),
+        copy: &Content,
+    ) -> Option<usize> {
+        let recent =
+            self.events.iter_mut().enumerate().rev().take_while(|(_, event)| event.at == at);
+        let mut first = None;
+        for (place, event) in recent {
+            let What::Sent { from: sender, content, copies } = &mut event.what else { break };
+            if *sender != from {
+                continue;
+            } else if copies.iter().any(|(node, _)| *node == to) {
+                break;
+            } else if content.is_same_message(copy) {
+                first = Some((place, copies));
+            }
+        }
+        let (place, copies) = first?;
+        copies.push((to, None));
+        Some(self.dropped + place)
     }
 
     /// Returns the number of the event.

@@ -41,7 +41,9 @@ impl Receiver {
     }
 
     fn new(name: &str, description: Description) -> Self {
-        let is_library = is_service(name) || name == BULK_SINK;
+        // The functions of a server of the library begin with its name.
+        let is_helper = Service::NAMES.iter().any(|server| name.starts_with(server));
+        let is_library = is_service(name) || is_helper || name == BULK_SINK;
         let description = if is_library { description.of_library() } else { description };
         Self { name: name.to_owned(), description }
     }

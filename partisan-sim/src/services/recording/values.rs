@@ -76,8 +76,18 @@ impl Content {
         Self { remark, ..self }
     }
 
+    /// Whether both are the same message of the application, and no call or reply.
+    pub(super) fn is_same_message(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|it| {
+            (it.tone, &it.words, &it.remark, it.value.as_ref().map(|it| (it.length, &it.bytes)))
+        });
+        self.tone == Tone::Message && own == others
+    }
+
     /// The text, with the value decoded if its type is known. This runs code of the application.
     pub(in crate::services) fn text(&self, types: &Types) -> String {
+        let none = Types::default();
+        let types = if self.tone == Tone::Library { &none } else { types };
         self.text_with(self.value.as_ref().and_then(|value| value.decoded(types)))
     }
 
