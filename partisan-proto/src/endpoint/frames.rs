@@ -1,13 +1,21 @@
 //! The way of a frame between the node and a connection: interposers, admission and congestion.
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::Endpoint;
 use crate::interface::Event;
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
-use crate::wire::Frame;
+use crate::wire::{BroadcastMessage, Frame};
+
+/// The node gets up to this many short broadcasts in one step. A subscription admits them before it
+/// counts them, so it may exceed its limit by as many.
+const MAX_RUN: usize = 64;
+/// A broadcast with a longer payload ends the step, in bytes.
+const MAX_SHORT: usize = 1 << 10;
 
 /// The interposers of a node, and the frames that they delay.
 #[derive(Debug, Default)]
@@ -41,13 +49,14 @@ impl Endpoint {
     /// Passes the frames that have arrived on a connection to the node, until one finds no room.
     pub(super) fn take_frames(&mut self, id: ConnectionId) {
         self.blocked.remove(&id);
+        let mut broadcasts = Vec::new();
         while let Some(connection) = self.connections.get_mut(&id).filter(|one| one.is_open()) {
             if !connection.arrived.is_empty() {
                 let Some(frame) = self.admit(id) else {
                     self.blocked.insert(id);
-                    return;
+                    break;
                 };
-                self.handle(Event::Received { connection: id, frame });
+                self.receive_frame(id, frame, &mut broadcasts);
                 continue;
             }
             let max_frame = self.node.config().connections.max_frame;
@@ -55,10 +64,44 @@ impl Endpoint {
                 Ok(Some(frame)) => self.interpose(id, Side::Receiving, frame),
                 Ok(None) => {
                     self.next_reads.insert(id);
-                    return;
+                    break;
                 }
-                Err(reason) => self.fail(id, reason),
+                Err(reason) => {
+                    self.receive_broadcasts(id, &mut broadcasts);
+                    self.fail(id, reason);
+                }
             }
+        }
+        self.receive_broadcasts(id, &mut broadcasts);
+    }
+
+    /// Passes a frame to the node. Broadcasts that follow each other are collected first.
+    fn receive_frame(
+        &mut self,
+        connection: ConnectionId,
+        frame: Frame,
+        broadcasts: &mut Vec<Arc<BroadcastMessage>>,
+    ) {
+        let Frame::Broadcast(message) = frame else {
+            self.receive_broadcasts(connection, broadcasts);
+            return self.handle(Event::Received { connection, frame });
+        };
+        let is_long = message.payload.len() > MAX_SHORT;
+        broadcasts.push(message);
+        if is_long || broadcasts.len() >= MAX_RUN {
+            self.receive_broadcasts(connection, broadcasts);
+        }
+    }
+
+    fn receive_broadcasts(
+        &mut self,
+        id: ConnectionId,
+        broadcasts: &mut Vec<Arc<BroadcastMessage>>,
+    ) {
+        if !broadcasts.is_empty() {
+            self.node.receive_broadcasts(self.now, id, broadcasts, &mut self.out);
+            broadcasts.clear();
+            self.settle();
         }
     }
 

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 
 use super::{Endpoint, EndpointEvent};
 use crate::interface::{Answer, Broadcast, Command, Delivery, Send, SendReliable};
-use crate::messaging::broadcast::Broadcasts;
+use crate::messaging::broadcast::{Broadcasts, Pace};
 use crate::processes::host::NameRefused;
 use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::types::{CommandError, Duration, HandlerId, Instant, MessageId, Ticket};
@@ -21,6 +21,8 @@ pub(super) struct Senders {
     pub(super) wake_at: Option<Instant>,
     /// The version of the routes when the wait began. It changes when a receiver resumes or a lane opens.
     routes_version: u64,
+    /// A broadcast waits for a neighbor's confirmation.
+    is_paced: bool,
 }
 
 impl Senders {
@@ -78,13 +80,21 @@ impl Endpoint {
     /// Sends a message to all nodes of the cluster: see [`Command::Broadcast`].
     ///
     /// # Errors
-    /// As [`Endpoint::send`].
+    /// As [`Endpoint::send`]. `QueueFull` also asks a very fast sender to wait for a neighbor: see
+    /// [`Pace`].
     pub fn broadcast(
         &mut self,
         now: Instant,
         broadcast: Broadcast,
     ) -> Result<MessageId, CommandError> {
         self.set_time(now);
+        if let Pace::Wait { node, .. } = self.node.broadcast_pace(self.now) {
+            let error = CommandError::QueueFull(node);
+            self.on_refused(&error);
+            self.senders.is_paced = true;
+            self.wake_senders();
+            return Err(error);
+        }
         match self.execute(Command::Broadcast(broadcast)) {
             Ok(Answer::Broadcast(id)) => Ok(id),
             Ok(_) => Err(CommandError::NotSupported("broadcasts")),
@@ -179,11 +189,20 @@ impl Endpoint {
         );
         if helps && self.senders.wake_at.is_none() {
             let routes_version = self.node.routes().version();
-            self.senders = Senders { wake_at: Some(self.now + RETRY), routes_version };
+            self.senders =
+                Senders { wake_at: Some(self.now + RETRY), routes_version, is_paced: false };
         }
     }
 
     pub(super) fn wake_senders(&mut self) {
+        if self.senders.is_paced {
+            let end = match self.node.broadcast_pace(self.now) {
+                Pace::Wait { until, .. } => until,
+                Pace::Single | Pace::Burst(_) => self.now,
+            };
+            self.senders.wake_at = self.senders.wake_at.map(|at| at.min(end));
+            self.senders.is_paced = end > self.now;
+        }
         let has_new_routes = self.senders.routes_version != self.node.routes().version();
         if self.senders.wake_at.take_if(|at| *at <= self.now || has_new_routes).is_some() {
             self.events.announce(EndpointEvent::Writable);

@@ -243,6 +243,32 @@ fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
 }
 
 #[test]
+fn a_fast_broadcaster_waits_for_its_neighbors_and_loses_nothing() {
+    let mut net = cluster(3, |_, _| {});
+    let handler = HandlerId::of(&"default".parse().unwrap());
+    net[2].subscribe(handler, Subscription::lossless(Load::MAILBOX)).unwrap();
+    let (mut ids, mut waits) = (Vec::new(), 0);
+    while ids.len() < 4_000 {
+        let (now, key, payload) = (net.now(), Bytes::new(), Bytes::new());
+        match net[0].broadcast(now, Broadcast { handler, key, payload }) {
+            Ok(id) => ids.push(id),
+            Err(error) => {
+                assert!(matches!(error, CommandError::QueueFull(_)));
+                net.run_for(Duration::ZERO);
+                assert!(net.events(0).contains(&EndpointEvent::Writable), "without a timer");
+                waits += 1;
+            }
+        }
+    }
+    net.run_for(SECOND);
+    let arrived = from_fn(|| net[2].recv_broadcast(handler)).map(|next| match next {
+        Next::Message(message) => message.id,
+        Next::Missed(count) => panic!("{count} missed"),
+    });
+    assert!(waits == 2 && arrived.eq(ids), "{waits}");
+}
+
+#[test]
 fn functions_of_the_application_and_built_in_ones_answer() {
     let mut net = small_pair();
     let (now, there, me) = (net.now(), net[1].id(), attach(&mut net, 0));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use partisan_proto::interface::TlsBinding;
 use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::processes::mailbox::INBOX_GRACE;
-use partisan_proto::wire::{BroadcastRun, Frame, ReliableRun};
+use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
     Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
     ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
@@ -164,6 +164,8 @@ pub(crate) struct EventLoop {
     pub(crate) members_moved: bool,
     /// Senders of broadcasts were given a burst, or told to wait.
     pub(crate) is_paced: bool,
+    /// Broadcasts for one handler that are delivered before the next other action.
+    pub(crate) broadcasts: Vec<Arc<BroadcastMessage>>,
     /// Events that resulted from performing actions.
     pub(crate) feedback: Vec<Event>,
     /// What the operations and the payloads of this turn hold until it ends.
@@ -203,6 +205,7 @@ impl EventLoop {
             gates_moved: false,
             members_moved: true,
             is_paced: false,
+            broadcasts: Vec::new(),
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),

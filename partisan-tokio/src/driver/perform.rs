@@ -20,22 +20,18 @@ impl EventLoop {
     /// Performs all actions of the outbox. Events that result from them are left in `feedback`.
     pub(crate) fn perform(&mut self) {
         let mut actions = std::mem::take(&mut self.out.actions);
-        let mut broadcasts = Vec::new();
         for action in actions.drain(..) {
             // Broadcasts that follow each other are delivered together.
             if let Action::DeliverBroadcast(message) = action {
-                broadcasts.push(message);
+                self.collect_broadcast(message);
                 continue;
             }
-            if !broadcasts.is_empty() {
-                self.deliver_broadcasts(&broadcasts);
-                broadcasts.clear();
+            if !self.broadcasts.is_empty() {
+                self.deliver_broadcasts();
             }
             self.perform_one(action);
         }
-        if !broadcasts.is_empty() {
-            self.deliver_broadcasts(&broadcasts);
-        }
+        self.deliver_broadcasts();
         self.out.actions = actions;
     }
 
@@ -55,7 +51,10 @@ impl EventLoop {
             Action::Send { connection, frame } => self.send(connection, &frame),
             Action::Close { connection, reason, flush } => self.close(connection, reason, flush),
             Action::Deliver(delivery) => self.deliver(delivery),
-            Action::DeliverBroadcast(message) => self.deliver_broadcasts(&[message]),
+            Action::DeliverBroadcast(message) => {
+                self.collect_broadcast(message);
+                self.deliver_broadcasts();
+            }
             Action::Reply { ticket, result } => {
                 let of_message = self.message_tickets.remove(ticket);
                 match of_message.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {

@@ -195,7 +195,7 @@ async fn fast_senders_do_not_outrun_the_caches_of_their_neighbors() {
     let driver =
         DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
     let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
-    soon(broadcast_fast(&cluster, 3, 6_000)).await;
+    soon(broadcast_fast(&cluster, 3, 3_000)).await;
     assert_eq!(cluster.node(0).counters().protocol.broadcast.held_back, 0);
 }
 

@@ -4,7 +4,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::slice;
 
-use super::announcements::Age;
 use super::engine::Engine;
 use super::lazy::generation;
 use super::reused_numbers::hash_content;
@@ -271,7 +270,7 @@ impl Engine {
         }
         self.passed_on += run.len();
         if self.passed_on >= generation(&cx.config.broadcast) {
-            self.announce(cx, Age::Older);
+            self.end_generation(cx);
         }
     }
 

@@ -32,9 +32,10 @@ fn share_of_missing(config: &BroadcastConfig) -> usize {
     (config.max_missing / 4).max(1)
 }
 
-/// After this many messages a node sends the announcements of the generation before, even if their
-/// time has not come. By then a message has arrived by the tree, and has spent at most half its time
-/// in the cache. The minimum limits the number of frames with a small cache.
+/// After this many messages a node sends the announcements of the generation before, and requests
+/// what it lacks, even if their time has not come. So a message has one generation to arrive by the
+/// tree, and is requested within three, while caches hold four. The minimum limits the number of
+/// frames with a small cache.
 pub(super) fn generation(config: &BroadcastConfig) -> usize {
     (config.cache.messages / 4).max(1024)
 }
@@ -46,6 +47,13 @@ impl Engine {
             let after = cx.config.broadcast.announce_interval;
             Self::set_timer(cx, BroadcastTimer::Announce, after);
         }
+    }
+
+    /// Called when this node has passed on a [`generation`] of messages.
+    pub(super) fn end_generation(&mut self, cx: &mut Context<'_>) {
+        self.announce(cx, Age::Older);
+        self.missing.make_due(cx.now, |_, _| true);
+        self.set_graft_timer(cx);
     }
 
     /// Sends pending announcements. Those that remain get a new interval.

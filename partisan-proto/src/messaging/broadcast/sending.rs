@@ -35,12 +35,12 @@ use crate::wire::{
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
 /// A burst is full at this many messages, or at this many bytes of their keys and payloads.
-const BURST_MESSAGES: usize = 256;
-const BURST_BYTES: usize = 32 << 10;
+const BURST_MESSAGES: usize = 512;
+const BURST_BYTES: usize = 48 << 10;
 /// The longest payload in a burst, in bytes.
 const MAX_BURST_PAYLOAD: usize = 8 << 10;
 /// A neighbor confirms the messages whose numbers are multiples of this.
-const CONFIRM_EVERY: u64 = 256;
+const CONFIRM_EVERY: u64 = 512;
 /// The time for each message of a sender that waits for a neighbor: 100,000 messages a second.
 const MIN_INTERVAL: Duration = Duration::from_micros(10);
 /// The shortest wait of a sender, since timers are no finer, and the longest.
@@ -253,7 +253,7 @@ impl Engine {
         routes: &Routes,
         next: (MessageId, HandlerId),
     ) -> Option<NodeId> {
-        let window = (generation(&config.broadcast) - 2 * BURST_MESSAGES) as u64;
+        let window = (generation(&config.broadcast) - BURST_MESSAGES) as u64;
         let tree = self.tree(self.known_tree(true, next.0))?;
         tree.nodes(true).find(|node| match self.lane(routes, *node, next, 0) {
             Ok(_) => self.links.get(*node).is_some_and(|link| link.unconfirmed >= window),

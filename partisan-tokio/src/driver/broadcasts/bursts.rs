@@ -6,7 +6,6 @@ use std::mem;
 use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::{Broadcast, Instant, MessageId};
 use tokio::sync::Notify;
-use tokio::task::coop;
 
 use crate::driver::Driver;
 use crate::types::sync::Mutex;
@@ -53,7 +52,8 @@ enum Attempt {
 }
 
 impl Driver {
-    /// Adds a broadcast to a burst, as soon as the pace allows that. Cancel safe.
+    /// Adds a broadcast to a burst, as soon as the pace allows that. A sender gives way to other tasks
+    /// when the burst is full. Cancel safe.
     ///
     /// # Errors
     /// The broadcast itself, if it must go to the event loop as a command.
@@ -61,8 +61,6 @@ impl Driver {
         &self,
         mut broadcast: Broadcast,
     ) -> Result<MessageId, Broadcast> {
-        // A task that never gave way would keep its messages from being written.
-        coop::consume_budget().await;
         let mut was_full = false;
         loop {
             // This notices `notify_waiters` from its creation on.

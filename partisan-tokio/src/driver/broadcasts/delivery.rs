@@ -42,23 +42,33 @@ impl EventLoop {
         }
     }
 
-    /// Gives broadcasts to the streams and processes that subscribed to them. It waits for none of
-    /// them: a process whose mailbox is full misses the broadcast.
-    pub(crate) fn deliver_broadcasts(&self, messages: &[Arc<BroadcastMessage>]) {
+    /// Keeps a broadcast for [`EventLoop::deliver_broadcasts`], together with those for the same
+    /// handler before it.
+    pub(crate) fn collect_broadcast(&mut self, message: Arc<BroadcastMessage>) {
+        if self.broadcasts.last().is_some_and(|last| last.handler != message.handler) {
+            self.deliver_broadcasts();
+        }
+        self.broadcasts.push(message);
+    }
+
+    /// Gives the collected broadcasts to the streams and processes that subscribed to them. It waits
+    /// for none of them: a process whose mailbox is full misses the broadcast.
+    pub(crate) fn deliver_broadcasts(&mut self) {
+        let Some(first) = self.broadcasts.first() else { return };
         let Driver { subscriptions, mailboxes, .. } = &*self.driver;
+        let has_process = self.core.broadcast_deliveries(first).next().is_some();
         let mut unreceived = 0;
-        for run in messages.chunk_by(|one, next| one.handler == next.handler) {
-            let has_stream = subscriptions.deliver(run);
-            if self.core.broadcast_deliveries(&run[0]).next().is_none() {
-                unreceived += if has_stream { 0 } else { run.len() as u64 };
-                continue;
-            }
-            for delivery in run.iter().flat_map(|message| self.core.broadcast_deliveries(message)) {
+        for message in self.broadcasts.iter().take_while(|_| has_process) {
+            for delivery in self.core.broadcast_deliveries(message) {
                 let Delivery { from, channel, destination, payload, .. } = delivery;
                 let lane = PeerLane::local(from, channel);
                 unreceived +=
                     u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
             }
+        }
+        let (handler, count) = (first.handler, self.broadcasts.len() as u64);
+        if !subscriptions.deliver(handler, self.broadcasts.drain(..)) && !has_process {
+            unreceived = count;
         }
         subscriptions.unreceived.fetch_add(unreceived, Ordering::Relaxed);
     }

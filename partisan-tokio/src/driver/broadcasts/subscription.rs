@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::vec::Drain;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
@@ -184,10 +185,10 @@ struct State {
 }
 
 impl Queue {
-    fn push(&self, messages: &[Arc<BroadcastMessage>]) {
+    fn push(&self, messages: impl Iterator<Item = Arc<BroadcastMessage>>) {
         let mut state = self.state.lock();
         for message in messages {
-            state.subscription.push(Arc::clone(message), &mut &*self.flow);
+            state.subscription.push(message, &mut &*self.flow);
         }
         drop(state);
         self.readable.notify_one();
@@ -305,10 +306,16 @@ impl Subscriptions {
     }
 
     /// Gives messages for one handler to all its subscribers. Returns whether there is one.
-    pub(crate) fn deliver(&self, messages: &[Arc<BroadcastMessage>]) -> bool {
-        let queues = messages.first().map(|first| self.of(first.handler)).unwrap_or_default();
-        queues.iter().for_each(|queue| queue.push(messages));
-        !queues.is_empty()
+    pub(crate) fn deliver(
+        &self,
+        handler: HandlerId,
+        messages: Drain<'_, Arc<BroadcastMessage>>,
+    ) -> bool {
+        let queues = self.of(handler);
+        let Some((last, others)) = queues.split_last() else { return false };
+        others.iter().for_each(|queue| queue.push(messages.as_slice().iter().cloned()));
+        last.push(messages);
+        true
     }
 
     /// Waits until all subscriptions to this handler admit a broadcast from this lane.
@@ -344,9 +351,9 @@ mod tests {
         PeerLane::local(NodeId::from_u64(1), partisan_proto::ChannelId::DEFAULT)
     }
 
-    fn message(sequence: u64) -> [Arc<BroadcastMessage>; 1] {
+    fn deliver(all: &Subscriptions, sequence: u64) -> bool {
         let origin = Instance { node: NodeId::from_u64(7), incarnation: Incarnation(1) };
-        [Arc::new(BroadcastMessage {
+        let mut messages = vec![Arc::new(BroadcastMessage {
             id: MessageId { origin, sequence },
             hops: 1,
             own: false,
@@ -354,7 +361,8 @@ mod tests {
             handler: handler(),
             key: Bytes::new(),
             payload: Bytes::from_static(b"x"),
-        })]
+        })];
+        all.deliver(handler(), messages.drain(..))
     }
 
     fn number(broadcast: Option<Broadcast>) -> u64 {
@@ -368,7 +376,7 @@ mod tests {
     fn a_slow_subscriber_misses_the_oldest_messages_and_is_told() {
         let all = subscriptions(2);
         let mut slow = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
-        (1..=5).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        (1..=5).for_each(|sequence| _ = deliver(&all, sequence));
         assert_eq!(slow.try_recv(), Some(Broadcast::Missed(3)));
         assert_eq!(number(slow.try_recv()), 4);
         assert_eq!(number(slow.try_recv()), 5);
@@ -379,7 +387,7 @@ mod tests {
     async fn a_full_subscriber_that_must_miss_nothing_makes_senders_wait() {
         let all = subscriptions(2);
         let mut careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
-        (1..=3).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        (1..=3).for_each(|sequence| _ = deliver(&all, sequence));
         let waiting = {
             let all = Arc::clone(&all);
             tokio::spawn(async move { all.admit(lane(), handler()).await })
@@ -400,7 +408,7 @@ mod tests {
         use futures_util::FutureExt;
         let all = subscriptions(10_000);
         let mut subscriber = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
-        (1..=3_000).for_each(|sequence| _ = all.deliver(&message(sequence)));
+        (1..=3_000).for_each(|sequence| _ = deliver(&all, sequence));
         let mut next = 1;
         while let Some(broadcast) = subscriber.recv().now_or_never() {
             assert_eq!(number(broadcast), next);
@@ -413,7 +421,7 @@ mod tests {
     async fn dropping_a_full_subscriber_ends_the_wait_for_it() {
         let all = subscriptions(1);
         let careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
-        all.deliver(&message(1));
+        deliver(&all, 1);
         let waiting = {
             let all = Arc::clone(&all);
             tokio::spawn(async move { all.admit(lane(), handler()).await })
@@ -421,7 +429,7 @@ mod tests {
         tokio::task::yield_now().await;
         drop(careful);
         waiting.await.unwrap();
-        assert!(!all.deliver(&message(2)));
+        assert!(!deliver(&all, 2));
     }
 
     #[tokio::test]
@@ -429,7 +437,7 @@ mod tests {
         let all = subscriptions(10);
         let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
         let mut other = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
-        all.deliver(&message(1));
+        deliver(&all, 1);
         all.close();
         for subscriber in [&mut one, &mut other] {
             assert_eq!(subscriber.next().await.unwrap().id().sequence, 1);

@@ -126,7 +126,8 @@ fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
     net.broadcast(0);
     net.pass(Duration::from_secs(5));
     net.take_log();
-    for _ in 0..50 {
+    // A longer run would be announced as a range.
+    for _ in 0..7 {
         net.broadcast(0);
     }
     net.pass(ms(1_000));
@@ -135,7 +136,7 @@ fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
         _ => None,
     });
     let lists: Vec<_> = announced.collect();
-    assert!(lists.iter().all(|list| *list == 50), "{lists:?}");
+    assert!(lists.iter().all(|list| *list == 7), "{lists:?}");
     assert!((1..=6).contains(&lists.len()), "{lists:?}");
     net.take_log();
     net.broadcast(0);

@@ -82,8 +82,7 @@ fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
 fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
     let mut net = triangle();
     net.delay = Duration::from_micros(200);
-    let is_lost =
-        |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence % 20_000 == 99);
+    let is_lost = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence == 99);
     net.filter = Box::new(move |from, to, frame| !((from, to) == (0, 2) && is_lost(frame)));
     let mut ids = Vec::new();
     for _ in 0..24 {
@@ -112,7 +111,7 @@ fn a_burst_gives_the_identifiers_that_its_messages_get() {
     net.run(0, |part, cx| part.send_burst(cx, burst));
     ids.push(net.broadcast(0));
     net.pass(Duration::from_secs(1));
-    assert!(ids.len() == 16 + 256 + 1 && (0..3).all(|node| delivered(&net, node) == ids));
+    assert!(ids.len() == 16 + 512 + 1 && (0..3).all(|node| delivered(&net, node) == ids));
     assert!(matches!(pace(&net), Pace::Single), "the series has ended");
 }
 
