@@ -128,11 +128,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.run(step, |actor, cx| actor.handle(cx, input));
     }
 
-    /// Whether the driver may call [`Runner::handle_run`] now.
+    /// Whether the driver may call [`Runner::handle_run`] now. An actor that is full gets its urgent
+    /// signals one by one.
     #[inline]
     #[must_use]
-    pub const fn takes_run(&self) -> bool {
-        self.takes_runs && self.output.is_idle()
+    pub fn takes_run(&self) -> bool {
+        self.takes_runs && self.output.is_idle() && !self.actor.is_full()
     }
 
     /// Lets an actor that [takes runs](Actor::takes_runs) handle inputs in one step, until it has an

@@ -308,7 +308,7 @@ fn a_run_of_inputs_ends_with_an_effect_and_when_the_actor_is_full() {
     let inputs = ["", "", "act", "", "fill", ""];
     let mut inputs =
         inputs.map(|it| Input::Message { from, channel, payload: it.into() }).into_iter();
-    for left in [3, 1, 1] {
+    for left in [3, 1] {
         assert!(runner.takes_run());
         let (serials, effects) = (&mut || Serial(0), &mut Vec::new());
         let catch = &|code: &mut dyn FnMut()| {
@@ -320,4 +320,5 @@ fn a_run_of_inputs_ends_with_an_effect_and_when_the_actor_is_full() {
         });
         assert_eq!(inputs.len(), left);
     }
+    assert!(!runner.takes_run(), "a run would never take the signal that frees the actor");
 }
