@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use partisan_tokio::{Group, Node, SpawnOptions, TopicEvent};
+use tokio::task::JoinSet;
 
 use crate::process::{cpu, memory};
 use crate::{Bench, Plan, on};
@@ -73,13 +74,15 @@ async fn topics(here: Node, there: Node, count: usize) {
     };
     let subscribing = stream::iter(0..count).map(subscribe).buffered(AT_ONCE);
     let mut subscribers: Vec<_> = step("subscribe", subscribing.collect()).await;
-    step("publish to each, and receive", async {
+    step("publish to each, and confirm", async {
         for number in 0..count {
             topic(&there, number).await.publish(&number).await.expect("sent");
         }
         for (number, subscriber) in subscribers.iter_mut().enumerate() {
             assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
         }
+        // The servers confirm the last publication of each topic after a pause.
+        tokio::time::sleep(Duration::from_secs(3) + Duration::from_micros(40) * count as u32).await;
     })
     .await;
     print_memory(before);
@@ -130,10 +133,12 @@ async fn members(here: Node, there: Node, count: usize) {
     .await;
     print_memory(before);
     step("leave, all at once", async {
-        // Identifiers, since a closure over references to the members would not be `Send`.
-        let members: Vec<_> = members.iter().map(|member| member.id()).collect();
-        let leaving = stream::iter(members).map(|member| near.leave(member));
-        leaving.buffer_unordered(count / 4).for_each(async |left| left.expect("it leaves")).await;
+        let mut leaving = JoinSet::new();
+        for member in &members {
+            let (near, member) = (near.clone(), member.id());
+            leaving.spawn(async move { near.leave(member).await.expect("it leaves") });
+        }
+        leaving.join_all().await;
         until(|| followed.borrow().is_empty()).await;
     })
     .await;

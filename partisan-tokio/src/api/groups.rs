@@ -454,7 +454,11 @@ async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender
         last.extend(changes.map(|change| (change.process, change.joined)));
         if !last.is_empty() {
             sender.send_modify(|present| {
-                present.retain(|process| !last.contains_key(process));
+                let mut changed = last.keys().peekable();
+                present.retain(|process| {
+                    while changed.next_if(|changed| *changed < process).is_some() {}
+                    changed.peek() != Some(&process)
+                });
                 present.extend(last.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
                 // The stable sort merges two sorted parts in one pass.
                 present.sort();

@@ -191,14 +191,16 @@ impl Process {
 
     /// Discards what was received about this number. Returns whether its signal was still expected.
     pub(crate) fn flush(&mut self, flushed: u64) -> bool {
-        let was = self.state.forget(flushed);
+        if self.state.forget(flushed) {
+            return true;
+        }
         let about = |input: &Input| match input {
             Input::Signal(signal) => signal.number() == Some(flushed),
             _ => false,
         };
         self.passed.retain(|input| !about(input));
         self.taken.retain(|entry| !entry.is_signal(flushed));
-        was
+        false
     }
 
     /// Sends an operation about another node, once there is room for signals to that node.
