@@ -309,7 +309,7 @@ fn subscribed() -> (World, Rc<Trial>) {
 }
 
 fn is_publication(flying: &InFlight<'_>) -> bool {
-    matches!(flying.frame, Frame::App { payload, .. } if payload.windows(7).any(|it| it == b"topic 0") && payload[0] == 0)
+    matches!(flying.frame, Frame::App { payload, .. } if payload.windows(7).any(|it| it == b"topic 0") && payload[0] == 0x70)
 }
 
 #[test]

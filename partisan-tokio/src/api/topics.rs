@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -142,8 +142,9 @@ impl<T> Topic<T> {
     pub async fn subscribe_with(
         &self,
         when_full: WhenFull,
-        options: SpawnOptions,
+        mut options: SpawnOptions,
     ) -> Result<Subscriber<T>, TopicError> {
+        options.label.get_or_insert_with(|| format!("subscriber of {}", self.name()).into());
         let process = self.server.node().attach(options).await?;
         self.feed(process.id(), when_full).await?;
         Ok(Subscriber { id: process.id(), process: Some(process), message: PhantomData })
@@ -211,7 +212,7 @@ impl<T> Topic<T> {
         let unsent = draft.send(|courier, copy| {
             let header = AppHeader { destination: Destination::of(&courier.into()) };
             let envelope = Envelope { channel: lane.channel, key: lane.key, header };
-            node.driver.try_send(courier.node, &envelope, Payload::Borrowed(copy)).is_ok()
+            node.driver.try_send(courier.node, &envelope, Payload::Record(copy)).is_ok()
         });
         if !unsent.is_empty() {
             // On the heap because it is rare, and would be copied with each publication.
@@ -281,10 +282,10 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Some(process) = &mut self.process {
-            let input = ready!(pin!(process.receive()).poll(cx));
-            match input.as_ref().map(|input| TopicEvent::read(input.payload()?)) {
-                None | Some(Some((_, TopicEvent::Ended))) => self.process = None,
-                Some(Some((_, event))) => return Poll::Ready(Some(event)),
+            let input = ready!(process.poll_entry(cx)).then(|| process.try_receive()).flatten();
+            match input.as_ref().map(|input| TopicEvent::read_unnamed(input.payload()?)) {
+                None | Some(Some(TopicEvent::Ended)) => self.process = None,
+                Some(Some(event)) => return Poll::Ready(Some(event)),
                 Some(None) => {}
             }
         }

@@ -4,6 +4,9 @@
 //! feed, so the courier notices a loss when a later one arrives. For the last ones no later one
 //! comes: a feed that has paused for a tick sends a *tally* behind them, until the courier confirms
 //! it. The price is two short messages for each pause.
+//!
+//! Each tick begins a *sweep* over the active topics, which goes on in steps. So many topics that pause
+//! together do not fill the queues with their tallies. The price: 100,000 topics take some seconds.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,7 +15,7 @@ use core::hash::Hasher;
 use bytes::Bytes;
 
 use super::news::{CourierNews, Run, Stamp, Way};
-use super::{MAX_TOPICS, Publication, TopicName};
+use super::{MAX_TOPICS, Publication, TopicName, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
 use crate::types::{ChannelId, NodeId, ProcessId, Serial};
@@ -23,6 +26,8 @@ use crate::wire::{Destination, StableHasher};
 const WINDOW: usize = 1 << 20;
 /// What a publication counts in the window beside its bytes.
 const OVERHEAD: usize = 256;
+/// A step of a sweep ends with the topic that takes it beyond this many couriers.
+pub(super) const SWEEP_STEP: usize = 1 << 10;
 
 /// The couriers of all topics of the cluster.
 #[derive(Debug, Default)]
@@ -30,8 +35,10 @@ pub(super) struct Audiences {
     pub(super) run: Run,
     by_topic: BTreeMap<TopicName, Audience>,
     by_server: BTreeMap<ProcessId, BTreeSet<TopicName>>,
-    /// The topics that may have unconfirmed publications.
+    /// The topics that may have unconfirmed publications: those for the next sweep, and those that the
+    /// present one has not reached.
     active: BTreeSet<TopicName>,
+    unswept: BTreeSet<TopicName>,
     feeds: u64,
     /// The number of publications of this node.
     pub(super) published: u64,
@@ -62,8 +69,8 @@ struct Feed {
     /// The stamp of the next publication.
     next: Stamp,
     confirmed: u64,
-    /// The next number at the last tick.
-    at_tick: u64,
+    /// The next number at the last sweep.
+    at_sweep: u64,
     /// The bytes that the server has sent since it last asked for a confirmation.
     bytes: usize,
     /// The number that it asked about.
@@ -115,6 +122,7 @@ impl Audiences {
         if audience.couriers.is_empty() {
             self.by_topic.remove(topic);
             self.active.remove(topic);
+            self.unswept.remove(topic);
         }
     }
 
@@ -140,7 +148,7 @@ impl Audiences {
                 self.feeds += 1;
                 let next = Stamp { run: self.run, way, feed: self.feeds, number: 0 };
                 receiver.feeds.reserve_exact(1);
-                receiver.feeds.push(Feed { next, confirmed: 0, at_tick: 0, bytes: 0, awaited: 0 });
+                receiver.feeds.push(Feed { next, confirmed: 0, at_sweep: 0, bytes: 0, awaited: 0 });
                 receiver.feeds.len() - 1
             });
             each(receiver.process(), lane, &mut receiver.feeds[place]);
@@ -179,7 +187,7 @@ impl Audiences {
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let Publication { topic, channel, event } = publication;
         self.stamp(topic, Way { channel: *channel, is_direct: false }, |courier, lane, feed| {
-            send(cx, courier, lane, CourierNews::Publication(feed.take()).write_before(event));
+            send(cx, courier, lane, record::write(feed.take(), event));
             feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
                 (feed.bytes, feed.awaited) = (0, feed.next.number);
@@ -197,31 +205,48 @@ impl Audiences {
         }
     }
 
-    /// Sends the tallies of the feeds that have paused since the last tick.
+    pub(super) fn is_sweeping(&self) -> bool {
+        !self.unswept.is_empty()
+    }
+
+    /// Begins a sweep, unless the last one goes on.
     pub(super) fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
-        self.active.retain(|topic| {
-            let Some(audience) = self.by_topic.get_mut(topic) else { return false };
+        if !self.is_sweeping() {
+            self.unswept = core::mem::take(&mut self.active);
+            self.sweep(cx);
+        }
+    }
+
+    /// Takes a step of the sweep: sends the tallies of feeds that have paused since the last one.
+    pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
+        let mut couriers = 0;
+        while couriers < SWEEP_STEP
+            && let Some(topic) = self.unswept.pop_first()
+        {
+            let Some(audience) = self.by_topic.get_mut(&topic) else { continue };
+            couriers += audience.couriers.len();
             audience.is_active = false;
             for receiver in &mut audience.couriers {
                 let courier = receiver.process();
                 for feed in receiver.feeds.iter_mut().filter(|feed| feed.is_unconfirmed()) {
                     let Stamp { way, number, .. } = feed.next;
                     audience.is_active = true;
-                    let has_paused = core::mem::replace(&mut feed.at_tick, number) == number;
+                    let has_paused = core::mem::replace(&mut feed.at_sweep, number) == number;
                     if has_paused && !(way.is_direct && audience.is_sending) {
                         let lane = Lane { channel: way.channel, key: Some(audience.key) };
                         send(cx, courier, lane, CourierNews::Tally(feed.next).write());
                     }
                 }
             }
-            audience.is_active
-        });
+            self.active.extend(audience.is_active.then_some(topic));
+        }
     }
 
     /// The tallies that couriers have not confirmed, by their server.
     pub(super) fn unconfirmed(&self) -> BTreeMap<ProcessId, Vec<(Serial, Stamp)>> {
         let mut tallies = BTreeMap::<_, Vec<_>>::new();
-        let audiences = self.active.iter().filter_map(|topic| self.by_topic.get(topic));
+        let audiences =
+            self.active.union(&self.unswept).filter_map(|topic| self.by_topic.get(topic));
         for Receiver { server, courier, feeds } in audiences.flat_map(|it| &it.couriers) {
             let feeds = feeds.iter().filter(|feed| feed.is_unconfirmed());
             tallies.entry(*server).or_default().extend(feeds.map(|feed| (*courier, feed.next)));

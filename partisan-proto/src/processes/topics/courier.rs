@@ -4,16 +4,17 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::iter;
 
 use bytes::Bytes;
 
 use super::news::{CourierNews, Run, ServerNews, Stamp, Way};
-use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning};
+use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
-use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial};
+use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial, read_flat};
 
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
@@ -32,6 +33,8 @@ pub(super) struct Courier {
     feeds: BTreeMap<(Run, Way), (u64, u64)>,
     /// The copies of the last publication that wait for room.
     blocked: Vec<Offer>,
+    /// The publications that came in the same message behind that one.
+    rest: Option<((NodeId, ChannelId), Bytes)>,
     retry: Retry,
     unreported: Unreported,
 }
@@ -61,6 +64,7 @@ impl Courier {
             subscribers: BTreeMap::new(),
             feeds: BTreeMap::new(),
             blocked: Vec::new(),
+            rest: None,
             retry: Retry::default(),
             unreported: Unreported::default(),
         }
@@ -70,21 +74,33 @@ impl Courier {
         &mut self,
         cx: &mut ActorContext<'_>,
         from: (NodeId, ChannelId),
-        mut payload: Bytes,
+        payload: &Bytes,
     ) {
-        let Some(news) = CourierNews::take(&mut payload) else { return };
-        match news {
-            CourierNews::Publication(stamp) => {
-                if self.count(cx, stamp, 1) {
-                    self.deliver(cx, from, &payload);
-                }
+        let mut rest = &payload[..];
+        while let Some((stamp, event)) = record::take(&mut rest) {
+            if self.count(cx, stamp, 1) {
+                self.deliver(cx, from, payload, event);
             }
+            if self.is_full() {
+                self.rest = Some((from, payload.slice_ref(rest)));
+                return;
+            }
+        }
+        if rest.len() == payload.len()
+            && let Ok(news) = read_flat(payload)
+        {
+            self.on_news(cx, from.0, news);
+        }
+    }
+
+    fn on_news(&mut self, cx: &mut ActorContext<'_>, from: NodeId, news: CourierNews) {
+        match news {
             CourierNews::Tally(stamp) => {
                 self.count(cx, stamp, 0);
                 let confirmed = ServerNews::Confirmed(self.topic.clone(), stamp);
-                cx.relay(TopicServer::on(from.0).target(), confirmed.write());
+                cx.relay(TopicServer::on(from).target(), confirmed.write());
             }
-            _ if from.0 != cx.me().node => {}
+            _ if from != cx.me().node => {}
             CourierNews::Add(process, when_full) => {
                 self.subscribers.entry(process).or_default().when_full = when_full;
                 let added = ServerNews::Added(self.topic.clone(), cx.me().serial);
@@ -133,9 +149,16 @@ impl Courier {
         self.catch_up(cx);
     }
 
-    fn deliver(&mut self, cx: &mut ActorContext<'_>, from: (NodeId, ChannelId), event: &Bytes) {
+    /// `event` is a part of `message`.
+    fn deliver(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: (NodeId, ChannelId),
+        message: &Bytes,
+        event: &[u8],
+    ) {
         for (to, subscriber) in &mut self.subscribers {
-            let copy = || Offer::new(*to, from.0, from.1, event.clone());
+            let copy = || Offer::new(*to, from.0, from.1, message.slice_ref(event));
             if subscriber.tell(cx, &self.topic, *to) && cx.offer(copy()) {
                 continue;
             }
@@ -170,6 +193,9 @@ impl Courier {
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
         if self.retry.on_timer(number) {
             self.catch_up(cx);
+            if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
+                self.on_message(cx, from, &rest);
+            }
         } else if self.unreported.timer == Some(number) {
             let Unreported { missed, gaps, .. } = core::mem::take(&mut self.unreported);
             let lost = ServerNews::Lost { topic: self.topic.clone(), missed, gaps };
@@ -194,7 +220,7 @@ impl Actor for Courier {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Message { from, channel, payload } => {
-                self.on_message(cx, (from, channel), payload);
+                self.on_message(cx, (from, channel), &payload);
             }
             Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
             Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),
@@ -220,11 +246,9 @@ impl Actor for Courier {
 
     fn describe(&self) -> Description {
         Description::library().unpacking(|payload| {
-            let Payload::Message(message) = payload else { return Vec::new() };
-            match postcard::take_from_bytes(message) {
-                Ok((CourierNews::Publication(_), event)) => meaning(event).into_iter().collect(),
-                _ => Vec::new(),
-            }
+            let Payload::Message(mut message) = payload else { return Vec::new() };
+            let records = iter::from_fn(|| record::take(&mut message));
+            records.filter_map(|(_, event)| meaning(event)).collect()
         })
     }
 }

@@ -6,12 +6,10 @@ use core::mem;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::news::{CourierNews, Stamp};
-use super::{TopicName, TopicRefusal};
+use super::news::Stamp;
+use super::{TopicName, TopicRefusal, record};
 use crate::types::ProcessId;
 
-/// The greatest length of what precedes the event in a message to a courier, in bytes.
-const HEAD_MAX: usize = 32;
 /// The capacity, in bytes, that a draft keeps for its next publication.
 const KEEP: usize = 4 << 10;
 
@@ -22,7 +20,7 @@ const KEEP: usize = 4 << 10;
 /// keeps its memory for the next publication.
 #[derive(Debug, Default)]
 pub struct Draft {
-    /// Room for a stamp, and then the event.
+    /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
     pub(super) copies: Vec<(ProcessId, Stamp)>,
 }
@@ -38,7 +36,7 @@ impl Draft {
         message: &(impl Serialize + ?Sized),
     ) -> Result<(), TopicRefusal> {
         self.copies.clear();
-        self.bytes.resize(HEAD_MAX, 0);
+        self.bytes.resize(record::HEAD, 0);
         self.bytes = topic.append(mem::take(&mut self.bytes), message)?;
         Ok(())
     }
@@ -50,22 +48,20 @@ impl Draft {
     }
 
     /// Calls `try_send` with each courier and its copy. Returns the copies for which it returned
-    /// `false`.
-    ///
-    /// # Panics
-    /// If the publication was begun without [`Draft::write`].
+    /// `false`. The driver may join copies for one courier into one message, by appending each to the
+    /// one before it.
     #[inline]
     pub fn send(
         &mut self,
         mut try_send: impl FnMut(ProcessId, &[u8]) -> bool,
     ) -> Vec<(ProcessId, Bytes)> {
-        let (mut unsent, mut head) = (Vec::new(), [0; HEAD_MAX]);
+        let mut unsent = Vec::new();
         for (courier, stamp) in self.copies.drain(..) {
-            let head = CourierNews::Publication(stamp).write_to(&mut head);
-            let copy = &mut self.bytes[HEAD_MAX - head.len()..];
-            copy[..head.len()].copy_from_slice(head);
-            if !try_send(courier, copy) {
-                unsent.push((courier, Bytes::copy_from_slice(copy)));
+            if let Some((head, event)) = self.bytes.split_first_chunk_mut() {
+                *head = record::head(stamp, event.len());
+            }
+            if !try_send(courier, &self.bytes) {
+                unsent.push((courier, Bytes::copy_from_slice(&self.bytes)));
             }
         }
         if self.bytes.capacity() > KEEP {

@@ -39,9 +39,10 @@
 //! to them. So a publication is a plain message, and the flow control of a courier's mailbox holds
 //! up the publishers of one topic and no others. The price is one process for each topic and node.
 //!
-//! A courier takes all publications that wait for it in one step, and passes each on without copying it.
-//! A driver can publish without the server's mailbox, by a [`Draft`]. So a publication costs little
-//! more than a plain message.
+//! A driver can publish without the server's mailbox, by a [`Draft`], and can join the publications that
+//! wait for one connection into one message. A courier takes all messages that wait for it in one step,
+//! and passes each publication on without copying it. So a publication costs about as much as a plain
+//! message.
 //!
 //! A node that is lost leaves a gap in every topic, also in those to which it has never published. A
 //! subscriber cannot tell a crash from a cut, and a node that is cut off can publish to any topic. To
@@ -58,6 +59,7 @@ mod draft;
 mod interests;
 mod news;
 mod peer;
+mod record;
 mod server;
 mod subscriptions;
 #[cfg(test)]
@@ -190,12 +192,23 @@ impl<T: DeserializeOwned> TopicEvent<T> {
     #[must_use]
     pub fn read(payload: &[u8]) -> Option<(&str, Self)> {
         let (topic, event) = EVENT_MARK.split(payload)?;
-        let event = match event {
+        Some((topic, Self::decode(event)))
+    }
+
+    /// As [`TopicEvent::read`], without the name. That is faster.
+    #[inline]
+    #[must_use]
+    pub fn read_unnamed(payload: &[u8]) -> Option<Self> {
+        EVENT_MARK.split::<&[u8]>(payload).map(|(_, event)| Self::decode(event))
+    }
+
+    #[inline]
+    fn decode(event: &[u8]) -> Self {
+        match event {
             // Without the level of the variant, since `T` may need all that a value can have.
-            [MESSAGE, message @ ..] => read_whole(message).map(Self::Message),
-            _ => read_whole(event),
-        };
-        Some((topic, event.unwrap_or(Self::Unreadable)))
+            [MESSAGE, message @ ..] => read_whole(message).map_or(Self::Unreadable, Self::Message),
+            _ => read_whole(event).unwrap_or(Self::Unreadable),
+        }
     }
 }
 

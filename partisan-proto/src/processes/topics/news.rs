@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{TopicName, WhenFull};
@@ -69,11 +69,10 @@ pub(super) struct Batch {
     pub(super) changes: Vec<(TopicName, Option<Serial>)>,
 }
 
-/// A message to a courier. It has no mark, since a courier gets no others.
+/// A message to a courier, other than [publications](super::record). It has no mark, since a courier
+/// gets no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum CourierNews {
-    /// A publication. The rest of the message is the event, in the form that subscribers get.
-    Publication(Stamp),
     /// A feed has sent as many publications as the number of this stamp says.
     Tally(Stamp),
     /// From its own server: a process subscribes.
@@ -88,27 +87,7 @@ pub(super) enum CourierNews {
 
 impl CourierNews {
     pub(super) fn write(&self) -> Bytes {
-        self.write_before(&[])
-    }
-
-    pub(super) fn write_before(&self, rest: &[u8]) -> Bytes {
-        let mut bytes = postcard::to_allocvec(self).unwrap_or_default();
-        bytes.extend_from_slice(rest);
-        bytes.into()
-    }
-
-    /// Returns the part of the buffer that is written.
-    #[inline]
-    pub(super) fn write_to<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        postcard::to_slice(self, buffer).unwrap_or_default()
-    }
-
-    /// Decodes the beginning of a message, and removes it.
-    #[inline]
-    pub(super) fn take(payload: &mut Bytes) -> Option<Self> {
-        let (news, rest) = postcard::take_from_bytes(payload).ok()?;
-        payload.advance(payload.len() - rest.len());
-        Some(news)
+        postcard::to_allocvec(self).unwrap_or_default().into()
     }
 }
 
@@ -125,13 +104,13 @@ pub(super) struct Stamp {
 
 /// Identifies one run of a server in few bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Run([u8; 8]);
+pub(super) struct Run(#[serde(with = "postcard::fixint::le")] pub(super) u64);
 
 impl Run {
     pub(super) fn of(ProcessId { node, birth, serial }: ProcessId) -> Self {
         let mut hasher = StableHasher::default();
         [node.as_u64(), birth.0, serial.0].into_iter().for_each(|part| hasher.write_u64(part));
-        Self(hasher.finish().to_le_bytes())
+        Self(hasher.finish())
     }
 }
 

@@ -38,7 +38,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 /// The time between two looks at the feeds. The last publications of a server that is gone have as
 /// long to arrive.
 const TICK: Duration = Duration::from_secs(1);
-/// The time between two looks at unanswered messages.
+/// The time between two looks at unanswered messages, and between two steps of a sweep.
 const REPEAT: Duration = Duration::from_millis(25);
 /// A server with more unconfirmed feeds to one node says no goodbye to it.
 const MAX_TALLIES: usize = 1 << 14;
@@ -380,6 +380,7 @@ impl TopicServer {
             Signal::Timer { number, .. } if self.repeat.take_if(|it| it == number).is_some() => {
                 self.sync_all(cx);
                 self.directory.ask(cx);
+                self.audiences.sweep(cx);
             }
             Signal::Down { number, .. } => {
                 self.directory.on_down(*number);
@@ -463,6 +464,7 @@ impl TopicServer {
         if self.repeat.is_none()
             && (!self.is_ready
                 || !self.directory.is_complete()
+                || self.audiences.is_sweeping()
                 || self.peers.values().any(Peer::is_awaited))
         {
             self.repeat = Some(cx.send_after(REPEAT, cx.me(), Bytes::new()));

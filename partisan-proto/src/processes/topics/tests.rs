@@ -5,7 +5,7 @@ use alloc::vec;
 
 use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::absent::{Absent, MAX_ABSENT};
-use super::audiences::Audiences;
+use super::audiences::{Audiences, SWEEP_STEP};
 use super::courier::{Courier, MAX_FEEDS};
 use super::interests::Interests;
 use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp, Way};
@@ -110,6 +110,24 @@ fn a_subscriber_that_chose_so_makes_its_courier_wait() {
 }
 
 #[test]
+fn a_courier_goes_on_in_the_middle_of_a_run_of_publications() {
+    let mut delivery = Delivery::new(&[WhenFull::Wait, WhenFull::Miss]);
+    let run = [0, 1, 3].map(|number| publication(stamp(1, number), &number)).concat();
+    assert_eq!(delivery.0.describe().meanings(Payload::Message(&run)).len(), 3);
+    delivery.1.full.insert(Serial(7));
+    delivery.put(2, run.into());
+    delivery.1.fire(&mut delivery.0);
+    assert_eq!((delivery.events(7), delivery.events(8)), (vec![], vec![Message(0)]));
+    delivery.1.full.clear();
+    delivery.1.fire(&mut delivery.0);
+    assert_eq!(delivery.events(7), [Message(0), Message(1), Missed(1), Message(3)]);
+    assert_eq!(delivery.events(8), [Message(1), Missed(1), Message(3)]);
+    let whole = publication(stamp(1, 4), &4_u64);
+    (0..whole.len()).for_each(|cut| delivery.put(2, whole.slice(..cut)));
+    assert_eq!((delivery.0.is_full(), delivery.events(7)), (false, vec![]));
+}
+
+#[test]
 fn numbers_show_losses_and_late_publications_are_dropped() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     for (feed, number) in [(1, 0), (1, 3), (1, 2), (1, 3), (2, 1), (1, 4)] {
@@ -167,8 +185,7 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
         draft.write(&topic("t"), text).unwrap();
         draft.copies.extend(stamps.map(|stamp| (process(2, 9), stamp)));
         let event = topic("t").append(Vec::new(), text).unwrap();
-        let copies =
-            stamps.map(|it| (process(2, 9), CourierNews::Publication(it).write_before(&event)));
+        let copies = stamps.map(|it| (process(2, 9), record::write(it, &event)));
         assert_eq!(draft.send(|_, _| false), copies);
         let meaning = description.meanings(Payload::Message(&copies[0].1))[0];
         assert_eq!((meaning.subject, read_whole(meaning.value)), (Some("t"), Ok(text)));
@@ -210,6 +227,26 @@ fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[tally]; 2]);
     audiences.on_confirmed(&topic("t"), tally);
     assert_eq!(tick(&mut audiences), []);
+}
+
+#[test]
+fn the_tallies_of_many_topics_are_sent_in_steps() {
+    let (mut audiences, mut bench) = (Audiences::default(), Bench::new());
+    for name in (0..SWEEP_STEP + 5).map(topic) {
+        audiences.set(process(2, 1), name.clone(), Some(Serial(9)));
+        audiences.begin(&name, CHANNEL, &mut Vec::new());
+        audiences.end(&name);
+    }
+    for expected in [[0, 0], [SWEEP_STEP, 5]] {
+        (0..2).for_each(|_| bench.step(|cx| audiences.on_tick(cx)));
+        let first = tallies(&mut bench).len();
+        assert_eq!(audiences.unconfirmed()[&process(2, 1)].len(), SWEEP_STEP + 5);
+        bench.step(|cx| audiences.sweep(cx));
+        assert_eq!(
+            ([first, tallies(&mut bench).len()], audiences.is_sweeping()),
+            (expected, false)
+        );
+    }
 }
 
 #[test]
@@ -405,6 +442,7 @@ fn names_and_messages_are_bounded() {
     assert_eq!(write(MAX_PUBLICATION - 2), Err(TopicRefusal::MessageTooLong(MAX_PUBLICATION + 1)));
     let event = topic("t").append(Vec::new(), "text").unwrap();
     assert_eq!(TopicEvent::<bool>::read(&event), Some(("t", TopicEvent::Unreadable)));
+    assert_eq!(TopicEvent::read_unnamed(&event), Some(Message("text".to_string())));
     assert_eq!(TopicEvent::<bool>::read(b"other"), None);
 }
 

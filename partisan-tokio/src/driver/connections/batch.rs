@@ -3,11 +3,13 @@
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use partisan_proto::wire::{self, AppHeader, Frame};
+use partisan_proto::wire::{self, AppHeader, Destination, Frame, MIN_FRAME_LIMIT};
 use tokio::time::{Duration, Instant};
 
 /// Payloads of this many bytes or more are shared instead of copied.
 const SHARE_FROM: usize = 16 << 10;
+/// The bytes of the length with which each frame begins.
+const LENGTH_FIELD: usize = size_of::<u32>();
 /// The most slices in one vectored write. The limit of Linux is 1,024.
 pub(crate) const MAX_SLICES: usize = 64;
 /// The largest capacity, in bytes, that a buffer keeps while little is sent.
@@ -20,6 +22,9 @@ const UNUSED: Duration = Duration::from_secs(1);
 pub(crate) enum Payload<'a> {
     /// Must be copied.
     Borrowed(&'a [u8]),
+    /// Must be copied, and may be appended to the record before it for the same destination. The receiver
+    /// finds the end of each.
+    Record(&'a [u8]),
     /// Can be shared when it is long.
     Shared(&'a Bytes),
 }
@@ -31,14 +36,14 @@ impl Payload<'_> {
 
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
-            Self::Borrowed(bytes) => bytes,
+            Self::Borrowed(bytes) | Self::Record(bytes) => bytes,
             Self::Shared(bytes) => bytes,
         }
     }
 
     pub(crate) fn to_bytes(self) -> Bytes {
         match self {
-            Self::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
+            Self::Borrowed(bytes) | Self::Record(bytes) => Bytes::copy_from_slice(bytes),
             Self::Shared(bytes) => bytes.clone(),
         }
     }
@@ -66,6 +71,17 @@ pub(crate) struct Batch {
     filled: Option<Instant>,
     /// The last frame, if it is a hello that offers TLS.
     pub(crate) hello: Option<Box<wire::Hello>>,
+    records: Option<Records>,
+}
+
+/// The last frame whose payload consists of records.
+#[derive(Debug)]
+struct Records {
+    destination: Destination,
+    /// Its position in the copied bytes.
+    start: usize,
+    /// The number of frames before it.
+    place: u32,
 }
 
 impl Batch {
@@ -94,8 +110,31 @@ impl Batch {
     }
 
     pub(crate) fn put_app(&mut self, header: &AppHeader, payload: Payload<'_>) {
+        if let Payload::Record(record) = payload
+            && self.join(&header.destination, record)
+        {
+            return;
+        }
         wire::encode_app(header, payload.len(), &mut self.copied);
         self.put_payload(payload);
+    }
+
+    /// Appends a record to the last frame, as long as every peer accepts its length. Returns `false` if
+    /// the record must begin the next frame.
+    fn join(&mut self, destination: &Destination, record: &[u8]) -> bool {
+        if let Some(last) = &self.records
+            && last.place + 1 == self.frames
+            && last.destination == *destination
+            && let length = self.copied.len() + record.len() - last.start - LENGTH_FIELD
+            && let Ok(length @ ..=MIN_FRAME_LIMIT) = u32::try_from(length)
+        {
+            self.copied[last.start..][..LENGTH_FIELD].copy_from_slice(&length.to_be_bytes());
+            self.copied.extend_from_slice(record);
+            return true;
+        }
+        let (destination, start) = (destination.clone(), self.copied.len());
+        self.records = Some(Records { destination, start, place: self.frames });
+        false
     }
 
     /// Appends a whole frame that is encoded already.
@@ -112,7 +151,9 @@ impl Batch {
                 self.shared_bytes += bytes.len();
             }
             Payload::Shared(bytes) => self.copied.extend_from_slice(bytes),
-            Payload::Borrowed(bytes) => self.copied.extend_from_slice(bytes),
+            Payload::Borrowed(bytes) | Payload::Record(bytes) => {
+                self.copied.extend_from_slice(bytes)
+            }
         }
     }
 
@@ -155,7 +196,7 @@ impl Batch {
         self.shared.clear();
         (self.shared_bytes, self.frames, self.permits) = (0, 0, 0);
         (self.piece, self.offset, self.written) = (0, 0, 0);
-        self.hello = None;
+        (self.hello, self.records) = (None, None);
     }
 
     /// Even numbers are sections of `copied`, odd numbers are shared payloads.
@@ -246,6 +287,27 @@ mod tests {
                 assert!(batch.is_empty());
             }
         }
+    }
+
+    #[test]
+    fn records_for_one_destination_share_a_frame_until_another_frame_or_the_limit() {
+        let [a, b] = ["a", "b"].map(|it| AppHeader { destination: Destination::name(it).unwrap() });
+        let long = vec![7; MIN_FRAME_LIMIT as usize - 2 - a.encoded_len()];
+        let (mut joined, mut expected) = (Batch::default(), Batch::default());
+        joined.put_app(&a, Payload::Record(b"cleared"));
+        joined.clear();
+        let frames: [(_, &[&[u8]]); 4] =
+            [(&a, &[b"1", b"2", b"3"]), (&b, &[b"4"]), (&a, &[&long, b"5"]), (&a, &[b"6"])];
+        for (header, records) in frames {
+            records.iter().for_each(|record| joined.put_app(header, Payload::Record(record)));
+            expected.put_app(header, Payload::Borrowed(&records.concat()));
+        }
+        for batch in [&mut joined, &mut expected] {
+            batch.put_app(&a, Payload::Borrowed(b"plain"));
+        }
+        joined.put_app(&a, Payload::Record(b"7"));
+        expected.put_app(&a, Payload::Borrowed(b"7"));
+        assert_eq!((joined.frames(), written(&mut joined, 97)), (6, written(&mut expected, 97)));
     }
 
     #[tokio::test(start_paused = true)]
