@@ -35,4 +35,6 @@ pub(crate) async fn measure(processes: usize) {
     if let (Some(before), Some(after)) = (before, memory()) {
         println!("Memory for each: {} bytes", after.saturating_sub(before) / started);
     }
+    // The end of so many processes would disturb the next measurement.
+    node.abort().await;
 }

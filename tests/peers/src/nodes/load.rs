@@ -1,0 +1,136 @@
+//! The senders and the callers. They are the same for all systems.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::{CALLERS, PAYLOAD};
+
+/// A sender stays at most about this many messages ahead of its slowest receiver. NATS has no flow
+/// control, and its client drops what exceeds 65,536 messages in a subscription.
+const AHEAD: u64 = 1 << 15;
+
+/// The number of messages between two looks at the clock and at the receivers.
+const BETWEEN_LOOKS: u64 = 256;
+
+/// A message that has not arrived after this time is lost.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The first message is repeated after this time, until all subscriptions work.
+const REPEAT: Duration = Duration::from_millis(100);
+
+/// The number of messages that one receiver has got. Each has its own cache line.
+#[derive(Default)]
+#[repr(align(128))]
+pub(super) struct Counter {
+    count: AtomicU64,
+    /// The count at which the sender is woken.
+    awaited: AtomicU64,
+    reached: Notify,
+}
+
+impl Counter {
+    /// Counters for this many receivers.
+    pub(super) fn many(receivers: usize) -> &'static [Self] {
+        (0..receivers).map(|_| Self::default()).collect::<Vec<_>>().leak()
+    }
+
+    /// Counts a message with a payload of this many bytes.
+    pub(super) fn on_message(&self, bytes: usize) {
+        assert_eq!(bytes, PAYLOAD.len());
+        if self.count.fetch_add(1, Ordering::SeqCst) + 1 == self.awaited.load(Ordering::SeqCst) {
+            self.reached.notify_one();
+        }
+    }
+
+    async fn reach(&self, count: u64) {
+        self.awaited.store(count, Ordering::SeqCst);
+        while self.count.load(Ordering::SeqCst) < count {
+            self.reached.notified().await;
+        }
+    }
+}
+
+/// Work that can run again and again.
+pub(super) struct Load(Box<dyn Fn(Instant) -> BoxFuture<'static, u64>>);
+
+impl Load {
+    /// One sender. `send` sends one message to all the receivers that have these counters. Returns
+    /// when messages reach each of them, since subscriptions take time.
+    pub(super) async fn messages<F: Future<Output = ()> + Send + 'static>(
+        counters: &'static [Counter],
+        send: impl Fn() -> F + Copy + Send + 'static,
+    ) -> Self {
+        let began = Instant::now();
+        while slowest(counters) == 0 {
+            assert!(began.elapsed() < PATIENCE, "a receiver gets no messages");
+            send().await;
+            _ = timeout(REPEAT, arrived(counters, 1)).await;
+        }
+        Self(Box::new(move |until| Box::pin(send_until(counters, send, until))))
+    }
+
+    /// [`CALLERS`] callers. `call` makes one call, and returns the length of the answer.
+    pub(super) fn calls<F: Future<Output = usize> + Send + 'static>(
+        call: impl Fn() -> F + Copy + Send + 'static,
+    ) -> Self {
+        Self(Box::new(move |until| {
+            Box::pin(async move {
+                let callers: JoinSet<u64> =
+                    (0..CALLERS).map(move |_| call_until(call, until)).collect();
+                callers.join_all().await.iter().sum()
+            })
+        }))
+    }
+
+    /// Works until this time, and waits until all has arrived. Returns the number of deliveries or
+    /// calls.
+    pub(super) async fn run(&self, until: Instant) -> u64 {
+        tokio::spawn(self.0(until)).await.expect("nothing is lost")
+    }
+}
+
+async fn send_until<F: Future<Output = ()>>(
+    counters: &[Counter],
+    send: impl Fn() -> F,
+    until: Instant,
+) -> u64 {
+    counters.iter().for_each(|counter| counter.count.store(0, Ordering::SeqCst));
+    let mut sent = 0;
+    while Instant::now() < until {
+        for _ in 0..BETWEEN_LOOKS {
+            send().await;
+        }
+        sent += BETWEEN_LOOKS;
+        if sent > slowest(counters) + AHEAD {
+            arrived(counters, sent - AHEAD / 2).await;
+        }
+    }
+    arrived(counters, sent).await;
+    sent * counters.len() as u64
+}
+
+/// Waits until each receiver has this many messages.
+async fn arrived(counters: &[Counter], messages: u64) {
+    for counter in counters {
+        let is_reached = timeout(PATIENCE, counter.reach(messages)).await.is_ok();
+        assert!(is_reached, "{} of {messages} messages arrived", slowest(counters));
+    }
+}
+
+fn slowest(counters: &[Counter]) -> u64 {
+    counters.iter().map(|counter| counter.count.load(Ordering::SeqCst)).min().unwrap_or(0)
+}
+
+async fn call_until<F: Future<Output = usize>>(call: impl Fn() -> F, until: Instant) -> u64 {
+    let mut calls = 0;
+    while Instant::now() < until {
+        assert_eq!(call().await, PAYLOAD.len());
+        calls += 1;
+    }
+    calls
+}

@@ -1,0 +1,136 @@
+//! Compares messages and calls between nodes with those of Zenoh and NATS, over loopback TCP.
+//!
+//! Each system has one sending node and four receiving nodes in this process, without encryption.
+//! Payloads have 64 bytes. All senders, and all receivers that are tasks, run on the same tokio runtime,
+//! which has one thread for each core. Zenoh and the server of NATS add the threads that they have by
+//! default.
+//!
+//! A message counts when the application at a receiver has it, and a run fails if one is lost. The CPU
+//! time is that of this process and of the server of NATS, including the kernel. It is read from
+//! `/proc`, in steps of 10 ms.
+
+mod load;
+mod nats;
+mod partisan;
+mod zenoh;
+
+use std::time::{Duration, Instant};
+
+use load::Load;
+pub(crate) use nats::NatsServer;
+
+use crate::{Plan, median};
+
+const RECEIVERS: usize = 4;
+const CALLERS: usize = 64;
+const PAYLOAD: &[u8; 64] = &[7; 64];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    /// One sender, one receiver.
+    OneWay,
+    /// Each caller makes its next call when the last one is answered with its own payload.
+    Calls,
+    /// One sender, and each message goes to all receivers.
+    FanOut,
+}
+
+impl Work {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::OneWay => "one way",
+            Self::Calls => "calls, 64 callers",
+            Self::FanOut => "to four nodes",
+        }
+    }
+}
+
+/// One way in which a system does one work.
+struct Row {
+    work: Work,
+    name: &'static str,
+    load: Load,
+}
+
+/// One measurement of one row.
+#[derive(Clone, Copy)]
+struct Cell {
+    /// Deliveries or calls a second.
+    rate: f64,
+    /// The CPU time for each, in nanoseconds.
+    cpu: f64,
+}
+
+pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
+    let mut rows = Vec::new();
+    if plan.includes("partisan") {
+        rows.extend(partisan::rows().await);
+    }
+    if plan.includes("zenoh") {
+        rows.extend(zenoh::rows().await);
+    }
+    if let Some(server) = server {
+        rows.extend(nats::rows(server).await);
+    }
+    rows.sort_by_key(|row| row.work);
+    let processes: Vec<u32> =
+        server.map(NatsServer::id).into_iter().chain([std::process::id()]).collect();
+    let mut cells = vec![Vec::new(); rows.len()];
+    for _ in 0..plan.rounds {
+        for (row, cells) in rows.iter().zip(&mut cells) {
+            cells.push(measure(&row.load, plan.time, &processes).await);
+        }
+    }
+    let medians = cells.iter().map(|cells| Cell {
+        rate: median(cells.iter().map(|cell| cell.rate).collect()),
+        cpu: median(cells.iter().map(|cell| cell.cpu).collect()),
+    });
+    if !rows.is_empty() {
+        print(&rows.iter().zip(medians).collect::<Vec<_>>());
+    }
+}
+
+async fn measure(load: &Load, time: Duration, processes: &[u32]) -> Cell {
+    let cpu = || processes.iter().map(|id| cpu_seconds(*id).unwrap_or(f64::NAN)).sum::<f64>();
+    let (before, began) = (cpu(), Instant::now());
+    let count = load.run(began + time).await as f64;
+    let rate = count / began.elapsed().as_secs_f64();
+    Cell { rate, cpu: 1e9 * (cpu() - before) / count }
+}
+
+/// The CPU time of all threads of a process. `None` on systems without `/proc`.
+fn cpu_seconds(process: u32) -> Option<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // Fields 14 and 15, `utime` and `stime`. Field 2 is a name in brackets, which may have spaces.
+    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    Some(ticks.map(|it| it.parse::<f64>().ok()).sum::<Option<f64>>()? / 100.0)
+}
+
+fn print(table: &[(&Row, Cell)]) {
+    println!("\nBetween nodes, {} bytes: deliveries or calls", PAYLOAD.len());
+    println!("In brackets, the multiple of the better of Zenoh and NATS");
+    println!("{:<40} {:>18} {:>18}", "", "thousands a second", "CPU in ns for each");
+    for (row, cell) in table {
+        let is_peer = |other: &Row| other.work == row.work && !other.name.starts_with("partisan");
+        let peers = || table.iter().filter(|(other, _)| is_peer(other)).map(|(_, cell)| cell);
+        let fastest = peers().map(|cell| cell.rate).reduce(f64::max);
+        let cheapest = peers().map(|cell| cell.cpu).reduce(f64::min);
+        let ratio = |own: f64, best: Option<f64>| {
+            best.map(|best| format!("({:.2})", own / best)).unwrap_or_default()
+        };
+        println!(
+            "{:<18} {:<21} {:>10.0} {:>7} {:>10.0} {:>7}",
+            row.work.name(),
+            row.name,
+            cell.rate / 1e3,
+            ratio(cell.rate, fastest),
+            cell.cpu,
+            ratio(cell.cpu, cheapest),
+        );
+    }
+}
+
+/// Keeps a value until the program ends, so that a send needs no clone of a handle.
+fn keep<T>(value: T) -> &'static T {
+    Box::leak(Box::new(value))
+}

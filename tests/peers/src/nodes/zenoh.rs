@@ -1,0 +1,77 @@
+//! Zenoh: five sessions in peer mode, without a router.
+//!
+//! It is used as in its own examples for throughput: declared publishers that block instead of
+//! dropping, with batching, and callbacks that run on the threads that read the connections.
+
+use std::net::TcpListener;
+
+use tokio::sync::oneshot;
+use zenoh::bytes::ZBytes;
+use zenoh::qos::CongestionControl;
+use zenoh::query::{ConsolidationMode, Query, Reply};
+use zenoh::{Config, Session, Wait};
+
+use super::load::{Counter, Load};
+use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
+
+pub(super) async fn rows() -> Vec<Row> {
+    let (mut endpoints, mut receivers) = (Vec::new(), Vec::new());
+    for number in 0..RECEIVERS {
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+        endpoints.push(format!("tcp/{}", free.expect("a free port")));
+        receivers.push(open(&endpoints[number..], &[]).await);
+    }
+    receivers[0].declare_queryable("echo").callback(echo).background().await.expect("declared");
+    let sender = open(&[], &endpoints).await;
+    let row = |work, load| Row { work, name: "zenoh", load };
+    vec![
+        row(Work::OneWay, publications(sender, &receivers[..1], "one").await),
+        row(Work::Calls, queries(sender).await),
+        row(Work::FanOut, publications(sender, &receivers, "all").await),
+    ]
+}
+
+/// Opens a session that uses these endpoints and looks for no others.
+async fn open(listen: &[String], connect: &[String]) -> &'static Session {
+    let config = format!(
+        r#"{{
+            mode: "peer",
+            listen: {{ endpoints: {listen:?} }},
+            connect: {{ endpoints: {connect:?} }},
+            scouting: {{ multicast: {{ enabled: false }}, gossip: {{ enabled: false }} }},
+        }}"#
+    );
+    keep(zenoh::open(Config::from_json5(&config).expect("valid")).await.expect("a session"))
+}
+
+async fn publications(sender: &Session, receivers: &[&Session], key: &'static str) -> Load {
+    let counters = Counter::many(receivers.len());
+    for (session, counter) in receivers.iter().zip(counters) {
+        let subscriber = session.declare_subscriber(key);
+        let subscriber = subscriber.callback(|sample| counter.on_message(sample.payload().len()));
+        subscriber.background().await.expect("declared");
+    }
+    let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
+    let (publisher, payload) =
+        (keep(publisher.await.expect("declared")), keep(ZBytes::from(PAYLOAD)));
+    let put = move || async move { publisher.put(payload.clone()).wait().expect("sent") };
+    Load::messages(counters, put).await
+}
+
+async fn queries(sender: &Session) -> Load {
+    // Without consolidation a reply is delivered at once.
+    let querier = sender.declare_querier("echo").consolidation(ConsolidationMode::None);
+    let (querier, payload) = (keep(querier.await.expect("declared")), keep(ZBytes::from(PAYLOAD)));
+    Load::calls(move || async move {
+        let (answer, answered) = oneshot::channel();
+        let mut answer = Some(answer);
+        let on_reply = move |reply: Reply| _ = answer.take().map(|answer| answer.send(reply));
+        querier.get().payload(payload.clone()).callback_mut(on_reply).wait().expect("sent");
+        answered.await.expect("an answer").result().expect("no error").payload().len()
+    })
+}
+
+fn echo(query: Query) {
+    let payload = query.payload().cloned().unwrap_or_default();
+    query.reply(query.key_expr(), payload).wait().expect("sent");
+}
