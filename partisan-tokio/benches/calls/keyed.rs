@@ -96,8 +96,8 @@ impl Pair {
     fn run(&self, address: &Address, callers: usize, time: Duration) -> [f64; 2] {
         let (began, cpu) = (Instant::now(), process::cpu());
         let call_all = |address: Address| async move {
-            let mut calls = 0;
-            while calls % BETWEEN_LOOKS != 0 || began.elapsed() < time {
+            let mut calls = 0_u32;
+            while !calls.is_multiple_of(BETWEEN_LOOKS) || began.elapsed() < time {
                 match &address {
                     Address::Key(rooms, key) => rooms.call(key, &()).await.expect("an answer"),
                     Address::Identifier(server) => server.call(&()).await.expect("an answer"),
