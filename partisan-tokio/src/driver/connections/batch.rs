@@ -273,7 +273,7 @@ mod tests {
             let mut expected = Vec::new();
             for payload in order {
                 let frame =
-                    Frame::App { destination: wire::Destination::Inbox, payload: payload.clone() };
+                    Frame::App { destination: Destination::Inbox, payload: payload.clone() };
                 wire::encode(&frame, &mut expected);
             }
             for step in [97, 1000, 16_384, 1 << 20] {

@@ -144,6 +144,7 @@ impl OperationSender {
         answer.await.map_err(|_| Stopped)
     }
 
+    #[allow(clippy::result_large_err, reason = "a refused operation is dropped outside the lock")]
     fn enqueue(&self, operation: Operation, reservation: Reservation) -> Result<(), Stopped> {
         let queued = QueuedOperation { operation, reservation };
         let sent = self.0.entrance.pass(queued, |queued| self.0.queue.send(queued));

@@ -364,9 +364,9 @@ fn the_messages_between_servers_never_change() {
         Place::Group(_) => Bytes::new(),
     };
     let payloads = [
-        ("ask values", ask.clone()),
+        ("ask values", ask),
         ("values", values),
-        ("offer", offer.clone()),
+        ("offer", offer),
         ("receipt", bench.step(|cx| offer_to_all(cx, members.into_iter(), &message))),
         ("name for offers", text(news::offers_name(node))),
         ("name for values", text(values_name(node))),
