@@ -1,7 +1,8 @@
 //! Zenoh: five sessions in peer mode, without a router.
 //!
-//! It is used as in its own examples for throughput: declared publishers that block instead of
-//! dropping, with batching, and callbacks that run on the threads that read the connections.
+//! It is set up for throughput without loss: declared publishers that block instead of dropping, and
+//! callbacks that run on the threads that read the connections. Messages and queries are batched,
+//! since `express` makes 64 callers several times slower.
 
 use std::net::TcpListener;
 
