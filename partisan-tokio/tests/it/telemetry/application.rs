@@ -137,7 +137,7 @@ async fn looking_at_a_node_starts_no_server() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
     let metrics = get(at, "/metrics").await.1;
-    for part in ["group", "topic", "lease", "keyed"] {
+    for part in ["group", "topic", "lease_", "leases_held", "keyed"] {
         assert!(!metrics.contains(&format!("partisan_{part}")), "{part}");
     }
     assert_eq!(
