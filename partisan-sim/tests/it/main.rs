@@ -26,7 +26,6 @@ mod servers;
 mod set_back;
 mod silence;
 mod spans;
-mod streams;
 mod supervisors;
 mod topics;
 mod tree_check;

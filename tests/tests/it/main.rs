@@ -12,4 +12,5 @@ mod overlay;
 mod papers;
 mod released;
 mod scenarios;
+mod streams;
 mod vectors;
