@@ -316,6 +316,11 @@ impl Actor for Receiver {
         Description::library()
     }
 
+    /// Only a sender that ignores the window gets this far. The end counts as a piece.
+    fn is_full(&self) -> bool {
+        self.receipts.len() > self.window.pieces()
+    }
+
     fn is_waiting(&self) -> bool {
         !self.receipts.is_empty()
     }
