@@ -42,6 +42,8 @@ pub enum Overflow {
     ///
     /// Neighbors of an earlier version do not understand the request. The node stops reading their
     /// connections instead, until there is room.
+    ///
+    /// The node's own broadcasts do not wait, so they can fill the subscription beyond its limit.
     Wait,
 }
 
