@@ -1,11 +1,13 @@
 //! Streams of bytes between processes.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::FutureExt;
+use partisan_proto::types::read_whole;
 use partisan_tokio::{
-    CallError, CallOptions, Config, Failure, Node, ProcessName, StreamError, StreamListener,
-    StreamReader, StreamWindow, StreamWriter,
+    CallError, CallOptions, Config, Failure, Node, ProcessId, ProcessName, RequestError,
+    StreamError, StreamListener, StreamReader, StreamWindow, StreamWriter,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
@@ -248,4 +250,25 @@ async fn an_unread_stream_cannot_be_confirmed() {
     let (a, _) = pair().await;
     let (_writer, reader) = open(&a, &a).await;
     assert!(matches!(reader.confirm(), Err(StreamError::NotRead)));
+}
+
+#[tokio::test]
+async fn a_sender_that_ignores_the_window_is_refused() {
+    let (node, _) = pair().await;
+    let mut listener = listen(&node).await;
+    listener.set_window(StreamWindow::new(1).unwrap());
+    let opening = vec![0xFF, b's', b't', 1].into();
+    let opening = node.call_bytes((node.id(), depot()), opening, CallOptions::default());
+    let (acceptance, _reader) = tokio::join!(opening, listener.accept());
+    let (receiver, _window): (ProcessId, u32) = read_whole(&acceptance.unwrap()).unwrap();
+    // Each piece is withdrawn, so no limit of calls counts it.
+    for offset in 0..10_u64 {
+        let piece = [&offset.to_le_bytes()[..], b"x"].concat().into();
+        match node.call_bytes(receiver, piece, Duration::from_millis(10)).await {
+            Err(RequestError::Call(CallError::Timeout)) => {}
+            Err(RequestError::Call(CallError::Failed(Failure::Overloaded))) => return,
+            other => panic!("{other:?}"),
+        }
+    }
+    panic!("the receiver took ten pieces beyond its window");
 }
