@@ -440,6 +440,14 @@ pub struct Messaging;
 pub struct Processes;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/leases.md")]
+pub struct Leases;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/keyed-servers.md")]
+pub struct KeyedServers;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/topics.md")]
 pub struct Topics;
 
