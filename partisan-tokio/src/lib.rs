@@ -114,7 +114,7 @@ pub use partisan_proto::messaging::interposition;
 pub use partisan_proto::processes::behaviour::ServerRef;
 pub use partisan_proto::processes::groups::{MemberChange, SendOutcome};
 pub use partisan_proto::processes::keyed::{Activation, KeyedCounts, KeyedError, KeyedOptions};
-pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
+pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions, LeaseStatus};
 pub use partisan_proto::processes::overview;
 pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
 pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};

@@ -118,6 +118,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::LeaseLost { name, holder, reason } => {
                 write!(f, "{holder} was killed because it lost the lease `{name}`: {reason}")
             }
+            Notification::Leases { status } => write!(f, "{status}"),
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

@@ -29,7 +29,7 @@ pub use command::{Broadcast, Command, Contact, ExchangeSelector, Send, SendRelia
 pub use context::{Context, Me, Receivers};
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
-pub use notification::{DialError, ExchangeOutcome, LeaseLoss, Notification};
+pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,

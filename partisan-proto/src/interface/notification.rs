@@ -1,6 +1,7 @@
 //! What a node tells the application.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -215,6 +216,65 @@ pub enum Notification {
         /// The address with the most of these connections, if the driver names addresses.
         source: Option<core::net::IpAddr>,
     },
+    /// The status of the [leases](crate::processes::leases) of this node has changed.
+    Leases {
+        /// The new status.
+        status: LeaseStatus,
+    },
+}
+
+/// Whether a node can hold leases and get fencing numbers, as its keyed servers must.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseStatus {
+    /// Nothing is known to be wrong.
+    #[default]
+    #[error("the leases of this node work")]
+    Working,
+    /// The node has just started, and gives no votes for this time.
+    #[error(
+        "this node votes on leases only {0:?} after its start, when its earlier votes have expired; \
+         `LeaseOptions::single_node` needs no wait"
+    )]
+    Waiting(Duration),
+    /// A peer has other options, which the text names. This node goes on.
+    #[error("{0}; this node goes on, so correct the `LeaseOptions` of the other side")]
+    Stray(String),
+    /// Peers have other options, which the text names. This node holds no lease, and is not ready.
+    #[error(
+        "{0}; this node holds no lease until that ends. Give all nodes the same `LeaseOptions`, and \
+         change them only with `LeaseOptions::previous`"
+    )]
+    OtherOptions(String),
+    /// Too few voters are connected and run a lease server.
+    #[error(
+        "no majority: more than half of the voters must be connected and run a lease server, and \
+         during a change also of the previous voters"
+    )]
+    NoMajority,
+    /// This voter cannot store its highest fencing number, for this reason.
+    #[error("this voter cannot store its fencing number: {0}; free space or fix the permissions")]
+    NotStored(String),
+    /// This voter lacks its highest fencing number, and too few other voters can tell it.
+    #[error(
+        "this voter lacks its highest fencing number; start the voters that are missing, and give \
+         each voter a `state_dir`"
+    )]
+    NoNumber,
+    /// Too few voters confirm fencing numbers.
+    #[error(
+        "too few voters confirm fencing numbers, so no keyed server can start; the health of each \
+         voter tells why"
+    )]
+    NoFences,
+}
+
+impl LeaseStatus {
+    /// Whether an operator must act before the node can do its work. Such a node is not healthy.
+    #[must_use]
+    pub const fn is_failure(&self) -> bool {
+        !matches!(self, Self::Working | Self::Waiting(_) | Self::Stray(_))
+    }
 }
 
 /// Why a process lost its lease.
@@ -233,6 +293,9 @@ pub enum LeaseLoss {
     /// The lease server of the node has ended.
     #[error("the lease server of this node has ended")]
     ServerEnded,
+    /// Nodes with other options could elect a second holder: see [`LeaseStatus::OtherOptions`].
+    #[error("nodes with other `LeaseOptions` are connected; give all nodes the same")]
+    OtherOptions,
 }
 
 /// The result of an exchange.

@@ -329,10 +329,16 @@ impl Node {
     }
 
     /// The time from which this node votes on [leases](crate::processes::leases). A driver reports the node
-    /// as not ready before it. `None` if the node is no voter, or runs no lease server.
+    /// as not ready before it. `None` if no node counts its votes, or if it runs no lease server.
     #[must_use]
     pub fn votes_from(&self) -> Option<Instant> {
-        self.services.get()?.processes.votes_from()
+        self.services.get()?.processes.lease_standing()?.votes_from
+    }
+
+    /// Whether this node can hold [leases](crate::processes::leases). `None` if it runs no lease server.
+    #[must_use]
+    pub fn lease_status(&self) -> Option<&crate::interface::LeaseStatus> {
+        Some(&self.services.get()?.processes.lease_standing()?.status)
     }
 
     /// The links of this node in the tree that broadcasts of `root` take at present

@@ -9,7 +9,7 @@ use alloc::string::String;
 pub use crate::membership::discovery::Finding;
 
 use super::{Node, NodeOptions};
-use crate::interface::Notification;
+use crate::interface::{LeaseStatus, Notification};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Incarnation, Instant};
 
@@ -49,6 +49,8 @@ pub enum NotReady {
     NotDiscovered(String),
     /// The node is a voter of leases, and votes only after this time.
     NotVoting(Duration),
+    /// The node may hold no lease, because of [`LeaseStatus::OtherOptions`].
+    Leases(LeaseStatus),
 }
 
 impl Readiness {
@@ -113,6 +115,9 @@ impl Readiness {
     pub fn check_ready(&self, node: &Node, now: Instant) -> Result<(), NotReady> {
         if !self.has_met_peer && !self.is_founder {
             self.check_company(node)?;
+        }
+        if let Some(status @ LeaseStatus::OtherOptions(_)) = node.lease_status() {
+            return Err(NotReady::Leases(status.clone()));
         }
         match node.votes_from() {
             Some(from) if from > now => Err(NotReady::NotVoting(from.since(now))),

@@ -11,6 +11,10 @@ pub const FEATURE_LEASES: u64 = 1 << 4;
 /// fencing numbers.
 pub const FEATURE_FENCES: u64 = 1 << 7;
 
+/// The bit of [`Hello::features`](super::Hello::features) of nodes whose lease servers tell each other their
+/// options, and know options with previous voters.
+pub const FEATURE_LEASE_OPTIONS: u64 = 1 << 8;
+
 /// The longest content of a [`LeaseMessage`], in bytes.
 pub const MAX_LEASE_CONTENT: usize = 32 << 10;
 

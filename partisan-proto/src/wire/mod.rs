@@ -91,7 +91,9 @@ pub use hyparview::{
     MAX_PATH, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority,
     Replace, Round, Shuffle, ShuffleReply, Switch, Verdict, Walk,
 };
-pub use lease::{FEATURE_FENCES, FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT};
+pub use lease::{
+    FEATURE_FENCES, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT,
+};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
 pub use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,

@@ -9,6 +9,7 @@ mod machines;
 mod reports;
 mod runner;
 mod service_faults;
+mod voters;
 mod whole_api;
 
 use std::error::Error;

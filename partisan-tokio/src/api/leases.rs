@@ -85,8 +85,12 @@ pub enum LeaseError {
          length of a lease"
     )]
     Unavailable,
-    /// A node has other options.
-    #[error("{0:?} has other voters or another length; give all nodes the same `LeaseOptions`")]
+    /// This node and that one have different options, and this one must not go on. It is this node itself
+    /// if [`Node::leases`] was called with other options before.
+    #[error(
+        "the `LeaseOptions` differ between this request and {0:?}; `Node::health` names the \
+         difference. Give all nodes the same, and change them only with `LeaseOptions::previous`"
+    )]
     OtherOptions(NodeId),
     /// The process runs on another node.
     #[error("{0:?} runs on another node; make this request there")]
@@ -104,27 +108,20 @@ impl Node {
     /// What leases promise is documented in [`partisan_proto::processes::leases`].
     ///
     /// Call this right after the start of each voter, and on each node whose processes need a lease,
-    /// always with the same options. A voter is not [ready](Node::ready) from then until it votes.
+    /// always with the same options. A voter is not [ready](Node::ready) from then until it votes,
+    /// which takes the length of a lease unless it is a [single node](LeaseOptions::single_node).
     ///
     /// ```
-    /// use std::time::Duration;
-    /// use partisan_tokio::{LeaseError, LeaseOptions, LocalCluster};
+    /// use partisan_tokio::{LeaseOptions, LocalCluster};
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let cluster = LocalCluster::builder(1).start().await?;
     /// let node = cluster.node(0);
-    /// let options = LeaseOptions::new(&[node.name()]).length(Duration::from_secs(3));
-    /// let leases = node.leases(options).await?;
+    /// let leases = node.leases(LeaseOptions::single_node(&node.name())).await?;
     ///
     /// let writer = node.spawn(|mut process| async move { while process.receive().await.is_some() {} }).await?;
-    /// let mut lease = loop {
-    ///     match leases.hold("writer", writer).await {
-    ///         // The voters do not vote at once after their start.
-    ///         Err(LeaseError::Unavailable) => tokio::time::sleep(Duration::from_millis(100)).await,
-    ///         lease => break lease?,
-    ///     }
-    /// };
+    /// let mut lease = leases.hold("writer", writer).await?;
     /// lease.check().await?; // before each step that must not happen twice
     /// assert_eq!(leases.holder("writer").await?, Some(writer));
     /// # Ok(())
@@ -156,7 +153,7 @@ impl Node {
     /// Creates a lease server. That of a voter uses the state directory, if the node has one.
     async fn lease_server(&self, options: &LeaseOptions) -> Result<LeaseServer, LeaseError> {
         let server = LeaseServer::new(options.clone());
-        let is_voter = options.voters().contains(&self.id());
+        let is_voter = options.is_voter(self.id());
         let Some(directory) = self.driver.state_dir.as_ref().filter(|_| is_voter) else {
             return Ok(server);
         };

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use partisan_proto::interface::LeaseStatus;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
 use tracing::Instrument;
@@ -135,12 +136,16 @@ impl EventLoop {
             Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
                 tracing::error!(target: CLUSTER, "{text}")
             }
+            Notification::Leases { status: LeaseStatus::Working | LeaseStatus::Waiting(_) } => {
+                tracing::info!(target: CLUSTER, "{text}");
+            }
             Notification::ContactDialFailed { .. } if !notification.is_repetition() => {
                 tracing::warn!(target: CLUSTER, "{text}");
             }
             Notification::Removed { .. }
             | Notification::BroadcastsMissed { .. }
             | Notification::EncryptionFailed { .. }
+            | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
             | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{text}"),
             Notification::MemberJoined { .. }

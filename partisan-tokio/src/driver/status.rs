@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use partisan_proto::interface::LeaseStatus;
 use partisan_proto::readiness::{NotReady, Readiness};
 use partisan_proto::{Instant, NodeId, PeerInfo};
 
@@ -16,6 +17,7 @@ pub(crate) struct Status {
     pub(crate) calls: (usize, usize),
     pub(crate) ready: Result<(), NotReady>,
     pub(crate) company: Result<(), NotReady>,
+    pub(crate) leases: Option<LeaseStatus>,
     /// Whether the node looks for its first peer.
     pub(crate) is_seeking: bool,
 }
@@ -35,6 +37,7 @@ impl Status {
             calls,
             ready: readiness.check_ready(core, now),
             company: readiness.check_company(core),
+            leases: core.lease_status().cloned(),
             is_seeking: readiness.is_seeking(core),
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::interface::LeaseStatus;
 use partisan_proto::readiness::NotReady;
 use thiserror::Error;
 
@@ -48,6 +49,9 @@ pub enum HealthError {
     /// The application holds a [`ReadyGuard`].
     #[error("the node is still starting")]
     Starting,
+    /// The node can hold no lease or get no fencing number, so it can start no keyed server.
+    #[error(transparent)]
+    Leases(LeaseStatus),
 }
 
 impl HealthError {
@@ -55,6 +59,7 @@ impl HealthError {
         match reason {
             NotReady::NotDiscovered(reason) => Self::NotDiscovered { reason: reason.clone() },
             NotReady::NotVoting(left) => Self::NotVoting { left: *left },
+            NotReady::Leases(status) => Self::Leases(status.clone()),
             _ => Self::Alone,
         }
     }
@@ -68,7 +73,8 @@ pub struct ReadyGuard {
 }
 
 impl Node {
-    /// Whether the node does its work: it answers, stores its membership, and is not alone. A node
+    /// Whether the node does its work: it answers, stores its membership, is not alone, and its
+    /// [leases](Node::leases) work. A node
     /// is alone when it has joined a cluster, tries to join one, looks for one or remembers one, and
     /// is connected to no other node.
     ///
@@ -83,8 +89,8 @@ impl Node {
     /// Whether the node is ready for the traffic of its application: it answers, and it has met its
     /// cluster, if it has one. A node with discovery is ready once it has met a peer, or once its lookups
     /// have named only itself; a failed lookup never counts. A node that has met its cluster stays ready
-    /// when it loses it. A voter of [leases](Node::leases) is not ready until it votes, and no node is
-    /// ready once it has begun to stop.
+    /// when it loses it. A voter of [leases](Node::leases) is not ready until it votes, nor is a node whose
+    /// options for leases are contradicted. No node is ready once it has begun to stop.
     ///
     /// # Errors
     /// [`HealthError`].
@@ -111,10 +117,12 @@ impl Node {
 
 impl Sample {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
-        self.status()?.company.as_ref().map_err(HealthError::of)?;
-        match &self.not_stored {
-            Some(error) => Err(HealthError::NotStored { error: error.clone() }),
-            None => Ok(()),
+        let status = self.status()?;
+        status.company.as_ref().map_err(HealthError::of)?;
+        match (&self.not_stored, &status.leases) {
+            (Some(error), _) => Err(HealthError::NotStored { error: error.clone() }),
+            (_, Some(leases)) if leases.is_failure() => Err(HealthError::Leases(leases.clone())),
+            _ => Ok(()),
         }
     }
 

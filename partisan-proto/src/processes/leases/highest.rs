@@ -1,10 +1,13 @@
 //! The highest fencing number of one voter, and how it outlasts a restart.
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::peers::Peers;
+use super::quorum::is_majority;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
-use crate::types::{Duration, Instant, ProcessId, write_whole};
+use crate::types::{Duration, Instant, NodeId, ProcessId, write_whole};
 
 /// A voter stores a number this far above its highest, so that few questions wait for its disk.
 const RESERVE: u64 = 256;
@@ -29,7 +32,8 @@ struct Store {
     stored: u64,
     /// The call that is open, and the number that it stores.
     call: Option<(u64, u64)>,
-    paused_until: Instant,
+    /// Why the last call has failed, and when the next one may begin.
+    failure: Option<(String, Instant)>,
 }
 
 /// What another voter says to one that lacks its number.
@@ -46,12 +50,28 @@ pub(super) enum Memory {
 impl Highest {
     pub(super) const fn with_store(server: Server, stored: Option<u64>) -> Self {
         let last = if let Some(stored) = stored { stored } else { 0 };
-        let store = Store { server, stored: last, call: None, paused_until: Instant::ZERO };
+        let store = Store { server, stored: last, call: None, failure: None };
         Self { number: stored, founders: Vec::new(), store: Some(store) }
     }
 
     pub(super) const fn get(&self) -> Option<u64> {
         self.number
+    }
+
+    /// Goes on above the time of day at which the node started. The stored number may be out of date: its
+    /// directory was restored, or other voters have served the same database meanwhile.
+    pub(super) fn start(&mut self, me: ProcessId) {
+        self.number = self.number.map(|stored| stored.max(time_of(me)));
+    }
+
+    /// Why the number cannot be stored at present.
+    pub(super) fn store_error(&self) -> Option<&str> {
+        Some(&self.store.as_ref()?.failure.as_ref()?.0)
+    }
+
+    /// When to call [`Highest::raise`], so that a store that has failed is tried again.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        Some(self.store.as_ref().filter(|store| store.call.is_none())?.failure.as_ref()?.1)
     }
 
     /// What the lease server `me` says to `asking`.
@@ -63,23 +83,29 @@ impl Highest {
         }
     }
 
-    /// Takes the number back from what other voters said in one round, if they are enough.
-    pub(super) fn recall(&mut self, me: ProcessId, voters: usize, memories: &[Memory]) {
-        let (mut highest, mut lost, mut is_founder) = (0, alloc::vec![me], false);
-        for memory in memories {
-            match *memory {
+    /// Takes the number back from what other voters said in one round, if they are enough. During a change,
+    /// both sets of voters must be enough.
+    pub(super) fn recall(&mut self, me: ProcessId, peers: &Peers, memories: &[(NodeId, Memory)]) {
+        let (mut highest, mut is_founder) = (time_of(me), false);
+        let (mut lost, mut kept) = (alloc::vec![me], Vec::new());
+        for &(voter, memory) in memories {
+            match memory {
                 Memory::Lost(server) => lost.push(server),
-                Memory::Kept(number) => highest = highest.max(number),
-                Memory::Founded(number) => (highest, is_founder) = (highest.max(number), true),
+                Memory::Kept(number) | Memory::Founded(number) => {
+                    highest = highest.max(number);
+                    is_founder |= memory == Memory::Founded(number);
+                    kept.push(voter);
+                }
             }
         }
-        let (majority, kept) = (voters / 2 + 1, memories.len() + 1 - lost.len());
-        if is_founder || kept + majority > voters {
-            // Each majority that has confirmed a number includes one of these voters.
+        // Each majority that has confirmed a number includes one of the voters that have kept theirs.
+        let is_covered = |voters| is_founder || !is_majority(voters, |it| !kept.contains(&it));
+        let is_lost = |voter| lost.iter().any(|it| it.node == voter) || peers.is_guest_voter(voter);
+        let sets = || peers.options.terms().map(|terms| &terms.voters[..]);
+        if sets().all(is_covered) {
             self.number = Some(highest);
-        } else if lost.len() >= majority {
-            let times = lost.iter().map(|server| server.birth.0.min(FIRST_MAX));
-            self.number = Some(times.fold(highest, u64::max));
+        } else if sets().all(|voters| is_covered(voters) || is_majority(voters, is_lost)) {
+            self.number = Some(lost.iter().copied().map(time_of).fold(highest, u64::max));
             self.founders = lost;
         }
     }
@@ -91,7 +117,8 @@ impl Highest {
         *highest = number.max(*highest);
         let Some(store) = &mut self.store else { return true };
         let is_due = store.stored < highest.saturating_add(RESERVE / 2);
-        if is_due && store.call.is_none() && cx.now() >= store.paused_until {
+        let is_paused = store.failure.as_ref().is_some_and(|(_, until)| cx.now() < *until);
+        if is_due && store.call.is_none() && !is_paused {
             let next = highest.saturating_add(RESERVE);
             let payload = write_whole(&next).unwrap_or_default();
             store.call = Some((cx.call(store.server.clone(), payload, None), next));
@@ -105,9 +132,14 @@ impl Highest {
             && let Some((_, stored)) = store.call.take_if(|(call, _)| call == number)
         {
             match result {
-                Ok(_) => store.stored = stored,
-                Err(_) => store.paused_until = now + STORE_PAUSE,
+                Ok(_) => (store.stored, store.failure) = (stored, None),
+                Err(error) => store.failure = Some((error.to_string(), now + STORE_PAUSE)),
             }
         }
     }
+}
+
+/// The time of day at which the node of a lease server started, as a fencing number.
+fn time_of(server: ProcessId) -> u64 {
+    server.birth.0.min(FIRST_MAX)
 }

@@ -1,6 +1,6 @@
 //! Leases: names that never belong to two processes of the cluster.
 //!
-//! A process holds a lease as long as more than half of the *voters* agree. The voters are a fixed set
+//! A process holds a lease as long as more than half of the *voters* agree. The voters are a set
 //! of nodes, the same for all. Use leases where two processes at once would do harm, such as two
 //! writers of one file. Where a name must always be available, use the cluster names of
 //! [`groups`](super::groups).
@@ -43,7 +43,7 @@
 //!   [`LeaseReply::Held`] in each step that must not happen twice. The clock of a node may stand
 //!   still while its machine is suspended, so a driver must also compare it with the time of day.
 //! - Voters keep their votes in memory, so they give none for the length of a lease after their
-//!   start.
+//!   start. Only a [single node](LeaseOptions::single_node) does not wait.
 //! - Votes are not relayed. In overlays in which not all nodes are connected, choose voters to which
 //!   all users are connected.
 //! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel,
@@ -62,18 +62,48 @@
 //! - from its store ([`LeaseServer::with_store`]); or
 //! - from so many other voters that each majority includes one of them: two of three, three of five.
 //!
-//! If more than half of the voters lack their number at one time, as at the first start, they begin anew:
-//! above the numbers of the voters that answer, and above their own incarnations, which are times of day in
-//! milliseconds. Only then does the growth depend on clocks. Voters without
+//! In both cases it goes on above its incarnation, which is the time of day in milliseconds. So numbers also grow
+//! when the stored one is out of date. If more than half of the voters lack their number at one time, as at the
+//! first start, they begin anew: above the numbers of the voters that answer, and above their own incarnations.
+//! Only in these two cases does the growth depend on clocks. Voters without
 //! [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) are not asked, and count as unreachable here.
 //!
 //! A voter without its number still votes. Votes carry no number: a holder gets one afterwards, from a majority
 //! of voters that have theirs. Each such majority includes a voter that knows the last number. If votes waited
 //! too, the first upgraded voter among older ones would never vote, and leases without fencing numbers would
 //! need more voters than a majority.
+//!
+//! # Changing the options
+//!
+//! A change from the options A to B takes two rolling restarts, and no agreement at run time. It follows the
+//! joint consensus of Raft (Ongaro and Ousterhout, 2014, section 6).
+//!
+//! | rollout | options | the node votes for nodes with | it holds a lease with |
+//! |---|---|---|---|
+//! | before | A | A, or both | a majority of A |
+//! | first | B, [previous](LeaseOptions::previous) A | A, B, or both | a majority of A and one of B |
+//! | second | B | B, or both | a majority of B |
+//!
+//! - Every lease server votes when it is asked, also if its own options do not name it. So the voters of B count
+//!   before their first restart, and those of A after their second.
+//! - The voters decide when A ends: a voter that still has A counts only together with a majority of A. So a node
+//!   that the first rollout has missed gets no lease that another node holds.
+//! - A node with both counts with the shorter length as a holder, and with the longer one as a voter.
+//! - A node with both carries the highest fencing number to all voters when it starts, and again whenever a
+//!   node of another rollout goes.
+//!
+//! Connected lease servers compare their options. A node is *contradicted* if nodes that share no voters and
+//! length with it include a majority of their own voters. One node alone contradicts no cluster. A contradicted node
+//! kills its holders, and gives no votes until the others have been gone for the length of a lease.
+//! [`LeaseStatus`] tells of it. Nodes that are not connected cannot notice each other.
 
+mod backoff;
+mod dissent;
 mod fences;
 mod highest;
+mod options;
+mod peers;
+mod quorum;
 mod rounds;
 mod server;
 mod tally;
@@ -82,16 +112,15 @@ mod tests;
 mod votes;
 
 pub use fences::FenceRequest;
+pub use options::LeaseOptions;
 pub use server::LeaseServer;
 pub use votes::MAX_VOTES;
 
-pub use crate::interface::LeaseLoss;
-
-use alloc::vec::Vec;
+pub use crate::interface::{LeaseLoss, LeaseStatus};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Duration, Instant, NodeId, NodeName, ProcessId, ProcessName};
+use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
 /// The name under which each node runs its [`LeaseServer`].
 pub const LEASE_SERVER: &str = "partisan-leases";
@@ -101,62 +130,6 @@ pub const MAX_LEASES: usize = 1 << 16;
 
 /// The greatest fencing number of a lease.
 pub const MAX_FENCE: u64 = (1 << 43) - 1;
-
-/// The nodes that vote, and how long a vote counts. All nodes must have the same.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseOptions {
-    voters: Vec<NodeId>,
-    length: Duration,
-}
-
-impl LeaseOptions {
-    /// Sets the nodes that vote. More than half of them must be live: with three voters one may fail,
-    /// with five two. Leases last for ten seconds, and are renewed.
-    #[must_use]
-    pub fn new(voters: &[NodeName]) -> Self {
-        let mut voters: Vec<NodeId> = voters.iter().map(NodeName::id).collect();
-        voters.sort_unstable();
-        voters.dedup();
-        Self { voters, length: Duration::from_secs(10) }
-    }
-
-    /// Sets how long a lease lasts without being renewed, at least a second. After the end of its
-    /// node, a name is free after this time. Holders renew their leases from a quarter of it on, and
-    /// are killed a quarter before its end.
-    #[must_use]
-    pub fn length(mut self, length: Duration) -> Self {
-        self.length = length.max(Duration::from_secs(1));
-        self
-    }
-
-    /// Returns the nodes that vote.
-    #[must_use]
-    pub fn voters(&self) -> &[NodeId] {
-        &self.voters
-    }
-
-    /// Returns how long a holder may work after it asked for the votes that it got. The rest of the length
-    /// makes up for clocks of other speeds.
-    #[must_use]
-    pub fn working_time(&self) -> Duration {
-        self.length * 7 / 8
-    }
-
-    fn kill_after(&self) -> Duration {
-        self.length * 3 / 4
-    }
-
-    /// The time at which a holder is killed whose last round began at `renewed`.
-    fn kill_at(&self, renewed: Instant) -> Instant {
-        renewed + self.kill_after()
-    }
-
-    /// Rounds a time down, so that renewals that are due at about the same time share a message.
-    fn slot(&self, at: Instant) -> Instant {
-        let width = u64::try_from((self.length / 32).as_nanos()).unwrap_or(u64::MAX).max(1);
-        Instant::from_nanos(at.as_nanos() / width * width)
-    }
-}
 
 /// A request to the lease server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,7 +178,7 @@ pub enum LeaseReply {
     Unavailable,
     /// The process runs on another node: ask the server there.
     NotHere,
-    /// A voter has other [`LeaseOptions`].
+    /// The node that asks and this node have different [`LeaseOptions`], and one of them must not go on.
     OtherOptions(NodeId),
     /// The processes of this node hold [`MAX_LEASES`] leases, or as many requests wait.
     Full,

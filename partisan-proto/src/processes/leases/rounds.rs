@@ -5,16 +5,17 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::dissent::Dissent;
+use super::peers::{Peers, send};
 use super::tally::{Outcome, Tally};
 use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
 use super::{LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Caller, PendingCalls};
-use crate::processes::overview::Voter;
 use crate::processes::{ActorContext, Mail, Order, VoterRoute};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    Bounded, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial, read_whole, write_whole,
+    Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial, read_whole, write_whole,
 };
 use crate::wire::LeaseMessage;
 
@@ -38,12 +39,12 @@ pub(super) enum Kind {
 }
 
 /// The content of a [`LeaseMessage`] that asks. The answer is a list with one [`Verdict`] for each subject.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Question {
     pub(super) kind: Kind,
     pub(super) options: LeaseOptions,
     /// The incarnation in which the processes of the sender were started.
-    pub(super) birth: Incarnation,
+    pub(super) incarnation: Incarnation,
     pub(super) subjects: Vec<Subject>,
 }
 
@@ -75,10 +76,11 @@ pub(super) struct Decision {
 /// This node as a voter, and its questions to all voters.
 #[derive(Debug)]
 pub(super) struct Rounds {
-    pub(super) options: LeaseOptions,
+    pub(super) peers: Peers,
+    pub(super) dissent: Dissent,
     pub(super) votes: Votes,
-    /// The voters besides this node.
-    peers: OrderedMap<NodeId, Peer>,
+    /// How many answers each voter owes, if any.
+    unanswered: OrderedMap<NodeId, usize>,
     open: OrderedMap<u64, Round>,
     /// The number of undecided rounds of each kind.
     undecided: [usize; 4],
@@ -91,28 +93,25 @@ pub(super) struct Rounds {
 }
 
 #[derive(Debug)]
-struct Peer {
-    route: VoterRoute,
-    unanswered: usize,
-}
-
-#[derive(Debug)]
 struct Round {
     kind: Kind,
     began: Instant,
     /// `None` for a subject that is decided.
     items: Vec<Option<(Item, Tally)>>,
     undecided: usize,
-    /// The voters that have not answered the message.
+    /// The voters from which a verdict may come.
+    asked: Vec<NodeId>,
+    /// Those of them that were asked with a message, and have not answered it.
     awaited: Vec<NodeId>,
 }
 
 impl Rounds {
     pub(super) fn new(options: LeaseOptions) -> Self {
         Self {
-            votes: Votes::new(Instant::ZERO, options.length, 0),
-            options,
-            peers: OrderedMap::new(),
+            votes: Votes::new(Instant::ZERO, options.longest(), 0),
+            peers: Peers::new(options),
+            dissent: Dissent::default(),
+            unanswered: OrderedMap::new(),
             open: OrderedMap::new(),
             undecided: [0; 4],
             last: 0,
@@ -123,33 +122,16 @@ impl Rounds {
     }
 
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.votes = Votes::new(cx.now(), self.options.length, MAX_VOTES);
+        (self.peers.me, self.peers.incarnation) = (cx.me().node, cx.me().birth);
+        let options = &self.peers.options;
+        self.votes = Votes::new(cx.now() + options.start_wait(), options.longest(), MAX_VOTES);
         // Greater than the rounds of an earlier server of this node, whose messages may still arrive.
         self.last = cx.now().as_nanos();
-        // Every voter takes calls. The node tells which ones take messages.
-        let peer = |voter: &NodeId| (*voter, Peer { route: VoterRoute::Calls, unanswered: 0 });
-        let me = cx.me().node;
-        self.peers = self.options.voters.iter().filter(|voter| **voter != me).map(peer).collect();
-        self.receive(cx);
+        self.receiving = Order::Receive.give(cx);
     }
 
-    fn receive(&mut self, cx: &mut ActorContext<'_>) {
-        let voters = self.options.voters.clone();
-        let votes_from = voters.contains(&cx.me().node).then(|| self.votes.begin());
-        self.receiving = Order::Receive { voters, votes_from }.give(cx);
-    }
-
-    pub(super) fn is_voter(&self) -> bool {
-        self.peers.len() < self.options.voters.len()
-    }
-
-    /// Describes all voters.
-    pub(super) fn voters(&self) -> Vec<Voter> {
-        let describe = |&node: &NodeId| {
-            let route = self.peers.get(&node).map(|peer| peer.route);
-            Voter { node, is_connected: route != Some(VoterRoute::Unreachable) }
-        };
-        self.options.voters.iter().map(describe).collect()
+    pub(super) const fn options(&self) -> &LeaseOptions {
+        &self.peers.options
     }
 
     /// The number of the last round. Later ones have greater numbers.
@@ -182,70 +164,97 @@ impl Rounds {
         self.last += 1;
         let (number, me) = (self.last, cx.me());
         let subjects = items.iter().map(|(subject, _)| subject.clone()).collect();
-        let question = Question { kind, options: self.options.clone(), birth: me.birth, subjects };
-        let (awaited, skipped) = self.ask_peers(cx, number, &question);
+        let options = self.options().clone();
+        let question = Question { kind, options, incarnation: me.birth, subjects };
         let items: Vec<_> = items.into_iter().map(|item| Some((item, Tally::default()))).collect();
-        let round = Round { kind, began: cx.now(), undecided: items.len(), items, awaited };
+        let (asked, awaited) = (Vec::new(), Vec::new());
+        let mut round =
+            Round { kind, began: cx.now(), undecided: items.len(), items, asked, awaited };
+        let voters = self.peers.quorum.nodes().to_vec();
+        voters.iter().for_each(|voter| self.ask(cx, *voter, (number, &mut round), &question));
         self.open.insert(number, round);
         self.undecided[kind as usize] += 1;
-        if self.options.voters.contains(&me.node) {
-            let verdicts = self.answer(cx.now(), me.node, number, &question);
-            self.count(number, me.node, verdicts.into_iter().enumerate());
+        let own = match voters.contains(&me.node) {
+            true => self.answer(cx.now(), me.node, number, &question),
+            false => Vec::new(),
+        };
+        for voter in voters {
+            // A voter before 0.1.3 compares no options for a `Find`.
+            if self.peers.differs(voter) {
+                self.count_all(number, voter, &[], Verdict::OtherOptions);
+            }
         }
-        for voter in skipped {
-            self.count_all(number, voter, &[]);
-        }
-        if self.options.voters.is_empty() {
-            self.end(number);
-        }
+        self.count_all(number, me.node, &own, Verdict::Unavailable);
         true
     }
 
     fn subjects_max(&self) -> usize {
-        let with = |route| self.peers.values().filter(|peer| peer.route == route).count();
-        let (voters, called) = (self.options.voters.len(), with(VoterRoute::Calls));
-        let others = voters - called - with(VoterRoute::Unreachable);
-        if called > 0 && 2 * others <= voters { MAX_SUBJECTS_OF_CALLS } else { MAX_SUBJECTS }
+        let Self { peers, .. } = self;
+        let is_called = |voter| voter != peers.me && peers.route(voter) == VoterRoute::Calls;
+        let takes_many = |voter| voter == peers.me || peers.route(voter) >= VoterRoute::Messages;
+        let needs_calls = peers.quorum.nodes().iter().any(|voter| is_called(*voter))
+            && !peers.quorum.is_met(takes_many);
+        if needs_calls { MAX_SUBJECTS_OF_CALLS } else { MAX_SUBJECTS }
     }
 
-    /// Returns the voters that will answer with a message, and those that will not answer at all.
-    fn ask_peers(
+    /// Asks a voter, if it can be asked. The caller gets the verdicts of this node.
+    fn ask(
         &mut self,
         cx: &mut ActorContext<'_>,
-        round: u64,
+        voter: NodeId,
+        (number, round): (u64, &mut Round),
         question: &Question,
-    ) -> (Vec<NodeId>, Vec<NodeId>) {
-        let (mut awaited, mut skipped) = (Vec::new(), Vec::new());
-        for (voter, peer) in self.peers.iter_mut() {
-            match peer.route {
-                VoterRoute::Messages if peer.unanswered < MAX_UNANSWERED => {
-                    Order::Send(*voter, message(round, false, question)).give(cx);
-                    peer.unanswered += 1;
-                    awaited.push(*voter);
-                }
-                VoterRoute::Calls if question.kind == Kind::GiveBack => {
-                    for Subject { name, process, attempt } in &question.subjects {
-                        let process = ProcessId { serial: *process, ..cx.me() };
-                        let cast = LeaseCast::GiveBack(name.clone(), process, *attempt);
-                        // If the message is lost, the vote expires. Encoding it cannot fail.
-                        _ = LeaseServer::on(*voter).cast(cx, &cast);
-                    }
-                    skipped.push(*voter);
-                }
-                VoterRoute::Calls if peer.unanswered < MAX_UNANSWERED => {
-                    for (place, subject) in question.subjects.iter().enumerate() {
-                        let call = call(cx.me(), round, question, subject);
-                        let timeout = Some(self.options.length / 4);
-                        if let Ok(pending) = LeaseServer::on(*voter).call(cx, &call, timeout) {
-                            self.calls.push(pending, (round, *voter, place));
-                            peer.unanswered += 1;
-                        }
-                    }
-                }
-                _ => skipped.push(*voter),
-            }
+    ) {
+        if voter == self.peers.me {
+            return round.asked.push(voter);
         }
-        (awaited, skipped)
+        let owed = self.unanswered.get(&voter).copied().unwrap_or(0);
+        let for_older = || Question { options: self.peers.for_older_nodes(), ..question.clone() };
+        let sent = match self.peers.route(voter) {
+            VoterRoute::Unreachable => 0,
+            VoterRoute::Calls if question.kind == Kind::GiveBack => {
+                for Subject { name, process, attempt } in &question.subjects {
+                    let process = ProcessId { serial: *process, ..cx.me() };
+                    let cast = LeaseCast::GiveBack(name.clone(), process, *attempt);
+                    // If the message is lost, the vote expires. Encoding it cannot fail.
+                    _ = LeaseServer::on(voter).cast(cx, &cast);
+                }
+                0
+            }
+            _ if owed >= MAX_UNANSWERED => 0,
+            VoterRoute::Calls => {
+                let (question, before) = (for_older(), self.calls.len());
+                let timeout = Some(self.peers.options.shortest() / 4);
+                for (place, subject) in question.subjects.iter().enumerate() {
+                    let call = call(cx.me(), number, &question, subject);
+                    if let Ok(pending) = LeaseServer::on(voter).call(cx, &call, timeout) {
+                        self.calls.push(pending, (number, voter, place));
+                    }
+                }
+                self.calls.len() - before
+            }
+            route => {
+                let content = match route {
+                    VoterRoute::Introductions => write_whole(question),
+                    _ => write_whole(&for_older()),
+                };
+                send(cx, voter, (number, false), content.unwrap_or_default());
+                round.awaited.push(voter);
+                1
+            }
+        };
+        if sent > 0 {
+            self.unanswered.insert(voter, owed + sent);
+            round.asked.push(voter);
+        }
+    }
+
+    /// Whether this node votes for a node with these options.
+    fn allows(&self, node: NodeId, options: &LeaseOptions) -> bool {
+        match node == self.peers.me {
+            true => self.dissent.contradiction.is_none(),
+            false => self.dissent.allows(&self.peers, options),
+        }
     }
 
     /// The verdicts of this node as a voter.
@@ -256,17 +265,20 @@ impl Rounds {
         round: u64,
         question: &Question,
     ) -> Vec<Verdict> {
-        let Question { kind, options, birth, subjects } = question;
-        if *options != self.options && matches!(kind, Kind::Acquire | Kind::Renew) {
+        let Question { kind, options, incarnation, subjects } = question;
+        if *kind != Kind::GiveBack && !self.allows(from, options) {
             return vec![Verdict::OtherOptions; subjects.len().min(MAX_SUBJECTS)];
         }
+        // A node that begins a change must not take shards from the others before its new voters vote.
+        let is_early = options.previous.is_some() && now < self.votes.begin();
         let verdict = |Subject { name, process, attempt }: &Subject| {
-            let process = ProcessId { node: from, birth: *birth, serial: *process };
+            let process = ProcessId { node: from, birth: *incarnation, serial: *process };
             match kind {
                 Kind::GiveBack => {
                     self.votes.give_back(name, process, *attempt);
                     Verdict::Yes
                 }
+                Kind::Find if is_early => Verdict::Unavailable,
                 Kind::Find => self.votes.owner(now, name).map_or(Verdict::Yes, Verdict::Taken),
                 Kind::Acquire | Kind::Renew => {
                     let is_holder = *kind == Kind::Renew;
@@ -277,11 +289,25 @@ impl Rounds {
         subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
     }
 
+    /// The answer of this node as a voter that is asked with a call.
+    pub(super) fn answer_call(&mut self, now: Instant, request: &VoteRequest) -> LeaseReply {
+        let VoteRequest { name, holder, attempt, options } = request;
+        if !self.dissent.allows(&self.peers, options) {
+            return LeaseReply::OtherOptions(self.peers.me);
+        }
+        let owner = Owner { process: *holder, attempt: *attempt, is_holder: false };
+        match self.votes.ask(now, name, owner) {
+            Verdict::Yes => LeaseReply::Done,
+            Verdict::Taken(other) => LeaseReply::Taken(other.process),
+            Verdict::Unavailable | Verdict::OtherOptions => LeaseReply::Unavailable,
+        }
+    }
+
     /// Returns the mail from the node if this signal brings it, and asks for more.
     pub(super) fn take_mail(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) -> Option<Mail> {
         let Signal::Timer { number, payload } = signal else { return None };
         (*number == self.receiving).then(|| {
-            self.receive(cx);
+            self.receiving = Order::Receive.give(cx);
             read_whole(payload).unwrap_or_default()
         })
     }
@@ -311,14 +337,12 @@ impl Rounds {
             } else {
                 let verdicts = read_whole(&content)
                     .map(|question| self.answer(cx.now(), from, round, &question));
-                Order::Send(from, message(round, true, &verdicts.unwrap_or_default())).give(cx);
+                let content = write_whole(&verdicts.unwrap_or_default()).unwrap_or_default();
+                send(cx, from, (round, true), content);
             }
         }
         for (voter, route) in routes {
-            if let Some(peer) = self.peers.get_mut(&voter) {
-                peer.route = route;
-            }
-            if route != VoterRoute::Messages {
+            if route < VoterRoute::Messages && self.unanswered.contains_key(&voter) {
                 let rounds: Vec<u64> = self.open.keys().copied().collect();
                 rounds.into_iter().for_each(|round| self.on_answer(round, voter, &[]));
             }
@@ -330,19 +354,20 @@ impl Rounds {
         let Some(place) = round.awaited.iter().position(|other| *other == voter) else { return };
         round.awaited.remove(place);
         self.on_answered(voter);
-        self.count_all(number, voter, verdicts);
+        self.count_all(number, voter, verdicts, Verdict::Unavailable);
     }
 
     fn on_answered(&mut self, voter: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&voter) {
-            peer.unanswered -= 1;
+        match self.unanswered.get_mut(&voter) {
+            Some(owed @ 2..) => *owed -= 1,
+            _ => _ = self.unanswered.remove(&voter),
         }
     }
 
-    /// Counts a voter for all subjects of a round. Verdicts that are missing count as unavailable.
-    fn count_all(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
+    /// Counts a voter for all subjects of a round, with `otherwise` for each verdict that is missing.
+    fn count_all(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict], otherwise: Verdict) {
         let subjects = self.open.get(&number).map_or(0, |round| round.items.len());
-        let verdict = |place| (place, verdicts.get(place).copied().unwrap_or(Verdict::Unavailable));
+        let verdict = |place| (place, verdicts.get(place).copied().unwrap_or(otherwise));
         self.count(number, voter, (0..subjects).map(verdict));
     }
 
@@ -357,7 +382,7 @@ impl Rounds {
         for (place, verdict) in verdicts {
             let Some(Some((_, tally))) = round.items.get_mut(place) else { continue };
             tally.count(voter, verdict);
-            self.decisions.extend(round.decide(number, place, self.options.voters.len(), false));
+            self.decisions.extend(round.decide(number, place, &self.peers));
         }
         if round.undecided == 0 {
             round.items = Vec::new();
@@ -370,7 +395,7 @@ impl Rounds {
 
     /// The time at which the oldest round stops waiting for its voters.
     pub(super) fn timeout(&self) -> Option<Instant> {
-        self.open.first_key_value().map(|(_, round)| round.began + self.options.length / 4)
+        self.open.first_key_value().map(|(_, round)| round.began + self.options().shortest() / 4)
     }
 
     /// Ends the rounds whose time is over.
@@ -385,32 +410,22 @@ impl Rounds {
     fn end(&mut self, number: u64) {
         let Some(mut round) = self.open.remove(&number) else { return };
         self.undecided[round.kind as usize] -= usize::from(round.undecided > 0);
+        round.asked.clear();
         for place in 0..round.items.len() {
-            self.decisions.extend(round.decide(number, place, self.options.voters.len(), true));
+            self.decisions.extend(round.decide(number, place, &self.peers));
         }
         round.awaited.into_iter().for_each(|voter| self.on_answered(voter));
     }
 }
 
 impl Round {
-    fn decide(
-        &mut self,
-        round: u64,
-        place: usize,
-        voters: usize,
-        is_over: bool,
-    ) -> Option<Decision> {
+    fn decide(&mut self, round: u64, place: usize, peers: &Peers) -> Option<Decision> {
         let slot = self.items.get_mut(place)?;
-        let outcome = slot.as_ref()?.1.outcome(voters, is_over)?;
+        let outcome = slot.as_ref()?.1.outcome(peers, &self.asked)?;
         let (item, _) = slot.take()?;
         self.undecided -= 1;
         Some(Decision { kind: self.kind, round, began: self.began, item, outcome })
     }
-}
-
-fn message(round: u64, is_answer: bool, content: &impl Serialize) -> LeaseMessage {
-    let content = Bounded::from_first(write_whole(content).unwrap_or_default());
-    LeaseMessage { round, is_answer, content }
 }
 
 /// The call that asks about one subject.

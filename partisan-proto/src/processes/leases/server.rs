@@ -1,5 +1,8 @@
 //! The server of a node for leases.
 
+mod results;
+mod status;
+
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,25 +12,16 @@ use bytes::Bytes;
 
 use super::fences::{FenceRequest, Fences};
 use super::highest::Highest;
-use super::rounds::{Decision, Item, Kind, Rounds, Subject};
-use super::tally::Outcome;
-use super::votes::{Owner, Verdict};
-use super::{
-    LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES, VoteRequest,
-};
-use crate::interface::{LeaseLoss, Server, Signal};
+use super::rounds::{Item, Kind, Rounds, Subject};
+use super::{LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES};
+use crate::interface::{Server, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
-use crate::processes::overview::{self, Overview};
-use crate::processes::{ActorContext, Order};
+use crate::processes::overview::Overview;
+use crate::processes::{ActorContext, Order, Standing};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial};
-
-/// How long a candidate tries again while the votes are split, at most.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The shortest pause between two tries.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
 
 /// Votes for processes of all nodes, and holds the leases of those of its own. See the
 /// [module](super).
@@ -48,6 +42,8 @@ pub struct LeaseServer {
     callers: usize,
     /// The times of the timers that are set.
     timers: OrderedSet<Instant>,
+    /// What the node was told last.
+    told: Option<Standing>,
 }
 
 /// A lease that a process of this node holds or wants.
@@ -74,8 +70,11 @@ enum State {
         /// The start of the last round that won.
         renewed: Instant,
     },
-    /// The voters gave the lease to another process, and the holder is being killed.
-    Lost,
+    /// The holder is being killed.
+    Lost {
+        /// No other process may get the lease before this time.
+        until: Instant,
+    },
 }
 
 impl LeaseServer {
@@ -93,6 +92,7 @@ impl LeaseServer {
             to_find: VecDeque::new(),
             callers: 0,
             timers: OrderedSet::new(),
+            told: None,
         }
     }
 
@@ -122,9 +122,12 @@ impl LeaseServer {
         if (process.node, process.birth) != (cx.me().node, cx.me().birth) {
             return Some(LeaseReply::NotHere);
         }
+        if let Some(node) = self.contradicted_by() {
+            return Some(LeaseReply::OtherOptions(node));
+        }
         let (now, is_full) = (cx.now(), self.claims.len() >= MAX_LEASES);
         match self.claims.get_mut(&name) {
-            Some(Claim { state: State::Holder { .. } | State::Lost, .. }) => {
+            Some(Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
                 return self.reply_about(now, &name, Some(process));
             }
             _ if self.callers >= MAX_LEASES => return Some(LeaseReply::Full),
@@ -152,7 +155,7 @@ impl LeaseServer {
         name: &ProcessName,
         asking: Option<ProcessId>,
     ) -> Option<LeaseReply> {
-        let (claim, options) = (self.claims.get(name)?, &self.rounds.options);
+        let (claim, options) = (self.claims.get(name)?, self.rounds.options());
         Some(match claim.state {
             State::Candidate { .. } => return None,
             State::Holder { renewed } if now < options.kill_at(renewed) => {
@@ -161,7 +164,7 @@ impl LeaseServer {
                     false => LeaseReply::Taken(claim.process),
                 }
             }
-            State::Holder { .. } | State::Lost => LeaseReply::Unavailable,
+            State::Holder { .. } | State::Lost { .. } => LeaseReply::Unavailable,
         })
     }
 
@@ -212,14 +215,15 @@ impl LeaseServer {
         self.monitors.remove(&claim.monitor);
         self.to_renew.remove(&(claim.due, name.clone()));
         self.to_acquire.remove(&(claim.due, name.clone()));
-        let options = &self.rounds.options;
+        let options = self.rounds.options();
         let (at, callers) = match claim.state {
             State::Candidate { callers, .. } => (now, callers),
             // A killed task may finish its step, and was told that it may work until then.
             State::Holder { renewed } if now >= options.kill_at(renewed) => {
                 (renewed + options.working_time(), Vec::new())
             }
-            State::Holder { .. } | State::Lost => (now, Vec::new()),
+            State::Holder { .. } => (now, Vec::new()),
+            State::Lost { until } => (until.max(now), Vec::new()),
         };
         self.give_back(at, name, claim.process);
         self.callers -= callers.len();
@@ -237,12 +241,13 @@ impl LeaseServer {
     /// Acts on the results of rounds, begins the rounds that are due, and sets the timer.
     fn run(&mut self, cx: &mut ActorContext<'_>) {
         const KINDS: [Kind; 4] = [Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find];
+        self.compare(cx);
         self.rounds.expire(cx.now());
         self.take_decisions(cx);
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
             self.take_decisions(cx);
         }
-        let fences_due = self.run_fences(cx);
+        let others = [self.run_fences(cx), self.tell_node(cx), self.rounds.timeout()];
         let due = [
             (Kind::GiveBack, self.to_give_back.first().map(|(at, _)| *at)),
             (Kind::Renew, self.to_renew.first().map(|(at, _)| *at)),
@@ -251,7 +256,7 @@ impl LeaseServer {
         let due =
             due.into_iter().filter_map(|(kind, at)| at.filter(|_| self.rounds.can_begin(kind)));
         self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
-        if let Some(at) = due.chain(self.rounds.timeout()).chain(fences_due).min()
+        if let Some(at) = due.chain(others.into_iter().flatten()).min()
             && self.timers.first().is_none_or(|first| at < *first)
         {
             self.timers.insert(at);
@@ -261,7 +266,7 @@ impl LeaseServer {
 
     /// Gives out the fencing numbers that the voters have confirmed. Returns when more is to do.
     fn run_fences(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
-        let due = self.fences.run(cx, (&self.rounds.options, &self.rounds.votes));
+        let due = self.fences.run(cx, &self.rounds);
         for (request, fence) in mem::take(&mut self.fences.results) {
             let fence = fence.filter(|_| self.is_from_holder(cx.now(), &request));
             request.reply(cx, fence);
@@ -285,19 +290,24 @@ impl LeaseServer {
 
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         if let Some(mut mail) = self.rounds.take_mail(cx, signal) {
-            self.fences.on_mail(cx, (&self.rounds.options, &self.rounds.votes), &mut mail);
+            self.rounds.peers.on_mail(cx, &mut mail);
+            // Before any vote is given.
+            self.compare(cx);
+            self.fences.on_mail(cx, &self.rounds, &mut mail);
             self.rounds.on_mail(cx, mail);
         } else {
             self.fences.highest.on_signal(cx.now(), signal);
+            self.rounds.peers.on_signal(cx, signal);
             self.rounds.on_signal(signal);
         }
     }
 
     /// Begins a round with what is due. Returns `false` if nothing is.
     fn begin(&mut self, cx: &mut ActorContext<'_>, kind: Kind) -> bool {
-        let (now, options) = (cx.now(), &self.rounds.options);
+        let (now, options) = (cx.now(), self.rounds.options());
         // The next try of a renewal does not wait for the end of this one.
-        let (retry, kill_after) = (options.slot(now + options.length / 8), options.kill_after());
+        let (retry, kill_after) =
+            (options.slot(now + options.shortest() / 8), options.kill_after());
         let Self { rounds, claims, to_give_back, to_renew, to_acquire, to_find, .. } = self;
         let item = |name, process: ProcessId| {
             (Subject { name, process: process.serial, attempt: 0 }, None)
@@ -321,145 +331,6 @@ impl LeaseServer {
             },
         })
     }
-
-    fn take_decisions(&mut self, cx: &mut ActorContext<'_>) {
-        let mut renewed: OrderedMap<Instant, Vec<_>> = OrderedMap::new();
-        for Decision { kind, round, began, item, outcome } in mem::take(&mut self.rounds.decisions)
-        {
-            let (Subject { name, process, .. }, caller) = item;
-            let counts = |claim: &Claim| claim.process.serial == process && round > claim.after;
-            match (kind, caller) {
-                (Kind::Find, Some(caller)) => caller.reply(cx, &reply_of(outcome)),
-                _ if !self.claims.get(&name).is_some_and(counts) => {}
-                (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
-                (Kind::Renew, _) => {
-                    if self.on_renew_result(cx, &name, began, outcome) {
-                        renewed.entry(began).or_default().push((process, name));
-                    }
-                }
-                (Kind::GiveBack | Kind::Find, _) => {}
-            }
-        }
-        for (began, leases) in renewed {
-            Order::KillAt(self.rounds.options.kill_at(began), leases).give(cx);
-        }
-    }
-
-    /// Returns whether the lease lasts longer now.
-    fn on_renew_result(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        name: &ProcessName,
-        began: Instant,
-        outcome: Outcome,
-    ) -> bool {
-        let Some(claim) = self.claims.get_mut(name) else { return false };
-        let State::Holder { renewed } = claim.state else { return false };
-        match outcome {
-            Outcome::Won if began > renewed && cx.now() < self.rounds.options.kill_at(renewed) => {
-                self.hold(name, began);
-                return true;
-            }
-            // The clock of this node has stood still, as it does while a machine is suspended.
-            Outcome::Taken(other) => {
-                claim.state = State::Lost;
-                Order::Kill(claim.process.serial, name.clone(), LeaseLoss::Taken(other)).give(cx);
-            }
-            _ => {}
-        }
-        false
-    }
-
-    /// Notes that a round that began at this time has won. Returns the state before.
-    fn hold(&mut self, name: &ProcessName, began: Instant) -> Option<State> {
-        let (claim, options) = (self.claims.get_mut(name)?, &self.rounds.options);
-        self.to_renew.remove(&(claim.due, name.clone()));
-        claim.due = options.slot(began + options.length / 4);
-        self.to_renew.insert((claim.due, name.clone()));
-        Some(mem::replace(&mut claim.state, State::Holder { renewed: began }))
-    }
-
-    fn on_acquire_result(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        name: &ProcessName,
-        began: Instant,
-        outcome: Outcome,
-    ) {
-        let Some(claim) = self.claims.get(name) else { return };
-        let (now, process, monitor) = (cx.now(), claim.process, claim.monitor);
-        let kill_at = self.rounds.options.kill_at(began);
-        let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
-        // Whether the candidate gives way to a rival, if it tries again.
-        let yields = match outcome {
-            Outcome::Won if now < kill_at => {
-                Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
-                if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
-                    self.callers -= callers.len();
-                    for (asking, caller) in callers {
-                        let reply = self.reply_about(now, name, Some(asking));
-                        caller.reply(cx, &reply.unwrap_or(LeaseReply::Unavailable));
-                    }
-                }
-                return;
-            }
-            Outcome::Split(rival) => Some(rival.is_holder || rival.process < process),
-            // That process has no claim any more, so its votes are about to be free.
-            Outcome::Taken(other) if is_here(other) => Some(false),
-            _ => None,
-        };
-        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began), yields)) {
-            return;
-        }
-        let reply = match outcome {
-            Outcome::Taken(other) if !is_here(other) => LeaseReply::Taken(other),
-            Outcome::OtherOptions(voter) => LeaseReply::OtherOptions(voter),
-            _ => LeaseReply::Unavailable,
-        };
-        cx.demonitor(monitor);
-        self.remove(now, name).into_iter().for_each(|(_, caller)| caller.reply(cx, &reply));
-    }
-
-    /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps
-    /// its votes and asks again first. The others give back theirs, so it wins.
-    fn try_again(
-        &mut self,
-        now: Instant,
-        name: &ProcessName,
-        took: Duration,
-        yields: bool,
-    ) -> bool {
-        let length = self.rounds.options.length;
-        let Some(claim) = self.claims.get_mut(name) else { return false };
-        let State::Candidate { since, tries, .. } = &mut claim.state else { return false };
-        *tries += 1;
-        if *tries > 2 && now.since(*since) >= PATIENCE.min(length / 2) {
-            return false;
-        }
-        let pause = took.max(MIN_PAUSE * *tries).min(length / 32);
-        claim.due = now + pause * if yields { 4 } else { 1 };
-        claim.after = self.rounds.last();
-        self.to_acquire.insert((claim.due, name.clone()));
-        let process = claim.process;
-        if yields {
-            self.give_back(now, name, process);
-        }
-        true
-    }
-
-    /// The answer of this node as a voter that is asked with a call.
-    fn vote(&mut self, cx: &ActorContext<'_>, request: &VoteRequest) -> LeaseReply {
-        let VoteRequest { name, holder, attempt, options } = request;
-        if *options != self.rounds.options {
-            return LeaseReply::OtherOptions(cx.me().node);
-        }
-        let owner = Owner { process: *holder, attempt: *attempt, is_holder: false };
-        match self.rounds.votes.ask(cx.now(), name, owner) {
-            Verdict::Yes => LeaseReply::Done,
-            Verdict::Taken(other) => LeaseReply::Taken(other.process),
-            Verdict::Unavailable | Verdict::OtherOptions => LeaseReply::Unavailable,
-        }
-    }
 }
 
 impl Protocol for LeaseServer {
@@ -473,7 +344,7 @@ impl GenServer for LeaseServer {
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
         self.rounds.start(cx);
-        self.fences.start(cx, &self.rounds.options);
+        self.fences.start(cx, self.rounds.options());
         self.run(cx);
         Init::Run(Next::Wait)
     }
@@ -491,9 +362,9 @@ impl GenServer for LeaseServer {
                 Some(LeaseReply::Done)
             }
             LeaseCall::Holder(name) => self.find(cx.now(), name, caller),
-            LeaseCall::Compare(options) if options == self.rounds.options => Some(LeaseReply::Done),
+            LeaseCall::Compare(it) if it == *self.rounds.options() => Some(LeaseReply::Done),
             LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
-            LeaseCall::Vote(request) => Some(self.vote(cx, &request)),
+            LeaseCall::Vote(request) => Some(self.rounds.answer_call(cx.now(), &request)),
             LeaseCall::Voted(name) => {
                 let owner = self.rounds.votes.owner(cx.now(), &name);
                 Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
@@ -530,14 +401,7 @@ impl GenServer for LeaseServer {
     }
 
     fn inspect(&self, now: Instant, overview: &mut Overview) {
-        let is_held = |claim: &&Claim| matches!(claim.state, State::Holder { .. });
-        let is_ready = now >= self.rounds.votes.begin() && self.fences.highest.get().is_some();
-        overview.leases = Some(overview::Leases {
-            voters: self.rounds.voters(),
-            is_starting: self.rounds.is_voter() && !is_ready,
-            held: self.claims.values().filter(is_held).count(),
-            waiting: self.callers,
-        });
+        self.add_to(now, overview);
     }
 
     /// The node kills the holders that are left. Their votes expire, because a killed task may finish its
@@ -556,13 +420,4 @@ impl GenServer for LeaseServer {
 fn pop_due<T: Ord>(queue: &mut OrderedSet<(Instant, T)>, now: Instant) -> Option<T> {
     queue.first().filter(|(at, _)| *at <= now)?;
     queue.pop_first().map(|(_, entry)| entry)
-}
-
-/// The reply to [`LeaseCall::Holder`].
-const fn reply_of(outcome: Outcome) -> LeaseReply {
-    match outcome {
-        Outcome::Won => LeaseReply::Free,
-        Outcome::Taken(holder) => LeaseReply::Taken(holder),
-        _ => LeaseReply::Unavailable,
-    }
 }

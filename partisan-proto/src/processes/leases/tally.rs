@@ -2,24 +2,19 @@
 
 use alloc::vec::Vec;
 
+use super::peers::Peers;
+use super::quorum::is_majority;
 use super::votes::{Owner, Verdict};
 use crate::types::{NodeId, ProcessId};
 
 /// The verdicts about one lease in one round.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
-    yes: usize,
-    /// The owners of the votes that are taken, once for each vote.
-    rivals: Vec<Owner>,
-    unavailable: usize,
-    /// A voter that has other options.
-    differs: Option<NodeId>,
-}
+pub(super) struct Tally(Vec<(NodeId, Verdict)>);
 
 /// The result of a round for one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// More than half of the votes were given, or are free.
+    /// Enough votes were given, or are free.
     Won,
     /// Another process holds the lease.
     Taken(ProcessId),
@@ -34,44 +29,53 @@ pub(super) enum Outcome {
 
 impl Tally {
     pub(super) fn count(&mut self, voter: NodeId, verdict: Verdict) {
-        match verdict {
-            Verdict::Yes => self.yes += 1,
-            Verdict::Taken(owner) => self.rivals.push(owner),
-            Verdict::Unavailable => self.unavailable += 1,
-            Verdict::OtherOptions => {
-                self.unavailable += 1;
-                self.differs = Some(voter);
-            }
-        }
+        self.0.push((voter, verdict));
     }
 
-    /// The result, once it is certain. If `is_over`, the missing voters will not answer.
-    pub(super) fn outcome(&self, voters: usize, is_over: bool) -> Option<Outcome> {
-        let needed = voters / 2 + 1;
-        if self.yes >= needed {
+    /// The result, once it is certain. Of the voters without a verdict, only those in `asked` may still answer.
+    pub(super) fn outcome(&self, peers: &Peers, asked: &[NodeId]) -> Option<Outcome> {
+        let verdict = |voter| self.0.iter().find(|(it, _)| *it == voter).map(|(_, it)| *it);
+        let is_yes = |voter| verdict(voter) == Some(Verdict::Yes);
+        if peers.quorum.is_met(is_yes) {
             return Some(Outcome::Won);
         }
-        let of = |rival: Owner| self.rivals.iter().filter(move |it| it.process == rival.process);
+        let owner = |voter| match verdict(voter) {
+            Some(Verdict::Taken(owner)) => Some(owner),
+            _ => None,
+        };
+        let rivals = || self.0.iter().filter_map(|(voter, _)| owner(*voter));
+        let has_vote = |rival: Owner, voter| owner(voter).filter(|it| it.process == rival.process);
         // Votes of different attempts prove nothing: the candidate may have given back one before it got
         // the other.
-        let has_won = |rival: &&Owner| {
-            let same = of(**rival).filter(|it| rival.is_holder || it.attempt == rival.attempt);
-            same.count() >= needed
+        let has_won = |rival: &Owner| {
+            let is_same = |it: Owner| rival.is_holder || it.attempt == rival.attempt;
+            elects(peers, *rival, |voter| has_vote(*rival, voter).is_some_and(is_same))
         };
-        if let Some(holder) = self.rivals.iter().find(has_won) {
+        if let Some(holder) = rivals().find(has_won) {
             return Some(Outcome::Taken(holder.process));
         }
-        let answered = self.yes + self.rivals.len();
-        let open = if is_over { 0 } else { voters.saturating_sub(answered + self.unavailable) };
-        let leading = self.rivals.iter().map(|rival| of(*rival).count()).max().unwrap_or(0);
-        if leading < needed && leading.max(self.yes) + open >= needed {
+        let is_open = |voter| asked.contains(&voter) && verdict(voter).is_none();
+        let leads = |rival| elects(peers, rival, |it| has_vote(rival, it).is_some());
+        let may_win =
+            |rival| elects(peers, rival, |it| has_vote(rival, it).is_some() || is_open(it));
+        let can_win = peers.quorum.is_met(|voter| is_yes(voter) || is_open(voter));
+        if !rivals().any(leads) && (can_win || rivals().any(may_win)) {
             return None;
         }
-        let best = self.rivals.iter().min_by_key(|rival| (!rival.is_holder, rival.process));
-        Some(match (best.filter(|_| answered + open >= needed), self.differs) {
-            (Some(best), _) => Outcome::Split(*best),
-            (None, Some(voter)) => Outcome::OtherOptions(voter),
+        let can_vote = |voter| is_yes(voter) || owner(voter).is_some() || is_open(voter);
+        let best = rivals().min_by_key(|rival| (!rival.is_holder, rival.process));
+        let differs = self.0.iter().rfind(|(_, verdict)| *verdict == Verdict::OtherOptions);
+        Some(match (best.filter(|_| peers.quorum.is_met(can_vote)), differs) {
+            (Some(best), _) => Outcome::Split(best),
+            (None, Some((voter, _))) => Outcome::OtherOptions(*voter),
             (None, None) => Outcome::Unavailable,
         })
     }
+}
+
+/// Whether these votes are enough for a process. A node that has not begun a change needs only the previous voters.
+fn elects(peers: &Peers, rival: Owner, has: impl Fn(NodeId) -> bool) -> bool {
+    let is_behind = peers.options_of(rival.process.node) != Some(&peers.options);
+    let previous = peers.options.previous.as_ref().filter(|_| is_behind);
+    peers.quorum.is_met(&has) || previous.is_some_and(|terms| is_majority(&terms.voters, &has))
 }

@@ -53,9 +53,9 @@ pub(super) enum Verdict {
 }
 
 impl Votes {
-    /// Creates the votes of a node that starts now.
-    pub(super) fn new(now: Instant, length: Duration, max: usize) -> Self {
-        let (given, next, begin) = (OrderedMap::new(), OrderedMap::new(), now + length);
+    /// Creates the votes of a node that gives them from `begin` on.
+    pub(super) fn new(begin: Instant, length: Duration, max: usize) -> Self {
+        let (given, next) = (OrderedMap::new(), OrderedMap::new());
         Self { length, begin, sweep: begin, given, next, max }
     }
 

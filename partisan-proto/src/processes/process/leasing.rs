@@ -15,14 +15,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ActorContext, Processes};
-use crate::interface::{Action, Context, LeaseLoss, Notification, Signal, Timer, Transport};
+use crate::interface::{
+    Action, Context, LeaseLoss, LeaseStatus, Notification, Signal, Timer, Transport,
+};
 use crate::processes::leases::LEASE_SERVER;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    Bounded, Duration, ExitReason, Instant, NodeId, ProcessName, Serial, Target, TimerId,
-    read_whole, write_whole,
+    Bounded, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName, ProcessName, Serial,
+    Target, TimerId, read_whole, write_whole,
 };
-use crate::wire::{ControlMessage, FEATURE_FENCES, LeaseMessage};
+use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
 
 /// The reserved name to which orders are addressed.
 const ORDERS: &str = "partisan.leases";
@@ -32,9 +34,8 @@ const MAX_WAITING: usize = 16 << 20;
 /// What a lease server asks of its node.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Answer with [`Mail`] as soon as there is any. `votes_from` is the time from which this node votes,
-    /// if it is a voter.
-    Receive { voters: Vec<NodeId>, votes_from: Option<Instant> },
+    /// Answer with [`Mail`] as soon as there is any.
+    Receive,
     /// Send a message to the lease server of a peer.
     Send(NodeId, LeaseMessage),
     /// Kill these holders at this time, instead of at the time that was set for these leases before.
@@ -43,25 +44,40 @@ pub(crate) enum Order {
     Release(Serial, ProcessName),
     /// Kill the holder of this lease now.
     Kill(Serial, ProcessName, LeaseLoss),
+    /// The standing of the server has changed.
+    Stand(Standing),
+}
+
+/// What the readiness and the health of a node depend on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// The time from which this node votes, if its votes may count.
+    pub(crate) votes_from: Option<Instant>,
+    pub(crate) status: LeaseStatus,
 }
 
 /// The answer to [`Order::Receive`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mail {
+    /// The peers whose sessions have begun or ended since the last mail.
     pub(crate) routes: Vec<(NodeId, VoterRoute)>,
-    /// The connected voters that take questions about fencing numbers, if `routes` is new.
-    pub(crate) fencing_voters: Option<Vec<NodeId>>,
+    /// The name of this node, in the first mail.
+    pub(crate) name: Option<NodeName>,
     pub(crate) messages: Vec<(NodeId, LeaseMessage)>,
 }
 
-/// How a voter is asked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What the lease server of a peer takes. Each kind of peer takes what those before it take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum VoterRoute {
-    /// With [`Order::Send`].
-    Messages,
-    /// With one call for each lease, on the default channel: the peer knows no [`LeaseMessage`].
-    Calls,
     Unreachable,
+    /// One call for each lease, on the default channel.
+    Calls,
+    /// Questions about votes, with [`Order::Send`].
+    Messages,
+    /// Questions about fencing numbers.
+    Fences,
+    /// Introductions, and options with previous voters.
+    Introductions,
 }
 
 /// The deadlines of the holders, and the messages for the lease server.
@@ -77,8 +93,9 @@ pub(super) struct Leasing {
 #[derive(Debug, Hash)]
 struct Server {
     process: Serial,
-    voters: Vec<NodeId>,
-    votes_from: Option<Instant>,
+    standing: Standing,
+    /// The sessions that the server knows of. `None` before its first mail.
+    sessions: Option<Vec<(Instance, Epoch)>>,
     /// The number of the [`Order::Receive`] that waits for mail.
     receiving: Option<u64>,
     has_new_routes: bool,
@@ -148,6 +165,14 @@ impl Leasing {
         }
     }
 
+    fn on_standing(&mut self, cx: &mut Context<'_>, owner: Serial, standing: Standing) {
+        let Some(server) = self.server.as_mut().filter(|it| it.process == owner) else { return };
+        if server.standing.status != standing.status {
+            cx.notify(Notification::Leases { status: standing.status.clone() });
+        }
+        server.standing = standing;
+    }
+
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
         match self.server.as_mut().filter(|server| server.bytes < MAX_WAITING) {
             Some(server) => {
@@ -161,7 +186,7 @@ impl Leasing {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, to: NodeId, message: LeaseMessage) {
-        if route(cx, to) == VoterRoute::Messages {
+        if route(cx, to) >= VoterRoute::Messages {
             cx.send(to, ControlMessage::Lease(Box::new(message)));
         } else if !message.is_answer {
             self.on_message(cx, to, empty_answer(message.round));
@@ -172,20 +197,34 @@ impl Leasing {
 impl Server {
     /// Gives the server its mail, if there is any and the server waits for it.
     fn deliver(&mut self, cx: &mut Context<'_>) {
-        let has_mail = self.has_new_routes || !self.messages.is_empty();
-        let Some(number) = self.receiving.take_if(|_| has_mail) else { return };
+        let Some(number) = self.receiving else { return };
         let mut mail = Mail { messages: mem::take(&mut self.messages), ..Mail::default() };
-        self.bytes = 0;
+        mail.name = self.sessions.is_none().then(|| cx.me.spec.name().clone());
         if mem::take(&mut self.has_new_routes) {
-            mail.routes = self.voters.iter().map(|voter| (*voter, route(cx, *voter))).collect();
-            let reached = mail.routes.iter().filter(|(_, route)| *route == VoterRoute::Messages);
-            let fencing = reached
-                .map(|(voter, _)| *voter)
-                .filter(|it| cx.routes.has_feature(*it, FEATURE_FENCES));
-            mail.fencing_voters = Some(fencing.collect());
+            mail.routes = self.take_new_routes(cx);
         }
+        if mail.messages.is_empty() && mail.routes.is_empty() && mail.name.is_none() {
+            return;
+        }
+        (self.receiving, self.bytes) = (None, 0);
         let payload = write_whole(&mail).unwrap_or_default();
         cx.act(Action::Signal { process: self.process, signal: Signal::Timer { number, payload } });
+    }
+
+    /// The routes to the peers whose sessions have begun or ended since the last call.
+    fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, VoterRoute)> {
+        let peers = cx.routes.peers().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
+        let now: Vec<_> = peers.map(|peer| (peer.instance, peer.epoch)).collect();
+        let before = self.sessions.take().unwrap_or_default();
+        // Both lists are sorted by node.
+        let find = |list: &[(Instance, Epoch)], node| {
+            list.binary_search_by_key(&node, |(it, _)| it.node).ok().map(|place| list[place])
+        };
+        let begun = now.iter().filter(|it| find(&before, it.0.node) != Some(**it));
+        let ended = before.iter().filter(|it| find(&now, it.0.node).is_none());
+        let routes = begun.chain(ended).map(|(it, _)| (it.node, route(cx, it.node))).collect();
+        self.sessions = Some(now);
+        routes
     }
 }
 
@@ -199,9 +238,7 @@ impl Processes {
         order: &[u8],
     ) {
         match read_whole(order) {
-            Ok(Order::Receive { voters, votes_from }) => {
-                return self.receive_lease_mail(cx, timer, voters, votes_from);
-            }
+            Ok(Order::Receive) => return self.receive_lease_mail(cx, timer),
             Ok(Order::Send(to, message)) => self.leasing.send(cx, to, message),
             Ok(Order::KillAt(at, leases)) => {
                 for (holder, name) in leases {
@@ -217,6 +254,7 @@ impl Processes {
             Ok(Order::Kill(holder, name, loss)) => {
                 self.kill_holder(cx, transport, holder, name, loss)
             }
+            Ok(Order::Stand(standing)) => self.leasing.on_standing(cx, timer.owner, standing),
             Err(_) => {}
         }
         if self.lives(timer.owner) {
@@ -225,20 +263,14 @@ impl Processes {
         }
     }
 
-    fn receive_lease_mail(
-        &mut self,
-        cx: &mut Context<'_>,
-        TimerId { owner, number }: TimerId,
-        voters: Vec<NodeId>,
-        votes_from: Option<Instant>,
-    ) {
+    fn receive_lease_mail(&mut self, cx: &mut Context<'_>, TimerId { owner, number }: TimerId) {
         if self.is_named(owner, LEASE_SERVER) {
             self.leasing.server.take_if(|server| server.process != owner);
         }
         let server = self.leasing.server.get_or_insert_with(|| Server {
             process: owner,
-            voters,
-            votes_from,
+            standing: Standing::default(),
+            sessions: None,
             receiving: None,
             has_new_routes: true,
             messages: Vec::new(),
@@ -296,17 +328,19 @@ impl Processes {
         self.leasing.lost
     }
 
-    /// Returns the time from which this node votes, if it is a voter and runs a lease server.
-    pub(crate) fn votes_from(&self) -> Option<Instant> {
-        self.leasing.server.as_ref()?.votes_from
+    /// `None` if the node runs no lease server.
+    pub(crate) fn lease_standing(&self) -> Option<&Standing> {
+        Some(&self.leasing.server.as_ref()?.standing)
     }
 }
 
 fn route(cx: &Context<'_>, voter: NodeId) -> VoterRoute {
     match cx.routes.check(voter) {
-        Ok(_) if cx.routes.takes_lease_messages(voter) => VoterRoute::Messages,
-        Ok(_) => VoterRoute::Calls,
         Err(_) => VoterRoute::Unreachable,
+        Ok(_) if !cx.routes.takes_lease_messages(voter) => VoterRoute::Calls,
+        Ok(_) if !cx.routes.has_feature(voter, FEATURE_FENCES) => VoterRoute::Messages,
+        Ok(_) if !cx.routes.has_feature(voter, FEATURE_LEASE_OPTIONS) => VoterRoute::Fences,
+        Ok(_) => VoterRoute::Introductions,
     }
 }
 

@@ -160,11 +160,12 @@ fn fencing(lines: &mut Lines) {
 struct Voter(Solo<ServerProcess<LeaseServer>>, u64);
 
 impl Voter {
-    /// Brings a message of node 2, as a node does. The first mail says that node 2 is connected.
+    /// Brings a message of node 2, as a node does. The first mail says that node 2 is connected, and
+    /// is of 0.1.2.
     fn deliver(&mut self, message: Option<LeaseMessage>) {
-        let routes = message.is_none().then_some((2_u64, 0_u8));
+        let routes = message.is_none().then_some((2_u64, 3_u8));
         let messages = Vec::from_iter(message.map(|message| (2_u64, message)));
-        let mail = (Vec::from_iter(routes), routes.map(|_| vec![2_u64]), messages);
+        let mail = (Vec::from_iter(routes), routes.map(|_| "n1@h"), messages);
         self.0.signal(Signal::Timer { number: self.1, payload: write(&mail) });
         self.0.run();
     }
@@ -178,6 +179,7 @@ impl Voter {
                 match &payload[..] {
                     [0, ..] => self.1 = number,
                     [1, 2, message @ ..] => sent = read_whole(message).ok(),
+                    [5, ..] => {}
                     order => panic!("{order:?}"),
                 }
             }

@@ -3,13 +3,15 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::options;
 use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::leases::fences::{Answer, Question, write_question};
 use crate::processes::leases::highest::{Highest, Memory};
+use crate::processes::leases::peers::Peers;
 use crate::processes::leases::*;
 use crate::processes::{Effect, Mail, Order, Solo};
-use crate::types::{Bounded, CallError, Incarnation, Serial, read_whole, write_whole};
+use crate::types::{Bounded, CallError, Duration, Incarnation, Serial, read_whole, write_whole};
 use crate::wire::LeaseMessage;
 
 const LENGTH: Duration = Duration::from_secs(8);
@@ -26,33 +28,57 @@ fn name() -> ProcessName {
     ProcessName::new("w").unwrap()
 }
 
-fn recalled(voters: usize, memories: &[Memory]) -> Option<u64> {
+/// Lets server 1 recall its number from the servers 2, 3 and so on.
+fn recall(options: LeaseOptions, memories: &[Memory]) -> Highest {
+    let memories: Vec<_> = (2..).map(NodeId::from_u64).zip(memories.iter().copied()).collect();
     let mut highest = Highest::default();
-    highest.recall(server(1), voters, memories);
-    highest.get()
+    highest.recall(server(1), &Peers::new(options), &memories);
+    highest
+}
+
+fn recalled(voters: u64, memories: &[Memory]) -> Option<u64> {
+    recall(options(&Vec::from_iter(1..=voters)), memories).get()
 }
 
 #[test]
 fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
-    let (kept, lost) = (Memory::Kept, Memory::Lost(server(2)));
-    assert_eq!(recalled(3, &[kept(7)]), None);
-    assert_eq!(recalled(3, &[kept(7), kept(9)]), Some(9));
-    assert_eq!(recalled(5, &[kept(7), kept(9), lost]), None);
-    assert_eq!(recalled(5, &[kept(7), kept(9), kept(8), lost]), Some(9));
+    let (kept, lost) = (Memory::Kept, |number| Memory::Lost(server(number)));
+    assert_eq!(recalled(3, &[kept(700)]), None);
+    assert_eq!(recalled(3, &[kept(700), kept(900)]), Some(900));
+    assert_eq!(recalled(5, &[kept(700), kept(900), lost(4)]), None);
+    assert_eq!(recalled(5, &[kept(700), kept(900), kept(800), lost(5)]), Some(900));
 }
 
 #[test]
 fn a_majority_without_numbers_begins_above_its_incarnations() {
     assert_eq!(recalled(1, &[]), Some(100));
     assert_eq!(recalled(3, &[Memory::Lost(server(2)), Memory::Kept(900)]), Some(900));
-    let mut first = Highest::default();
-    first.recall(server(1), 3, &[Memory::Lost(server(2))]);
+    let first = recall(three_voters(), &[Memory::Lost(server(2))]);
     assert_eq!(recalled(3, &[first.memory(server(1), server(2))]), Some(200), "it took part");
     assert_eq!(recalled(3, &[first.memory(server(1), server(3))]), None);
 }
 
+#[test]
+fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
+    let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
+    let (kept, lost) = (Memory::Kept, Memory::Lost(server(2)));
+    assert_eq!(recall(both(), &[lost, kept(700)]).get(), None);
+    assert_eq!(recall(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
+}
+
+#[test]
+fn a_number_that_is_older_than_the_time_of_day_is_not_used() {
+    assert_eq!(recalled(3, &[Memory::Kept(7), Memory::Kept(9)]), Some(100));
+    for (stored, expected) in [(7, 100), (700, 700)] {
+        let store = Server::Function(NodeId::from_u64(1), name());
+        let mut highest = Highest::with_store(store, Some(stored));
+        highest.start(server(1));
+        assert_eq!(highest.get(), Some(expected));
+    }
+}
+
 fn three_voters() -> LeaseOptions {
-    LeaseOptions { voters: [1, 2, 3].map(NodeId::from_u64).into(), length: LENGTH }
+    options(&[1, 2, 3])
 }
 
 /// A voter that has run for a lease. The others take only calls, so it lacks its highest number.
@@ -76,7 +102,7 @@ struct Voter(Solo<ServerProcess<LeaseServer>>, Vec<(u64, u64)>);
 
 impl Voter {
     fn start(stored: Option<u64>) -> Self {
-        let options = LeaseOptions { voters: vec![NodeId::from_u64(1)], length: LENGTH };
+        let options = options(&[1]);
         let store = Server::Function(NodeId::from_u64(1), name());
         let mut solo =
             Solo::start(ServerProcess::new(LeaseServer::new(options).with_store(store, stored)));

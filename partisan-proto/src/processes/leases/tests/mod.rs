@@ -1,11 +1,14 @@
 //! Tests of the votes and of one server, whose voters take calls as those of older nodes do. Tests on
 //! whole nodes are in `partisan-tokio` and in the simulator.
 
+mod changes;
 mod fences;
 
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
+use super::options::Terms;
+use super::peers::Peers;
 use super::rounds::{Kind, Question, Subject};
 use super::tally::{Outcome, Tally};
 use super::votes::{Owner, Verdict, Votes};
@@ -13,7 +16,9 @@ use super::*;
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Solo};
-use crate::types::{CallError, ExitReason, Incarnation, Instant, ReplyTo, Serial, write_whole};
+use crate::types::{
+    CallError, Duration, ExitReason, Incarnation, Instant, ReplyTo, Serial, write_whole,
+};
 
 const LENGTH: Duration = Duration::from_secs(8);
 
@@ -30,6 +35,11 @@ fn process(number: u64) -> ProcessId {
     ProcessId { node, birth: Incarnation(1), serial: Serial(1) }
 }
 
+fn options(voters: &[u64]) -> LeaseOptions {
+    let voters = voters.iter().copied().map(NodeId::from_u64).collect();
+    LeaseOptions::of(Terms { voters, length: LENGTH })
+}
+
 fn candidate(number: u64, attempt: u64) -> Owner {
     Owner { process: process(number), attempt, is_holder: false }
 }
@@ -40,7 +50,7 @@ fn holder(number: u64, attempt: u64) -> Owner {
 
 #[test]
 fn a_vote_belongs_to_one_process_until_it_expires() {
-    let (mut votes, name) = (Votes::new(at(5), LENGTH, 1), name());
+    let (mut votes, name) = (Votes::new(at(13), LENGTH, 1), name());
     let young = votes.ask(at(12), &name, candidate(1, 1));
     assert_eq!(young, Verdict::Unavailable, "it may have voted before");
     assert_eq!(votes.ask(at(13), &name, candidate(1, 1)), Verdict::Yes);
@@ -58,7 +68,7 @@ fn a_vote_belongs_to_one_process_until_it_expires() {
 
 #[test]
 fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
-    let (mut votes, name) = (Votes::new(at(0), LENGTH, 1), name());
+    let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
     votes.ask(at(9), &name, candidate(1, 2));
     votes.ask(at(9), &name, candidate(1, 1));
     votes.give_back(&name, process(1), 1);
@@ -67,7 +77,7 @@ fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
 
 #[test]
 fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
-    let (mut votes, name) = (Votes::new(at(0), LENGTH, 1), name());
+    let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
     votes.ask(at(9), &name, candidate(2, 1));
     assert_eq!(votes.ask(at(9), &name, holder(1, 5)), Verdict::Taken(candidate(2, 1)));
     votes.give_back(&name, process(2), 1);
@@ -78,8 +88,10 @@ fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
 fn only_an_elected_process_is_named() {
     let outcome = |verdicts: [Verdict; 3]| {
         let mut tally = Tally::default();
-        verdicts.into_iter().for_each(|verdict| tally.count(NodeId::from_u64(1), verdict));
-        tally.outcome(3, false).unwrap()
+        let peers = Peers::new(options(&[1, 2, 3]));
+        let voters = peers.options.voters();
+        voters.iter().zip(verdicts).for_each(|(voter, verdict)| tally.count(*voter, verdict));
+        tally.outcome(&peers, voters).unwrap()
     };
     let (yes, taken) = (Verdict::Yes, Verdict::Taken);
     let (first, again) = (taken(candidate(1, 1)), taken(candidate(1, 2)));
@@ -93,11 +105,11 @@ fn only_an_elected_process_is_named() {
 /// Other nodes read these bytes.
 #[test]
 fn questions_and_verdicts_keep_their_encoding() {
-    let options = LeaseOptions { voters: vec![NodeId::from_u64(2)], length: LENGTH };
+    let options = options(&[2]);
     let subject = Subject { name: ProcessName::new("w").unwrap(), process: Serial(5), attempt: 6 };
     for (number, kind) in (0..).zip([Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find]) {
         let (options, subjects) = (options.clone(), vec![subject.clone()]);
-        let question = Question { kind, options, birth: Incarnation(3), subjects };
+        let question = Question { kind, options, incarnation: Incarnation(3), subjects };
         assert_eq!(write_whole(&question).unwrap()[..], [number, 1, 2, 8, 0, 3, 1, 1, b'w', 5, 6]);
     }
     let taken = Verdict::Taken(holder(7, 9));
@@ -110,9 +122,7 @@ struct Server(Solo<ServerProcess<LeaseServer>>);
 
 impl Server {
     fn start(voters: &[u64]) -> Self {
-        let voters = voters.iter().copied().map(NodeId::from_u64).collect();
-        let options = LeaseOptions { voters, length: LENGTH };
-        Self(Solo::start(ServerProcess::new(LeaseServer::new(options))))
+        Self(Solo::start(ServerProcess::new(LeaseServer::new(options(voters)))))
     }
 
     fn ask(&mut self, call: &LeaseCall) -> ReplyTo {

@@ -86,6 +86,7 @@ fn sort(notification: &Notification) -> Option<(char, &'static str, Option<NodeI
         }
         Notification::DuplicateName { .. } => ('!', "duplicate-name", None),
         Notification::LeaseLost { .. } => ('!', "lease-lost", None),
+        Notification::Leases { .. } => ('!', "leases", None),
         _ => return None,
     })
 }

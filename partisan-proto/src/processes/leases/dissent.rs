@@ -1,0 +1,119 @@
+//! What a lease server does about nodes with other options.
+//!
+//! Nodes whose options do not agree with ours *contradict* this node if they include a majority of their own
+//! voters, because they could then elect a second holder. One node alone contradicts no cluster. Of two such
+//! nodes alone, the older one contradicts the younger one.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use super::LeaseOptions;
+use super::options::Terms;
+use super::peers::Peers;
+use super::quorum::is_majority;
+use crate::types::{Instant, NodeId};
+
+/// The differences between this node and its peers.
+#[derive(Debug, Default)]
+pub(super) struct Dissent {
+    /// A node that has other options, if there is one.
+    pub(super) difference: Option<Difference>,
+    /// While this is set, the node holds no lease and gives no vote.
+    pub(super) contradiction: Option<Difference>,
+    /// When the contradiction ends, once its nodes have gone or changed. Their holders end meanwhile.
+    pub(super) ends_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct Difference {
+    pub(super) node: NodeId,
+    /// Names both sides and their options.
+    pub(super) text: String,
+}
+
+impl Dissent {
+    /// Follows the peers. Returns whether the node is contradicted now, and was not before.
+    pub(super) fn update(&mut self, now: Instant, peers: &mut Peers) -> bool {
+        let was_contradicted = self.contradiction.is_some();
+        if core::mem::take(&mut peers.has_changed) {
+            let differing = peers.servers.keys().find(|node| peers.differs(**node));
+            self.difference = differing.map(|node| Difference::to(peers, *node));
+            if let Some(rival) = differing.and_then(|_| own_rival(peers)) {
+                (self.contradiction, self.ends_at) = (Some(Difference::to(peers, rival)), None);
+            } else if was_contradicted {
+                self.ends_at.get_or_insert(now + peers.options.longest());
+            }
+        }
+        if self.ends_at.take_if(|at| *at <= now).is_some() {
+            self.contradiction = None;
+        }
+        !was_contradicted && self.contradiction.is_some()
+    }
+
+    /// Whether this node votes for another node that has these options. It judges for a node before 0.1.3,
+    /// which would go on although it is contradicted.
+    pub(super) fn allows(&self, peers: &Peers, asking: &LeaseOptions) -> bool {
+        self.contradiction.is_none()
+            && asking.agrees_with(&peers.options)
+            && (*asking == peers.options || rival(peers, asking).is_none())
+    }
+}
+
+impl Difference {
+    fn to(peers: &Peers, node: NodeId) -> Self {
+        let (ours, theirs) = (&peers.options, peers.options_of(node));
+        let name = peers.servers.get(&node).and_then(|server| server.name.as_ref());
+        let name = name.map_or_else(|| ours.name_of(node), ToString::to_string);
+        let alike = |other: &&NodeId| **other != node && peers.options_of(**other) == theirs;
+        let them = match peers.servers.keys().filter(alike).count() {
+            0 => format!("{name} has"),
+            more => format!("{name} and {more} more have"),
+        };
+        let text = format!(
+            "{} has {}, but {them} {}",
+            peers.name.as_ref().map_or("this node", |name| name.as_str()),
+            ours.describe(theirs),
+            theirs.map_or_else(|| "other options".into(), |theirs| theirs.describe(Some(ours))),
+        );
+        Self { node, text }
+    }
+}
+
+/// A node that contradicts this one.
+fn own_rival(peers: &Peers) -> Option<NodeId> {
+    // These do not tell their options and never stop, so two of them count as a majority.
+    let mut older = peers.servers.iter().filter(|(_, server)| server.options.is_none());
+    let older = older.nth(1).map(|(node, _)| *node);
+    let is_alone = peers.quorum.is_met(|node| node == peers.me)
+        && !peers.servers.keys().any(|node| peers.agrees(*node));
+    let is_senior = |node: &NodeId| {
+        let incarnation = peers.servers.get(node).map(|server| server.incarnation);
+        (incarnation, *node) < (Some(peers.incarnation), peers.me)
+    };
+    let senior = || electing(peers, &peers.options).map(|(node, _)| node).find(is_senior);
+    rival(peers, &peers.options).or(older).or_else(|| is_alone.then(senior).flatten())
+}
+
+/// A node that contradicts these options, and is not alone.
+fn rival(peers: &Peers, options: &LeaseOptions) -> Option<NodeId> {
+    let has_company = |(node, theirs): &(NodeId, &LeaseOptions)| {
+        let others = peers.servers.keys().chain([&peers.me]).filter(|other| *other != node);
+        others.filter_map(|other| peers.options_of(*other)).any(|it| it.agrees_with(theirs))
+    };
+    electing(peers, options).find(has_company).map(|(node, _)| node)
+}
+
+/// The peers that can elect a holder without any voter that agrees with these options.
+fn electing<'a>(
+    peers: &'a Peers,
+    options: &'a LeaseOptions,
+) -> impl Iterator<Item = (NodeId, &'a LeaseOptions)> {
+    let differing =
+        |node| peers.servers.get(&node)?.options.as_ref().filter(|it| !it.agrees_with(options));
+    let is_elective = move |terms: &Terms| {
+        let serves = |theirs: &LeaseOptions| theirs.terms().any(|it| it == terms);
+        is_majority(&terms.voters, |voter| differing(voter).is_some_and(serves))
+    };
+    let all = peers.servers.keys().filter_map(move |node| Some((*node, differing(*node)?)));
+    all.filter(move |(_, theirs)| theirs.terms().any(is_elective))
+}
