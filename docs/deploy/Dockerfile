@@ -7,7 +7,7 @@ RUN cargo build --release --locked --package partisan-tokio --bin partisan
 
 FROM debian:bookworm-slim
 COPY --from=build /source/target/release/partisan /usr/local/bin/partisan
-RUN install --directory --mode=700 --owner=10001 --group=10001 /run/partisan
+RUN install --directory --mode=700 --owner=10001 --group=10001 /run/partisan /var/lib/partisan
 USER 10001:10001
 ENV PARTISAN_LISTEN=0.0.0.0:9000 PARTISAN_CONTROL=/run/partisan/control.sock
 EXPOSE 9000

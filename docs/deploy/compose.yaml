@@ -1,19 +1,40 @@
-# Three nodes that find each other by the name of their service. docs/deployment.md says how to start them.
+# Three nodes that find each other by the name `store`. docs/deployment.md says how to start them.
+# Each node has a name and a volume that outlast its container, as a voter of leases needs.
+x-node: &node
+  build:
+    context: ../..
+    dockerfile: docs/deploy/Dockerfile
+  entrypoint: [sh, -c, 'exec partisan node --name "$$(hostname)"']
+  environment:
+    PARTISAN_DISCOVER: dns:store:9000
+    PARTISAN_HTTP: 0.0.0.0:9464
+    PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
+    PARTISAN_STATE_DIR: /var/lib/partisan
+  networks:
+    default:
+      aliases: [store]
+  stop_grace_period: 30s
+  restart: on-failure
+
+# The ports are those of the live pages, on this machine only.
 services:
-  store:
-    build:
-      context: ../..
-      dockerfile: docs/deploy/Dockerfile
-    image: partisan
-    # Each container has a name of its own.
-    entrypoint: [sh, -c, 'exec partisan node --name "$$(hostname)"']
-    environment:
-      PARTISAN_DISCOVER: dns:store:9000
-      PARTISAN_HTTP: 0.0.0.0:9464
-      PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
-    # The live pages, on this machine only.
-    ports: ["127.0.0.1:9464-9466:9464"]
-    stop_grace_period: 30s
-    restart: on-failure
-    deploy:
-      replicas: 3
+  store-0:
+    <<: *node
+    hostname: store-0
+    ports: ["127.0.0.1:9464:9464"]
+    volumes: ["store-0:/var/lib/partisan"]
+  store-1:
+    <<: *node
+    hostname: store-1
+    ports: ["127.0.0.1:9465:9464"]
+    volumes: ["store-1:/var/lib/partisan"]
+  store-2:
+    <<: *node
+    hostname: store-2
+    ports: ["127.0.0.1:9466:9464"]
+    volumes: ["store-2:/var/lib/partisan"]
+
+volumes:
+  store-0:
+  store-1:
+  store-2:

@@ -1,4 +1,5 @@
 # Three nodes that find each other by the name of their service. docs/deployment.md says how to start them.
+# Each pod keeps its name and its volume, and has a machine of its own, as a voter of leases needs.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,7 +29,8 @@ spec:
   serviceName: store
   replicas: 3
   podManagementPolicy: Parallel   # a node is ready when it has met another one
-  minReadySeconds: 10
+  updateStrategy:
+    type: OnDelete                # a rolling update stops a pod while another is down: use `roll`
   selector:
     matchLabels: {app: store}
   template:
@@ -40,7 +42,14 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
+        fsGroup: 10001            # the group of the image's user may write to the volume
         seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: store}
       containers:
         - name: store
           image: partisan
@@ -51,6 +60,9 @@ spec:
               valueFrom: {secretKeyRef: {name: store, key: secret}}
             - {name: PARTISAN_DISCOVER, value: "dns:store:9000"}
             - {name: PARTISAN_HTTP, value: "0.0.0.0:9464"}
+            - {name: PARTISAN_STATE_DIR, value: /var/lib/partisan}
+          volumeMounts:
+            - {name: state, mountPath: /var/lib/partisan}
           ports:
             - {name: partisan, containerPort: 9000}
             - {name: http, containerPort: 9464}
@@ -69,3 +81,10 @@ spec:
           resources:
             requests: {cpu: 100m, memory: 64Mi}
             limits: {memory: 512Mi}
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}
