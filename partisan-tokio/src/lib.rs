@@ -113,7 +113,9 @@ pub use partisan_proto::interface::{Alias, AliasUntil, Lane, MonitorOptions, Nod
 pub use partisan_proto::messaging::interposition;
 pub use partisan_proto::processes::behaviour::ServerRef;
 pub use partisan_proto::processes::groups::{MemberChange, SendOutcome};
-pub use partisan_proto::processes::keyed::{Activation, KeyedCounts, KeyedError, KeyedOptions};
+pub use partisan_proto::processes::keyed::{
+    Activation, KeyedCounts, KeyedError, KeyedOptions, StopCause,
+};
 pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions};
 pub use partisan_proto::processes::overview;
 pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};

@@ -2,20 +2,22 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol, ServerRef};
 use partisan_proto::processes::keyed::{
     Activation, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, KeyedProtocol, Locations,
-    SharedLocations,
+    SharedLocations, nested_request,
 };
-use partisan_proto::types::CallError;
+use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{ProcessId, Target};
 
 use crate::api::Node;
 use crate::api::calls::CallOptions;
 use crate::api::leases::Leases;
+use crate::api::process::actor::is_in_keyed_server;
 use crate::types::sync::Mutex;
 use crate::{NodeError, RequestError, SpawnOptions};
 
@@ -84,6 +86,7 @@ impl<P: Protocol> Keyed<P> {
         options: KeyedOptions,
         create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
     ) -> Result<Self, NodeError> {
+        let options = with_clocks(leases.node(), options);
         Self::spawn(leases.node(), KeyRouter::new(options.clone(), create), &options).await
     }
 
@@ -114,6 +117,9 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         mut timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
+        if self.node.driver.has_stopped() {
+            return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
+        }
         let locations = &self.locations.0[Locations::part_of(key)];
         let found = locations.lock().handle(key, |server| self.node.server::<P>(server));
         if let Some((server, handle)) = found {
@@ -128,7 +134,7 @@ impl<P: Protocol> Keyed<P> {
         Box::pin(self.call_router(key, call, timeout)).await
     }
 
-    /// Returns the counts of this node: shards, servers and waiting requests.
+    /// Returns the counts of this node: shards, servers, waiting requests, moves and crashes.
     #[must_use]
     pub const fn counts(&self) -> &KeyedCounts {
         &self.counts
@@ -153,6 +159,7 @@ impl<P: Protocol> Keyed<P> {
         timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
         let request = KeyedProtocol::<P>::write_call(key, timeout, call)?;
+        let request = if is_in_keyed_server() { nested_request(&request) } else { request };
         let options = CallOptions::from(timeout.saturating_add(ROUTER_MARGIN));
         match self.node.call_bytes(Target::from(self.router), request, options).await {
             Ok(reply) => ServerRef::<KeyedProtocol<P>>::read_reply(&reply)
@@ -180,6 +187,19 @@ impl<P> fmt::Debug for Keyed<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyed").field("router", &self.router).finish_non_exhaustive()
     }
+}
+
+/// Gives the servers the clocks of their machine, if it can be suspended.
+fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
+    let Some((origin, _)) = node.driver.machine.read_clocks() else { return options };
+    let machine = AssertUnwindSafe(node.driver.machine.clone());
+    options.clocks(move || {
+        let (steady, of_day) = machine.read_clocks().unwrap_or((origin, UNIX_EPOCH));
+        (
+            steady.saturating_duration_since(origin),
+            of_day.duration_since(UNIX_EPOCH).unwrap_or_default(),
+        )
+    })
 }
 
 /// Returns the error of the core, or the outcome for an error that only the driver has.

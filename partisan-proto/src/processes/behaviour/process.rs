@@ -48,7 +48,11 @@ pub struct Behaviour<E> {
     /// The request that the result of the start answers.
     starter: Option<Box<ReplyTo>>,
     held: VecDeque<Input>,
+    /// How many of those inputs are requests.
+    held_requests: u32,
     max_held: usize,
+    /// Returns the answer to a request that does not decode.
+    refusal: fn() -> Failure,
     /// The input that is being handled, or was when the process ended.
     handling: Option<Input>,
     /// Whether the end was reported. It is reported once at most.
@@ -80,7 +84,9 @@ impl<E: Engine> Behaviour<E> {
             owner: None,
             starter: None,
             held: VecDeque::new(),
+            held_requests: 0,
             max_held: DEFAULT_HELD,
+            refusal: || Failure::NotUnderstood,
             handling: None,
             reported: false,
             tracer: None,
@@ -119,14 +125,29 @@ impl<E: Engine> Behaviour<E> {
         &mut self.engine
     }
 
-    /// Removes the requests that wait. The engine has not seen them.
-    pub(crate) fn take_held_requests(&mut self) -> Vec<ReplyTo> {
+    /// Returns the number of the handler that waits, and how many requests wait.
+    #[inline]
+    pub(crate) fn progress(&self) -> (Option<u64>, usize) {
+        let Statistics { calls, casts, infos, .. } = self.statistics;
+        (self.engine.is_busy().then_some(calls + casts + infos), self.held_requests as usize)
+    }
+
+    /// Sets the answer to requests that do not decode.
+    pub(crate) const fn refuse_with(&mut self, refusal: fn() -> Failure) {
+        self.refusal = refusal;
+    }
+
+    /// Removes some of the requests that wait. The engine has not seen them.
+    pub(crate) fn take_held_requests(&mut self, wanted: impl Fn(&ReplyTo) -> bool) -> Vec<ReplyTo> {
         let mut requests = Vec::new();
-        self.held.retain(|input| {
-            let Input::Request { reply_to, .. } = input else { return true };
-            requests.push(*reply_to);
-            false
+        self.held.retain(|input| match input {
+            Input::Request { reply_to, .. } if wanted(reply_to) => {
+                requests.push(*reply_to);
+                false
+            }
+            _ => true,
         });
+        self.held_requests -= requests.len() as u32;
         self.statistics.held -= requests.len() as u64;
         requests
     }
@@ -224,6 +245,7 @@ impl<E: Engine> Behaviour<E> {
             if !matches!(input, Input::Signal(_)) {
                 self.statistics.held -= 1;
             }
+            self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
             let mark = cx.mark();
             self.dispatch(cx, input);
             for number in cx.revoked(mark) {
@@ -272,6 +294,7 @@ impl<E: Engine> Behaviour<E> {
             Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
             Input::Signal(_) => {}
         }
+        self.held_requests += u32::from(matches!(input, Input::Request { .. }));
         self.held.push_back(input);
     }
 
@@ -307,7 +330,7 @@ impl<E: Engine> Behaviour<E> {
 
     fn refuse(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo) {
         self.statistics.not_understood += 1;
-        cx.reply(reply_to, Err(Failure::NotUnderstood));
+        cx.reply(reply_to, Err((self.refusal)()));
     }
 
     /// Handles a cast. Returns `false` if the input is not one that the engine accepts.

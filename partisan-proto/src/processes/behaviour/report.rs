@@ -6,6 +6,7 @@ use core::fmt::{self, Write};
 use super::Info;
 use super::gen_event::HandlerId;
 use super::supervisor::ChildError;
+use crate::processes::keyed::KeyedError;
 use crate::types::{Duration, ExitReason, ProcessId};
 
 /// The maximum length of a state or a message in a report, in bytes. Longer texts are cut.
@@ -118,6 +119,43 @@ pub enum Report {
         /// Why the first one cannot be sent.
         error: crate::types::CommandError,
     },
+    /// A keyed server crashed, failed to start or was killed.
+    KeyCrashed {
+        /// The kind of the server.
+        kind: String,
+        /// Its key.
+        key: String,
+        /// Why it ended.
+        reason: ExitReason,
+    },
+    /// A handler of a keyed server goes on although no caller waits for it. Its key answers nothing meanwhile.
+    KeyHangs {
+        /// The kind of the server.
+        kind: String,
+        /// Its key.
+        key: String,
+        /// For how long no caller has waited.
+        waited: Duration,
+    },
+    /// This node has given up a shard of keyed servers, for another host.
+    ShardMoved {
+        /// The kind of the servers.
+        kind: String,
+        /// The number of the shard.
+        shard: u8,
+        /// How long the shard waited for its servers.
+        waited: Duration,
+    },
+    /// A shard of keyed servers is needed and gets no votes, or no fencing number. One report stands for all
+    /// shards of its kind, for ten seconds.
+    ShardWaits {
+        /// The kind of the servers.
+        kind: String,
+        /// The number of the shard.
+        shard: u8,
+        /// What is missing.
+        error: KeyedError,
+    },
 }
 
 impl Report {
@@ -130,10 +168,12 @@ impl Report {
     #[must_use]
     pub const fn severity(&self) -> Severity {
         match self {
-            Self::ChildStarted { .. } => Severity::Progress,
-            Self::Unexpected { .. } | Self::OutputLost { .. } | Self::OutputFailed { .. } => {
-                Severity::Warning
-            }
+            Self::ChildStarted { .. } | Self::ShardMoved { .. } => Severity::Progress,
+            Self::Unexpected { .. }
+            | Self::OutputLost { .. }
+            | Self::OutputFailed { .. }
+            | Self::KeyHangs { .. }
+            | Self::ShardWaits { .. } => Severity::Warning,
             Self::ChildEnded { reason, .. } if reason.is_orderly() => Severity::Warning,
             _ => Severity::Error,
         }
@@ -154,10 +194,14 @@ impl Report {
             Self::OutputLimit { .. } => "output_limit",
             Self::OutputLost { .. } => "output_lost",
             Self::OutputFailed { .. } => "output_failed",
+            Self::KeyCrashed { .. } => "key_crashed",
+            Self::KeyHangs { .. } => "key_hangs",
+            Self::ShardMoved { .. } => "shard_moved",
+            Self::ShardWaits { .. } => "shard_waits",
         }
     }
 
-    /// Returns the child or the handler that this is about.
+    /// Returns the child, the handler or the kind of keyed servers that this is about.
     #[must_use]
     pub fn about(&self) -> Option<&str> {
         match self {
@@ -167,6 +211,10 @@ impl Report {
             | Self::ChildNotShutDown { child, .. }
             | Self::TooManyRestarts { child, .. } => Some(child),
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
+            Self::KeyCrashed { kind, .. }
+            | Self::KeyHangs { kind, .. }
+            | Self::ShardMoved { kind, .. }
+            | Self::ShardWaits { kind, .. } => Some(kind),
             _ => None,
         }
     }
@@ -178,6 +226,7 @@ impl Report {
             Self::Terminating { reason, .. }
             | Self::HandlerCrashed { reason, .. }
             | Self::ChildEnded { reason, .. }
+            | Self::KeyCrashed { reason, .. }
             | Self::ChildNotShutDown { reason, .. } => Some(reason),
             _ => None,
         }
@@ -234,6 +283,20 @@ impl fmt::Display for Report {
                 "child `{child}` is not restarted: more than {intensity} restarts within \
                  {period:?}"
             ),
+            Self::KeyCrashed { kind, key, reason } => {
+                write!(f, "the server of {key:?} in `{kind}` ended: {reason}")
+            }
+            Self::KeyHangs { kind, key, waited } => write!(
+                f,
+                "a handler of {key:?} in `{kind}` has run for {waited:.1?} without a caller, and \
+                 blocks its key; `KeyedOptions::hang_limit` ends such handlers"
+            ),
+            Self::ShardMoved { kind, shard, waited } => {
+                write!(f, "shard {shard} of `{kind}` was handed over after {waited:.1?}")
+            }
+            Self::ShardWaits { kind, shard, error } => {
+                write!(f, "shard {shard} of `{kind}` waits for votes: {error}")
+            }
         }
     }
 }

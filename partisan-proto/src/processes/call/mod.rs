@@ -47,6 +47,7 @@
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;
+mod ended;
 mod open;
 mod rules;
 mod table;
@@ -57,6 +58,7 @@ use core::ops::{AddAssign, DerefMut};
 
 use bytes::Bytes;
 
+pub(crate) use self::ended::{ask_which_ended, read_ended};
 pub use self::rules::Calls;
 pub use self::table::CallTable;
 use crate::interface::{Lane, Request};
@@ -79,6 +81,12 @@ pub trait CallDriver {
 
     /// Locks the table.
     fn table(&mut self) -> impl DerefMut<Target = CallTable<Self::Caller>>;
+
+    /// Whether a request that this node serves still waits for its answer. A driver with several tables looks
+    /// into the one of that request.
+    fn is_open(&mut self, request: &ReplyTo) -> bool {
+        self.table().contains(request)
+    }
 
     /// The process of this node with this address.
     fn find(&mut self, address: &ServerAt) -> Option<Serial>;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::backlog::CallMessage;
 use super::open::OpenCall;
 use super::table::{Ended, Refused};
-use super::{CallDriver, CallRoute, Deadline};
+use super::{CallDriver, CallRoute, Deadline, ended};
 use crate::interface::{Call, Lane, Request, Servant};
 use crate::types::{
     CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, NodeId,
@@ -28,6 +28,10 @@ impl<D: CallDriver> Calls<D> {
         let (address, node, to) = (self.address(request), server.node(), server.address());
         if node == address.node {
             return match self.find(to) {
+                Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
+                    let answer = ended::answer(&payload, |request| self.0.is_open(request));
+                    self.0.complete(caller, address, Ok(answer));
+                }
                 Some(servant) => self.call_local(request, servant, payload, deadline, caller),
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };

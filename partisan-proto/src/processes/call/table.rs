@@ -66,6 +66,12 @@ impl<C> CallTable<C> {
         (self.made, self.local + self.incoming.values().sum::<usize>())
     }
 
+    /// Whether a call has no outcome yet, as far as this node knows.
+    #[must_use]
+    pub fn contains(&self, call: &ReplyTo) -> bool {
+        self.open.contains(call)
+    }
+
     /// What has happened so far.
     #[must_use]
     pub const fn counters(&self) -> CallCounters {

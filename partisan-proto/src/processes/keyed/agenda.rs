@@ -31,6 +31,12 @@ impl<T: Ord> Agenda<T> {
         self.tasks.remove(&(at, task));
     }
 
+    /// Moves a task from the time `due` to another one, which may also be earlier.
+    pub(super) fn postpone(&mut self, due: &mut Instant, at: Instant, task: impl Fn() -> T) {
+        self.remove(core::mem::replace(due, at), task());
+        self.add(at, task());
+    }
+
     /// Takes a task that is due. If none is, makes sure that a timer wakes the actor for the next.
     pub(super) fn take(&mut self, cx: &mut ActorContext<'_>) -> Option<T> {
         let is_due = self.alarm.is_due(cx, self.tasks.first()?.0);

@@ -5,7 +5,11 @@ use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_KEY, MAX_WAITING};
-use crate::types::{CallError, ExitReason, Failure, NodeId};
+use crate::types::{CallError, ExitReason, Failure, NodeId, ReasonBytes};
+
+/// With these bytes a server refuses a request that does not decode. [`Failure::NotUnderstood`] would prove nothing:
+/// it is also the answer if a reply does not serialize.
+const UNDECODABLE: &[u8] = b"the keyed server cannot decode the request";
 
 /// Why a call to a key has no answer. [`KeyedError::may_have_run`] says whether it is safe to repeat the call.
 // The encoding is a part of the wire format: append variants.
@@ -32,19 +36,26 @@ pub enum KeyedError {
         "no connected node runs servers of this kind; start one, or check the name of the kind"
     )]
     NoHost,
-    /// Until the timeout the shard was moving, or the server was starting or stopping.
-    #[error("the server did not run in time, because it moves or starts; try again")]
+    /// Until the timeout the shard of the key was moving, or the timeout was too short to find it.
+    #[error(
+        "the server was not found in time: its shard moves, or the timeout is short; try again"
+    )]
     NotRunning,
-    /// This voter has other [`LeaseOptions`](crate::processes::leases::LeaseOptions) than the host.
-    #[error("{0:?} has other voters or another length; give all nodes the same `LeaseOptions`")]
+    /// The host of the key and this node differ in their [`LeaseOptions`](crate::processes::leases::LeaseOptions).
+    /// Either may be the wrong one.
+    #[error(
+        "the host of this key and {0:?} differ in their voters or in the length of a lease; give all \
+         nodes the same `LeaseOptions`"
+    )]
     OtherOptions(NodeId),
     /// The server ended during its start, for this reason.
     #[error("the server failed to start: {0}")]
     Start(ExitReason),
-    /// The request cannot be serialized, or is too long.
+    /// The request cannot be serialized or is too long, or the calling node stopped before it sent the request.
     #[error("not sent: {0}")]
     NotSent(String),
-    /// The server did not take the request, or ended before it answered.
+    /// The server did not take the request, or ended before it answered. [`Failure::NotUnderstood`] says that it
+    /// could not decode the request.
     #[error("{0}")]
     Failed(Failure),
     /// The request was sent, and no answer arrived in time.
@@ -53,12 +64,27 @@ pub enum KeyedError {
     /// The request was sent, and its connection was lost.
     #[error("the connection was lost; the server may still have processed the request")]
     NoConnection,
-    /// The calling node or its router has stopped.
+    /// The calling node or its router stopped during the call.
     #[error("this node or its router has stopped; the server may still have processed the request")]
     Stopped,
     /// The answer has another type.
     #[error("the answer is of another type: {0}")]
     Decode(String),
+    /// Until the timeout this host of the key was not connected, or did not answer.
+    #[error(
+        "{0:?} hosts this key, and is not connected or does not answer; if it has crashed, the key \
+         is back after the length of a lease"
+    )]
+    Unreachable(NodeId),
+    /// Until the timeout the server was starting.
+    #[error("the server was still starting; try again, or wait longer")]
+    Starting,
+    /// Until the timeout the server was finishing its work, before a stop or a move.
+    #[error("the server was still finishing its work before it stops; try again, or wait longer")]
+    Stopping,
+    /// The reply does not serialize. A host of 0.1.2 gives the same answer if it cannot decode the request.
+    #[error("the reply does not serialize, or a host of 0.1.2 cannot decode the request")]
+    Serialization,
 }
 
 impl KeyedError {
@@ -66,8 +92,14 @@ impl KeyedError {
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
-            Self::Failed(failure) => !matches!(failure, Failure::Overloaded),
-            Self::Timeout | Self::NoConnection | Self::Stopped | Self::Decode(_) => true,
+            Self::Failed(failure) => {
+                !matches!(failure, Failure::Overloaded | Failure::NotUnderstood)
+            }
+            Self::Timeout
+            | Self::NoConnection
+            | Self::Stopped
+            | Self::Decode(_)
+            | Self::Serialization => true,
             Self::KeyTooLong
             | Self::TooManyWaiting
             | Self::TooManyServers
@@ -76,7 +108,10 @@ impl KeyedError {
             | Self::NotRunning
             | Self::OtherOptions(_)
             | Self::Start(_)
-            | Self::NotSent(_) => false,
+            | Self::NotSent(_)
+            | Self::Unreachable(_)
+            | Self::Starting
+            | Self::Stopping => false,
         }
     }
 
@@ -85,13 +120,24 @@ impl KeyedError {
     pub fn of_router(error: CallError) -> Self {
         match error {
             CallError::Failed(Failure::Overloaded) => Self::TooManyWaiting,
-            CallError::Failed(Failure::NoProcess | Failure::Exited(_)) => Self::Stopped,
+            CallError::Failed(Failure::NoProcess) => Self::stopped_before(),
+            CallError::Failed(Failure::NotUnderstood) => Self::Failed(Failure::NotUnderstood),
+            CallError::Failed(Failure::Exited(_)) => Self::Stopped,
             error => Self::of_server(error),
         }
     }
 
+    /// The error for a request that has not left its node, because the node or its router has stopped.
+    pub(super) fn stopped_before() -> Self {
+        Self::NotSent("this node or its router has stopped".into())
+    }
+
     pub(super) fn of_server(error: CallError) -> Self {
         match error {
+            CallError::Failed(Failure::Thrown(bytes)) if bytes.as_bytes() == UNDECODABLE => {
+                Self::Failed(Failure::NotUnderstood)
+            }
+            CallError::Failed(Failure::NotUnderstood) => Self::Serialization,
             CallError::Failed(failure) => Self::Failed(failure),
             CallError::Timeout => Self::Timeout,
             CallError::NoConnection => Self::NoConnection,
@@ -100,4 +146,9 @@ impl KeyedError {
             CallError::CallingItself => Self::NotSent(error.to_string()),
         }
     }
+}
+
+/// The answer of a server to a request that does not decode.
+pub(super) fn undecodable() -> Failure {
+    ReasonBytes::new(UNDECODABLE).map_or(Failure::NotUnderstood, Failure::Thrown)
 }

@@ -49,25 +49,27 @@
 //!
 //! **Promised**, whatever happens to nodes and connections:
 //! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
-//!    server compares the time with its lease before each step.
+//!    server compares the time with its lease before each step. After a suspend of its machine, it waits for a
+//!    renewal ([`KeyedOptions::clocks`]).
 //! 2. Each [`Activation`] of a key has a greater fencing number than all before it.
 //! 3. A request is carried out at most once, and an error says whether it may have been
 //!    ([`KeyedError::may_have_run`]).
 //! 4. A node that stops in order hands its shards over before it says goodbye, and no request fails because
-//!    of that. Each server finishes the handler that it has begun. All other requests go to the next server.
+//!    of that. Within its [grace](KeyedOptions::grace), each server answers the requests that it has begun and
+//!    runs its `terminate`. All other requests go to the next server, which starts after that.
+//! 5. A move to a host that has joined ends no work for which a caller waits.
 //!
 //! **Not promised.**
 //! - The state of a server does not move with its shard.
-//! - A step that has begun may end after the lease, and so may steps after a suspend of the machine. Guard
-//!   the database with the fencing number.
-//! - A shard moves when all its servers have stopped. A server that calls another key may wait for that very
-//!   move. It is killed after [`STOP_TIMEOUT`].
-//! - A node that stops asks its other processes to end at the same time, so a last handler may not find them.
-//!   The servers of the library run longer.
+//! - A step that has begun may end after the lease. Guard the database with the fencing number.
+//! - A server that crashes or loses its lease gets no time for a last write.
+//! - A node that stops still serves the calls that the handlers of its keyed servers make themselves. A call that
+//!   comes back by way of another node, process or task waits for the next host. If the move waits for that very
+//!   handler, the handler is killed after the grace.
 //! - Nothing is relayed: callers, hosts and voters must be connected to each other.
 //!
 //! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
-//! that disagreed about it would run a key twice. A rendezvous hash over the hosts proposes the owner of a
+//! that disagreed about it would run a key twice. A rendezvous hash with bounded loads proposes the owner of a
 //! shard, and one lease for each shard decides. So there is no coordinator, and nodes that see different hosts
 //! only cause a delay. A shard is taken when a request needs it, and given up when it has no servers or another
 //! host is proposed.
@@ -88,19 +90,27 @@
 
 mod activation;
 mod agenda;
+mod clocks;
 mod error;
+mod local;
 mod locations;
 mod messages;
+mod moving;
 mod peers;
 mod placement;
 mod requests;
 mod router;
 mod shard;
 mod shared;
+mod slot;
 #[cfg(test)]
 mod tests;
+mod work;
 
+pub use clocks::Clocks;
 pub use error::KeyedError;
+pub(crate) use local::is_look;
+pub use local::nested_request;
 pub use locations::{Locations, SharedLocations};
 pub use messages::{KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
@@ -108,8 +118,12 @@ pub use shared::KeyedCounts;
 
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
+use core::panic::RefUnwindSafe;
 
+use self::shared::Activity;
 use super::behaviour::{Protocol, ServerRef};
 use crate::types::{Duration, NameError, NodeId, ProcessName};
 
@@ -125,10 +139,12 @@ pub const MAX_WAITING: usize = 1 << 14;
 pub const MAX_WAITING_BYTES: usize = 16 << 20;
 /// A server whose start takes this long is killed.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// A server is killed this long after it was asked to stop.
+/// The default of [`KeyedOptions::grace`].
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// After a start that failed, the callers of the key get the same error for this long.
 pub const START_PAUSE: Duration = Duration::from_secs(1);
+/// A handler that has run for this long without a waiting caller is reported.
+const HANG_WARNING: Duration = Duration::from_secs(5);
 
 /// The number of a shard.
 type ShardId = u8;
@@ -140,10 +156,17 @@ pub struct KeyedOptions {
     idle: Duration,
     max_servers: usize,
     kept: Vec<String>,
+    grace: Duration,
+    hang_limit: Option<Duration>,
+    clocks: ReadClocks,
 }
 
+/// Reads the clocks of a machine that can be suspended. It is no part of the comparison of options.
+#[derive(Clone, Default)]
+struct ReadClocks(Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>);
+
 /// One run of the server of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Activation {
     /// The key.
@@ -151,6 +174,28 @@ pub struct Activation {
     /// Greater than the numbers of all earlier activations of this key, and less than 2⁶³. Pass it with each
     /// write, and let the database refuse a lower number than it has seen for this key.
     pub fence: u64,
+    activity: Arc<Activity>,
+}
+
+/// Why a keyed server is asked to end: see [`Activation::stop_cause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopCause {
+    /// It has had nothing to do for its [idle time](KeyedOptions::idle).
+    Idle,
+    /// Its shard moves to another host.
+    Move,
+    /// Its node stops or leaves the cluster.
+    Shutdown,
+}
+
+impl Activation {
+    /// Returns why the server is asked to end, once it is. Its `terminate` then gets the reason
+    /// [`Shutdown`](crate::ExitReason::Shutdown).
+    #[must_use]
+    pub fn stop_cause(&self) -> Option<StopCause> {
+        self.activity.stop_cause()
+    }
 }
 
 impl KeyedOptions {
@@ -163,15 +208,50 @@ impl KeyedOptions {
         ProcessName::new(kind)?;
         let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
         let idle = Duration::from_secs(120);
-        let options = Self { router, idle, max_servers: 1 << 17, kept: Vec::new() };
+        let (grace, clocks, kept) = (STOP_TIMEOUT, ReadClocks::default(), Vec::new());
+        let options =
+            Self { router, idle, max_servers: 1 << 17, kept, grace, hang_limit: None, clocks };
         options.lease_name(ShardId::MAX)?;
         Ok(options)
     }
 
-    /// Stops a server that has had no request and no message for this long, at least 10 ms.
+    /// Stops a server that has had no request, no message and no unfinished work for this long, at least 10 ms.
+    /// A server also waits for each caller that has just located it, for up to five seconds.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.idle = idle.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Sets how long a server may take to end, at least 10 ms: for the requests that it has begun, and for its
+    /// `terminate`. Then it is killed. The default is [`STOP_TIMEOUT`].
+    ///
+    /// When the node stops or leaves, the grace counts from then. Otherwise it counts from when the caller of no
+    /// begun request waits any more. Other keys of the shard may wait for as long.
+    #[must_use]
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Kills a server whose handler goes on for this long after its caller has gone. A handler of a message or a
+    /// timer has no caller from its beginning. The next call starts another server.
+    ///
+    /// By default there is no limit, and such a handler is only [reported](super::behaviour::Report::KeyHangs).
+    #[must_use]
+    pub const fn hang_limit(mut self, limit: Duration) -> Self {
+        self.hang_limit = Some(limit);
+        self
+    }
+
+    /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for [`Clocks`].
+    /// After a suspend, a server takes no step until the lease of its shard is renewed.
+    #[must_use]
+    pub fn clocks(
+        mut self,
+        read: impl Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        self.clocks = ReadClocks(Some(Arc::new(read)));
         self
     }
 
@@ -211,6 +291,41 @@ impl KeyedOptions {
 
     fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {
         ProcessName::new(&format!("{}-{shard:03}", self.router.as_str()))
+    }
+}
+
+impl ReadClocks {
+    #[inline]
+    fn read(&self) -> Option<(Duration, Duration)> {
+        self.0.as_ref().map(|read| read())
+    }
+}
+
+impl PartialEq for ReadClocks {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ReadClocks {}
+
+impl fmt::Debug for ReadClocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.is_some().fmt(f)
+    }
+}
+
+impl PartialEq for Activation {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.key, self.fence) == (&other.key, other.fence)
+    }
+}
+
+impl Eq for Activation {}
+
+impl fmt::Debug for Activation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Activation").field("key", &self.key).field("fence", &self.fence).finish()
     }
 }
 

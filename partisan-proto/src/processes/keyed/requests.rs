@@ -7,23 +7,28 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use super::agenda::Agenda;
+use super::local::{as_nested, nested_request};
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, Question, answer_call, read_found};
+use super::messages::{
+    Found, KeyedCall, QUESTION_TIMEOUT, Question, Request, answer_call, read_found,
+};
 use super::placement::Placement;
-use super::shared::{Gauge, Permit};
+use super::shared::{Gauge, KeyedCounts, Permit};
 use super::{
-    KeyedError, Locations, MAX_WAITING, MAX_WAITING_BYTES, ShardId, SharedLocations, check_key,
-    shard_of,
+    KeyedError, KeyedOptions, Locations, MAX_WAITING, MAX_WAITING_BYTES, ShardId, SharedLocations,
+    check_key, shard_of,
 };
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
-use crate::types::{CallError, Duration, Instant, NodeId, ProcessId, ReplyTo};
+use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
 /// The pause between two tries doubles from the first to the second of these.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before a key that is kept running is looked for again.
 const KEEP_PAUSE: Duration = Duration::from_millis(100);
+/// A question that is open for this long is the cause for which a request waits.
+const SILENCE: Duration = Duration::from_secs(2);
 
 /// The requests that a router has taken and not answered.
 ///
@@ -43,6 +48,8 @@ pub(super) struct Requests {
     /// What the open calls and monitors are for, by their numbers.
     open: BTreeMap<u64, Open>,
     agenda: Agenda<Task>,
+    /// A shard that has just found no host with a majority.
+    wait: Option<ShardId>,
 }
 
 #[derive(Debug)]
@@ -51,6 +58,8 @@ struct Entry {
     /// `None` if the entry only keeps the server running.
     call: Option<Call>,
     tries: u32,
+    /// Whether the call is [nested](super::local).
+    is_nested: bool,
 }
 
 #[derive(Debug)]
@@ -71,6 +80,8 @@ struct Route {
     tries: u32,
     /// Why the search fails, if it is for more than a move.
     error: Option<KeyedError>,
+    /// When the open question about the shard was asked, and what it means if no answer comes.
+    question: Option<(Instant, KeyedError)>,
     keys: BTreeMap<String, Waiting>,
 }
 
@@ -78,7 +89,12 @@ struct Route {
 #[derive(Debug, Default)]
 struct Waiting {
     entries: BTreeSet<u64>,
-    is_asked: bool,
+    /// When the open question was asked, and at which node.
+    question: Option<(Instant, NodeId)>,
+    /// Whether one of the entries was nested.
+    is_nested: bool,
+    /// Why the last question has not found the server, if it is for more than a move.
+    error: Option<KeyedError>,
 }
 
 /// Each with the process that was asked.
@@ -110,6 +126,7 @@ impl Requests {
             routes: BTreeMap::new(),
             open: BTreeMap::new(),
             agenda: Agenda::new(),
+            wait: None,
         }
     }
 
@@ -121,8 +138,43 @@ impl Requests {
     pub(super) fn on_call(
         &mut self,
         cx: &mut ActorContext<'_>,
+        from: ReplyTo,
+        call: KeyedCall<Bytes>,
+    ) {
+        self.take(cx, from, call, false);
+    }
+
+    /// As [`Requests::on_call`], if the payload is a nested call. Returns whether it is.
+    pub(super) fn on_nested_call(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: ReplyTo,
+        payload: &[u8],
+    ) -> bool {
+        let request = as_nested(cx.me(), from, payload).and_then(Request::read);
+        let Some(Request::Call(call)) = request else { return false };
+        self.take(cx, from, call, true);
+        true
+    }
+
+    /// Reports and counts it if a shard has found no host with a majority.
+    pub(super) fn report_wait(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        options: &KeyedOptions,
+        counts: &KeyedCounts,
+    ) {
+        if let Some(shard) = self.wait.take() {
+            counts.note_wait(cx, options, (shard, KeyedError::NoMajority));
+        }
+    }
+
+    fn take(
+        &mut self,
+        cx: &mut ActorContext<'_>,
         reply_to: ReplyTo,
         KeyedCall { key, timeout, call: payload }: KeyedCall<Bytes>,
+        is_nested: bool,
     ) {
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
@@ -131,14 +183,15 @@ impl Requests {
             Ok(_permit) => {
                 (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());
                 let deadline = cx.now() + timeout;
-                self.add(cx.now(), key, Some(Call { reply_to, payload, deadline, _permit }));
+                let call = Some(Call { reply_to, payload, deadline, _permit });
+                self.add(cx.now(), Entry { key, call, tries: 0, is_nested });
             }
         }
     }
 
     /// Keeps the server of a key running from now on.
     pub(super) fn keep(&mut self, now: Instant, key: String) {
-        self.add(now, key, None);
+        self.add(now, Entry { key, call: None, tries: 0, is_nested: false });
     }
 
     pub(super) fn forget_node(&mut self, node: NodeId) {
@@ -155,7 +208,7 @@ impl Requests {
             }
         }
         while let Some(id) = self.entries.keys().next().copied() {
-            self.finish(cx, id, Err(KeyedError::NotRunning));
+            self.finish(cx, id, Err(KeyedError::stopped_before()));
         }
     }
 
@@ -171,13 +224,16 @@ impl Requests {
         };
         match (open, signal) {
             (Open::Find(shard, asked), Signal::Answer { result, .. }) => {
-                self.on_shard_found(cx, shard, asked, read_found(&result));
+                self.on_shard_found(cx, shard, asked, read_answer(asked, &result));
             }
             (Open::Locate(key, asked), Signal::Answer { result, .. }) => {
                 // A request to a node that leaves could be lost with its connection.
                 let is_leaving = placement.peers.is_leaving(asked.node);
-                let found =
-                    if is_leaving { Err(KeyedError::NotRunning) } else { read_found(&result) };
+                let found = if is_leaving {
+                    Err(KeyedError::NotRunning)
+                } else {
+                    read_answer(asked, &result)
+                };
                 self.on_located(cx, &key, asked, found);
             }
             (Open::Entry(id, server), Signal::Answer { result, .. }) => {
@@ -203,18 +259,18 @@ impl Requests {
         }
     }
 
-    fn add(&mut self, now: Instant, key: String, call: Option<Call>) {
+    fn add(&mut self, now: Instant, entry: Entry) {
         self.last_entry += 1;
         self.agenda.add(now, Task::Dispatch(self.last_entry));
-        if let Some(call) = &call {
+        if let Some(call) = &entry.call {
             self.agenda.add(call.deadline, Task::Expire(self.last_entry));
         }
-        self.entries.insert(self.last_entry, Entry { key, call, tries: 0 });
+        self.entries.insert(self.last_entry, entry);
     }
 
     /// Sends an entry to its server, or lets it wait for one.
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, id: u64) {
-        let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
+        let Some(Entry { key, is_nested, .. }) = self.entries.get(&id) else { return };
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
         if let Some(server) = server {
@@ -224,6 +280,7 @@ impl Requests {
         let route = self.routes.entry(shard).or_default();
         let waiting = route.keys.entry(key.clone()).or_default();
         waiting.entries.insert(id);
+        waiting.is_nested |= is_nested;
         match route.process {
             Some(process) => waiting.ask(cx, &mut self.open, key, process),
             None if route.is_searching => {}
@@ -241,13 +298,32 @@ impl Requests {
             return;
         }
         match placement.find(cx, shard) {
-            Ok(process) => self.ask_for_shard(cx, shard, process),
-            Err(error) => route.search_later(cx.now(), &mut self.agenda, shard, error),
+            Ok(process) => self.ask_for_shard(cx, shard, process, cx.me().node),
+            Err(error) => {
+                self.wait = self.wait.or((error == KeyedError::NoMajority).then_some(shard));
+                route.search_later(cx.now(), &mut self.agenda, shard, error);
+            }
         }
     }
 
-    fn ask_for_shard(&mut self, cx: &mut ActorContext<'_>, shard: ShardId, process: ProcessId) {
-        self.open.insert(Question::Find(shard).ask(cx, process), Open::Find(shard, process));
+    /// Asks a process about a shard. The node `named_by` has just named that process.
+    fn ask_for_shard(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        shard: ShardId,
+        process: ProcessId,
+        named_by: NodeId,
+    ) {
+        let route = self.routes.entry(shard).or_default();
+        // On a node that answers, only a shard that waits for votes is silent.
+        let cause = match process.node == named_by {
+            true => KeyedError::NoMajority,
+            false => KeyedError::Unreachable(process.node),
+        };
+        route.question = Some((cx.now(), cause));
+        let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
+        let number = ask(cx, process, &Question::Find(shard), is_nested);
+        self.open.insert(number, Open::Find(shard, process));
     }
 
     fn on_shard_found(
@@ -258,6 +334,7 @@ impl Requests {
         found: Found,
     ) {
         let route = self.routes.entry(shard).or_default();
+        route.question = None;
         match found {
             Ok(process) if process == asked => {
                 (route.process, route.is_searching, route.error) = (Some(process), false, None);
@@ -265,7 +342,7 @@ impl Requests {
                     waiting.ask(cx, &mut self.open, key, process);
                 }
             }
-            Ok(process) => self.ask_for_shard(cx, shard, process),
+            Ok(process) => self.ask_for_shard(cx, shard, process, asked.node),
             Err(error) => route.search_later(cx.now(), &mut self.agenda, shard, error),
         }
     }
@@ -274,12 +351,15 @@ impl Requests {
         let shard = shard_of(key);
         let Some(route) = self.routes.get_mut(&shard) else { return };
         let Some(mut waiting) = route.keys.remove(key) else { return };
-        if found == Err(KeyedError::NotRunning) {
-            if route.process.take_if(|process| *process == asked).is_some() {
-                route.search_later(cx.now(), &mut self.agenda, shard, KeyedError::NotRunning);
+        if let Err(error) = &found
+            && is_passing(error)
+        {
+            let is_of_key = matches!(error, KeyedError::Starting | KeyedError::Stopping);
+            if !is_of_key && route.process.take_if(|process| *process == asked).is_some() {
+                route.search_later(cx.now(), &mut self.agenda, shard, error.clone());
             }
             if !waiting.entries.is_empty() {
-                waiting.is_asked = false;
+                (waiting.question, waiting.error) = (None, is_of_key.then(|| error.clone()));
                 if let Some(process) = route.process {
                     waiting.ask(cx, &mut self.open, key, process);
                 }
@@ -311,7 +391,10 @@ impl Requests {
             Some(Call { payload, deadline, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
-                cx.call(Server::Process(server.into()), payload.clone(), timeout)
+                // Only a server that has refused the call needs the mark.
+                let is_marked = entry.is_nested && entry.tries > 0 && server.node == cx.me().node;
+                let payload = if is_marked { nested_request(payload) } else { payload.clone() };
+                cx.call(Server::Process(server.into()), payload, timeout)
             }
         };
         self.open.insert(number, Open::Entry(id, server));
@@ -324,7 +407,7 @@ impl Requests {
         server: ProcessId,
         result: Result<Bytes, CallError>,
     ) {
-        let Some(Entry { key, call: Some(call), tries }) = self.entries.get_mut(&id) else {
+        let Some(Entry { key, call: Some(call), tries, .. }) = self.entries.get_mut(&id) else {
             return;
         };
         let error = match result {
@@ -347,11 +430,11 @@ impl Requests {
         let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
         let mut error = None;
         if let Some(route) = self.routes.get_mut(&shard_of(key)) {
-            error.clone_from(&route.error);
+            error = route.cause_of_wait(cx.now(), key);
             if let Some(waiting) = route.keys.get_mut(key)
                 && waiting.entries.remove(&id)
                 && waiting.entries.is_empty()
-                && !waiting.is_asked
+                && waiting.question.is_none()
             {
                 route.keys.remove(key);
             }
@@ -379,6 +462,19 @@ impl Requests {
 }
 
 impl Route {
+    /// Returns why the server of a key is not found yet, if it is for more than a move.
+    fn cause_of_wait(&self, now: Instant, key: &str) -> Option<KeyedError> {
+        let waiting = self.keys.get(key);
+        let of_key = waiting.and_then(|waiting| waiting.question);
+        let of_key = of_key.map(|(asked, node)| (asked, KeyedError::Unreachable(node)));
+        let mut questions = self.question.clone().into_iter().chain(of_key);
+        let silence = questions.find(|(asked, _)| now.since(*asked) >= SILENCE);
+        silence
+            .map(|(_, cause)| cause)
+            .or_else(|| self.error.clone())
+            .or_else(|| waiting?.error.clone())
+    }
+
     fn search_later(
         &mut self,
         now: Instant,
@@ -404,11 +500,40 @@ impl Waiting {
         key: &str,
         shard: ProcessId,
     ) {
-        if !core::mem::replace(&mut self.is_asked, true) {
-            let number = Question::Locate(key.into()).ask(cx, shard);
+        if self.question.is_none() {
+            self.question = Some((cx.now(), shard.node));
+            let number = ask(cx, shard, &Question::Locate(key.into()), self.is_nested);
             open.insert(number, Open::Locate(key.into(), shard));
         }
     }
+}
+
+/// Asks a router or a shard. Returns the number of the call.
+fn ask(cx: &mut ActorContext<'_>, process: ProcessId, question: &Question, is_nested: bool) -> u64 {
+    // The router of this node asks its own shards directly.
+    if !is_nested || process.node != cx.me().node {
+        return question.ask(cx, process);
+    }
+    let request = nested_request(&question.write());
+    cx.call(Server::Process(process.into()), request, Some(QUESTION_TIMEOUT))
+}
+
+/// Reads the outcome of a question.
+fn read_answer(asked: ProcessId, result: &Result<Bytes, CallError>) -> Found {
+    match result {
+        Err(CallError::NotSent(_) | CallError::NoConnection | CallError::Timeout) => {
+            Err(KeyedError::Unreachable(asked.node))
+        }
+        Err(CallError::TooManyCalls { .. }) => Err(KeyedError::TooManyWaiting),
+        Err(CallError::Failed(Failure::Overloaded)) => Err(KeyedError::Failed(Failure::Overloaded)),
+        _ => read_found(result),
+    }
+}
+
+/// Whether a question that has failed in this way is worth asking again.
+const fn is_passing(error: &KeyedError) -> bool {
+    use KeyedError::{Failed, NotRunning, Starting, Stopping, TooManyWaiting, Unreachable};
+    matches!(error, NotRunning | Starting | Stopping | Unreachable(_) | TooManyWaiting | Failed(_))
 }
 
 /// Counts a try, and returns the pause before the next. The first is repeated at once.

@@ -11,13 +11,17 @@ use core::mem;
 
 use super::activation::KeyedProcess;
 use super::agenda::Agenda;
+use super::local::{LOOK, MOVE, RENEW, as_nested};
 use super::messages::{Found, Question, Request, STARTED, STOP, answer, unserved};
-use super::shared::{Activity, Kind, Permit, Tenure};
+use super::moving::Move;
+use super::shared::{Activity, Gate, Kind, Permit, Tenure};
+use super::slot::{Asking, Slot, State};
 use super::{
-    Activation, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, STOP_TIMEOUT, check_key,
+    Activation, Clocks, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, ShardId, StopCause,
+    check_key,
 };
 use crate::interface::Signal;
-use crate::processes::behaviour::Pending;
+use crate::processes::behaviour::{Pending, Report};
 use crate::processes::description::Description;
 use crate::processes::leases::{FenceRequest, LeaseCall, LeaseReply, LeaseServer};
 use crate::processes::{Actor, ActorContext, Input};
@@ -28,12 +32,17 @@ use crate::types::{
 
 /// The low bits of a fencing number count the activations under one number of the lease.
 pub(super) const ACTIVATION_BITS: u32 = 20;
-/// The most questions that wait for the lease, or for one server.
-pub(super) const MAX_ASKING: usize = 4_096;
 /// The most failed starts that a shard remembers.
 pub(super) const MAX_FAILURES: usize = 1_024;
-/// The shortest time between two looks at the lease.
+/// How long a server has to end once it is told to do so at once. Then it is killed, and the callers of the
+/// requests in its mailbox cannot know that those have not run.
+pub(super) const ABORT_TIMEOUT: Duration = Duration::from_millis(100);
+/// A router that has waited this long for a server learns why, and asks again.
+pub(super) const EXPLAIN_AFTER: Duration = Duration::from_millis(250);
+/// The shortest time between two looks at anything.
 const MIN_LOOK: Duration = Duration::from_millis(10);
+/// The time between two looks at a wait that may be long.
+const SLOW_LOOK: Duration = Duration::from_millis(50);
 
 /// One attempt of a node to hold a shard. The process ends when the attempt fails, when it has handed the
 /// shard over, or when the node kills it for the loss of the lease.
@@ -42,11 +51,18 @@ pub(super) struct Shard {
     kind: Arc<Kind>,
     lease: ProcessName,
     router: ProcessId,
+    began: Instant,
     phase: Phase,
     tenure: Arc<Tenure>,
     lease_call: Option<Pending<LeaseReply>>,
+    /// The time of its [`Task::LookAtLease`].
+    lease_due: Instant,
+    /// At least the time for which a renewal lasts.
+    working_time: Duration,
+    /// `None` on a machine that is never suspended.
+    clocks: Option<Clocks>,
     /// The routers that wait for the end of the attempt.
-    asking: Vec<ReplyTo>,
+    asking: Asking,
     /// The fencing number of the lease.
     fence: u64,
     /// How many servers this process has started.
@@ -56,6 +72,14 @@ pub(super) struct Shard {
     failures: BTreeMap<String, KeyedError>,
     /// Whether a question has come since the last look at the lease.
     was_asked: bool,
+    /// `Some` while the shard is wanted elsewhere.
+    moving: Option<Move>,
+    /// The time of its [`Task::LookAtMove`].
+    move_due: Instant,
+    /// For which requests the shard starts a server while it serves.
+    gate: Gate,
+    /// The end of the grace, once the node stops or leaves.
+    deadline: Option<Instant>,
     agenda: Agenda<Task>,
     permit: Option<Permit>,
 }
@@ -69,29 +93,14 @@ enum Phase {
     Draining(ExitReason),
 }
 
-#[derive(Debug)]
-struct Slot {
-    key: String,
-    state: State,
-    activity: Arc<Activity>,
-    /// The time of its [`Task::LookAtServer`].
-    due: Instant,
-    /// The routers that wait for this server, or for the next if it stops.
-    asking: Vec<ReplyTo>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Starting,
-    Running,
-    Stopping,
-}
-
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     LookAtLease,
-    /// Stops a server that runs and is idle. Kills one that still starts or stops.
+    LookAtMove,
+    /// Stops a server that runs and is idle. Ends one that takes too long to start or to stop.
     LookAtServer(Serial),
+    /// Tells the routers that wait for a server why they do.
+    Explain(Serial),
     ForgetFailure(String),
 }
 
@@ -103,19 +112,27 @@ impl Shard {
         router: ProcessId,
     ) -> Self {
         Self {
+            clocks: kind.options.clocks.read().map(|reading| Clocks::new(reading, now)),
             kind,
             lease,
             router,
+            began: now,
             phase: Phase::Acquiring,
             tenure: Arc::new(Tenure::new(now)),
             lease_call: None,
-            asking: Vec::new(),
+            lease_due: now,
+            working_time: Duration::ZERO,
+            asking: Asking::default(),
             fence: 0,
             activations: 0,
             servers: BTreeMap::new(),
             keys: BTreeMap::new(),
             failures: BTreeMap::new(),
             was_asked: true,
+            moving: None,
+            move_due: now,
+            gate: Gate::Open,
+            deadline: None,
             agenda: Agenda::new(),
             permit: None,
         }
@@ -127,88 +144,209 @@ impl Shard {
         self.lease_call = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();
     }
 
+    fn look_at_lease_at(&mut self, at: Instant) {
+        self.agenda.postpone(&mut self.lease_due, at, || Task::LookAtLease);
+    }
+
     fn on_lease_reply(&mut self, cx: &mut ActorContext<'_>, reply: Option<LeaseReply>) {
-        let (now, me) = (cx.now(), cx.me());
         let found = match reply {
-            Some(LeaseReply::Held(until)) => {
-                self.agenda.add(now + (until.since(now) / 2).max(MIN_LOOK), Task::LookAtLease);
-                if !self.tenure.extend(until) {
-                    self.drain(cx, ExitReason::Normal);
-                } else if self.phase == Phase::Acquiring {
-                    let request =
-                        FenceRequest { name: self.lease.clone(), holder: me, reply_to: me };
-                    cx.send(LeaseServer::on(me.node).target(), request.write());
-                    self.phase = Phase::Fencing;
-                }
-                return;
-            }
+            Some(LeaseReply::Held(until)) => return self.on_held(cx, until),
             // If the lease is lost, the node kills this process.
             _ if self.phase != Phase::Acquiring => {
-                return self.agenda.add(now + MIN_LOOK, Task::LookAtLease);
+                return self.look_at_lease_at(cx.now() + MIN_LOOK);
             }
             Some(LeaseReply::Taken(holder)) => Ok(holder),
-            Some(LeaseReply::OtherOptions(voter)) => Err(KeyedError::OtherOptions(voter)),
+            Some(LeaseReply::OtherOptions(node)) => Err(KeyedError::OtherOptions(node)),
             Some(LeaseReply::Full) => Err(KeyedError::TooManyServers),
             _ => Err(KeyedError::NoMajority),
         };
         self.give_up(cx, &found);
     }
 
+    fn on_held(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
+        let (now, me) = (cx.now(), cx.me());
+        if self.phase == Phase::Acquiring {
+            // The node asked for these votes after this process began.
+            self.working_time = until.since(self.began);
+        }
+        let mut pause = (until.since(now) / 2).max(MIN_LOOK);
+        if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {
+            let is_trusted = until >= clocks.compare(reading, now) + self.working_time;
+            self.tenure.trust(is_trusted.then(|| clocks.offset()));
+            pause = if is_trusted { pause } else { pause.min(SLOW_LOOK) };
+        }
+        self.look_at_lease_at(now + pause);
+        if !self.tenure.extend(until) {
+            self.drain(cx);
+        } else if self.phase == Phase::Acquiring {
+            let request = FenceRequest { name: self.lease.clone(), holder: me, reply_to: me };
+            cx.send(LeaseServer::on(me.node).target(), request.write());
+            self.phase = Phase::Fencing;
+        }
+    }
+
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         let Some(fence) = fence else { return self.give_up(cx, &Err(KeyedError::NoMajority)) };
         (self.fence, self.phase, self.was_asked) = (fence, Phase::Serving, true);
         self.permit = self.kind.counts.shards.take(usize::MAX);
-        answer_all(cx, mem::take(&mut self.asking), &Ok(cx.me()));
+        self.asking.answer(cx, &Ok(cx.me()));
     }
 
     fn give_up(&mut self, cx: &mut ActorContext<'_>, found: &Found) {
-        answer_all(cx, mem::take(&mut self.asking), found);
-        self.drain(cx, ExitReason::Normal);
+        if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = found {
+            self.kind.counts.note_wait(cx, &self.kind.options, (self.number(), error.clone()));
+        }
+        self.asking.answer(cx, found);
+        self.drain(cx);
     }
 
-    /// Stops all servers. The lease is held until the last has ended.
-    fn drain(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+    fn set_moving(&mut self, cx: &mut ActorContext<'_>, is_moving: bool) {
+        match self.phase {
+            Phase::Acquiring | Phase::Fencing if is_moving => self.drain(cx),
+            Phase::Serving if is_moving && self.moving.is_none() => {
+                self.moving = Some(Move::new(cx.now(), self.kind.counts.moving.take(usize::MAX)));
+                self.look_at_move(cx);
+            }
+            Phase::Serving if !is_moving && self.moving.take().is_some() => {
+                self.set_gates(cx, Gate::Open, None);
+            }
+            _ => {}
+        }
+    }
+
+    /// Drains the shard if no server works. Otherwise helps the servers to get there.
+    fn look_at_move(&mut self, cx: &mut ActorContext<'_>) {
+        let (Some(moving), Phase::Serving, now) = (&mut self.moving, &self.phase, cx.now()) else {
+            return;
+        };
+        let busy = self.servers.iter();
+        let busy =
+            busy.filter_map(|(serial, slot)| Some((*serial, slot, slot.activity.busy_since()?)));
+        let Some(gate) = moving.poll(now, busy.clone().map(|(.., since)| since).min()) else {
+            return self.drain(cx);
+        };
+        let late: Vec<_> =
+            busy.filter(|(.., since)| gate != Gate::Open || moving.is_old(now, *since)).collect();
+        // The next request of the last server would keep the shard again.
+        let last = match late[..] {
+            [(serial, slot, _)] if slot.activity.has_handler() => Some(serial),
+            _ => None,
+        };
+        // Work for which no caller waits gets the grace, once nothing else keeps the shard.
+        let is_unawaited =
+            |slot: &Slot| slot.state != State::Starting && slot.activity.awaited_until().is_some();
+        let must_stop = late.iter().all(|(_, slot, _)| is_unawaited(slot));
+        let to_stop: Vec<_> =
+            late.iter().filter(|_| must_stop).map(|(serial, ..)| *serial).collect();
+        to_stop.into_iter().for_each(|serial| self.stop(cx, serial, StopCause::Move));
+        self.set_gates(cx, gate, last);
+        let pause = if gate == Gate::Open { SLOW_LOOK } else { MIN_LOOK };
+        self.agenda.postpone(&mut self.move_due, now + pause, || Task::LookAtMove);
+    }
+
+    /// Gives all servers this gate. `last` begins only nested requests, or none.
+    fn set_gates(&mut self, cx: &mut ActorContext<'_>, gate: Gate, last: Option<Serial>) {
+        self.gate = gate;
+        for (&serial, slot) in &mut self.servers {
+            let gate = if last == Some(serial) { gate.max(Gate::Nested) } else { gate };
+            let (before, server) = (slot.activity.gate(), ProcessId { serial, ..cx.me() });
+            if slot.state != State::Running || before == gate || before == Gate::Final {
+                continue;
+            }
+            slot.activity.set_gate(gate);
+            if gate == Gate::Open {
+                slot.announce(cx, server);
+            } else if slot.activity.busy_since().is_some() {
+                cx.send(&server.into(), LOOK.write(&()));
+            }
+        }
+    }
+
+    /// Drains the shard within the grace, because its node stops or leaves.
+    fn hurry(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        self.deadline.get_or_insert(cx.now() + self.kind.options.grace);
         if self.phase != Phase::Draining(ExitReason::Shutdown) {
             self.phase = Phase::Draining(reason);
         }
-        let mut asking = mem::take(&mut self.asking);
-        for serial in self.servers.keys().copied().collect::<Vec<_>>() {
-            self.stop(cx, serial);
-        }
-        self.servers.values_mut().for_each(|slot| asking.append(&mut slot.asking));
-        answer_all(cx, asking, &Err(KeyedError::NotRunning));
+        self.drain(cx);
     }
 
-    fn on_request(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, payload: &[u8]) {
+    /// Stops all servers. The lease is held until the last has ended.
+    fn drain(&mut self, cx: &mut ActorContext<'_>) {
+        if !matches!(self.phase, Phase::Draining(_)) {
+            self.phase = Phase::Draining(ExitReason::Normal);
+        }
+        let moves = Err(KeyedError::NotRunning);
+        self.asking.answer(cx, &moves);
+        self.servers.values_mut().for_each(|slot| slot.asking.answer(cx, &moves));
+        for serial in self.servers.keys().copied().collect::<Vec<_>>() {
+            self.stop(cx, serial, self.cause_of_drain());
+        }
+    }
+
+    const fn cause_of_drain(&self) -> StopCause {
+        if self.deadline.is_some() { StopCause::Shutdown } else { StopCause::Move }
+    }
+
+    /// Whether a server of a shard that drains may still wait for a nested request.
+    fn serves_nested(&self, now: Instant) -> bool {
+        match self.deadline {
+            Some(deadline) => now < deadline,
+            // Handlers of other shards go on, and would keep this one forever.
+            None => self.servers.values().any(|slot| !slot.is_extra),
+        }
+    }
+
+    fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
-        let Some(Request::Question(question)) = Request::read(payload) else {
-            return cx.reply(reply_to, Err(Failure::NotUnderstood));
+        let nested = as_nested(cx.me(), from, payload);
+        let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
+            return cx.reply(from, Err(Failure::NotUnderstood));
+        };
+        let serves = match self.phase {
+            Phase::Acquiring | Phase::Fencing => false,
+            Phase::Serving => true,
+            Phase::Draining(_) => nested.is_some() && self.serves_nested(cx.now()),
         };
         let found = match (question, &self.phase) {
             (Question::Find(_), Phase::Acquiring | Phase::Fencing) => {
-                wait(&mut self.asking, reply_to)
+                (!self.asking.add(from)).then_some(Err(KeyedError::NotRunning))
             }
-            (Question::Find(_), Phase::Serving) => Some(Ok(cx.me())),
-            (Question::Locate(key), Phase::Serving) => self.locate(cx, key, reply_to),
+            (Question::Find(_), _) if serves => Some(Ok(cx.me())),
+            (Question::Locate(key), _) if serves => self.locate(cx, key, from, nested.is_some()),
             _ => Some(Err(KeyedError::NotRunning)),
         };
         if let Some(found) = found {
-            answer(cx, reply_to, &found);
+            answer(cx, from, &found);
         }
     }
 
     /// Returns the answer, unless the router has to wait for it.
-    fn locate(&mut self, cx: &mut ActorContext<'_>, key: String, from: ReplyTo) -> Option<Found> {
-        let known = self.keys.get(&key).copied();
-        let serial = match known.map_or_else(|| self.activate(cx, key), Ok) {
-            Ok(serial) => serial,
-            Err(error) => return Some(Err(error)),
+    fn locate(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: String,
+        from: ReplyTo,
+        is_nested: bool,
+    ) -> Option<Found> {
+        let serial = match self.keys.get(&key) {
+            Some(serial) => *serial,
+            None if self.phase == Phase::Serving && !self.gate.admits(is_nested) => {
+                return Some(Err(KeyedError::NotRunning));
+            }
+            None => match self.activate(cx, key) {
+                Ok(serial) => serial,
+                Err(error) => return Some(Err(error)),
+            },
         };
         let slot = self.servers.get_mut(&serial)?;
-        match slot.state {
-            State::Running => Some(Ok(ProcessId { serial, ..cx.me() })),
-            State::Starting | State::Stopping => wait(&mut slot.asking, from),
+        if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
+            return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, from));
         }
+        if slot.asking.is_empty() {
+            self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
+        }
+        (!slot.asking.add(from)).then_some(Err(KeyedError::NotRunning))
     }
 
     fn activate(&mut self, cx: &mut ActorContext<'_>, key: String) -> Result<Serial, KeyedError> {
@@ -216,25 +354,26 @@ impl Shard {
         if let Some(error) = self.failures.get(&key) {
             return Err(error.clone());
         }
-        let Kind { options, counts, .. } = &*self.kind;
+        let (Kind { options, counts, .. }, now) = (&*self.kind, cx.now());
         let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
         if self.activations == 1 << ACTIVATION_BITS {
             // The next holder gets new numbers.
-            self.drain(cx, ExitReason::Normal);
+            self.drain(cx);
             return Err(KeyedError::NotRunning);
         }
         let fence = (self.fence << ACTIVATION_BITS) + self.activations;
         self.activations += 1;
-        let activity = Arc::new(Activity::new(Arc::clone(&self.tenure)));
-        let (activation, shard) =
-            (Activation { key: key.clone(), fence }, (cx.me(), Arc::clone(&activity)));
-        let process = KeyedProcess::new(Arc::clone(&self.kind), activation, shard, permit);
+        let is_extra = self.phase != Phase::Serving;
+        let activity = Arc::new(Activity::new(Arc::clone(&self.tenure), now));
+        activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
+        let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
+        let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
         let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
-        let due = cx.now() + START_TIMEOUT;
-        self.agenda.add(due, Task::LookAtServer(serial));
+        let (state, asking) = (State::Starting, Asking::default());
         self.keys.insert(key.clone(), serial);
-        let slot = Slot { key, state: State::Starting, activity, due, asking: Vec::new() };
+        let slot = Slot { key, state, activity, due: now, is_extra, asking, located_at: now };
         self.servers.insert(serial, slot);
+        self.look_at(serial, now + if is_extra { self.kind.options.grace } else { START_TIMEOUT });
         Ok(serial)
     }
 
@@ -242,59 +381,102 @@ impl Shard {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         if slot.state == State::Starting {
             slot.state = State::Running;
-            slot.look_at(&mut self.agenda, serial, cx.now() + self.kind.options.idle);
-            answer_all(cx, mem::take(&mut slot.asking), &Ok(ProcessId { serial, ..cx.me() }));
+            slot.announce(cx, ProcessId { serial, ..cx.me() });
+            let pause = if slot.is_extra { MIN_LOOK } else { self.kind.options.idle };
+            self.look_at(serial, cx.now() + pause);
         }
+    }
+
+    /// Moves the next look at a server to another time, or to the end of the grace.
+    fn look_at(&mut self, serial: Serial, at: Instant) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let deadline = self.deadline.filter(|_| slot.state != State::Aborted);
+        let at = deadline.map_or(at, |deadline| deadline.min(at));
+        self.agenda.postpone(&mut slot.due, at, || Task::LookAtServer(serial));
     }
 
     fn look_at_server(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         let (now, options) = (cx.now(), &self.kind.options);
+        let (server, has_time) =
+            (ProcessId { serial, ..cx.me() }, self.deadline.is_none_or(|it| now < it));
         let idle_at = slot.activity.idle_since().unwrap_or(now) + options.idle;
+        let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
         match slot.state {
-            State::Running if options.kept.contains(&slot.key) => {}
-            State::Running if now < idle_at => slot.look_at(&mut self.agenda, serial, idle_at),
-            State::Running => self.stop(cx, serial),
-            State::Starting | State::Stopping => {
-                cx.exit(ProcessId { serial, ..cx.me() }, ExitReason::Kill);
+            State::Running if has_time && slot.expects_callers(now) => {
+                let pause = if slot.is_extra { MIN_LOOK } else { options.idle.max(SLOW_LOOK) };
+                self.look_at(serial, now + pause);
             }
+            State::Running if slot.is_extra => self.stop(cx, serial, self.cause_of_drain()),
+            State::Running if options.kept.contains(&slot.key) => {}
+            State::Running if now < idle_at => self.look_at(serial, idle_at),
+            State::Running => self.stop(cx, serial, StopCause::Idle),
+            State::Stopping if has_time && now < grace_end => self.look_at(serial, grace_end),
+            State::Stopping => {
+                slot.state = State::Aborted;
+                slot.activity.abort();
+                cx.send(&server.into(), STOP.write(&()));
+                self.look_at(serial, now + ABORT_TIMEOUT);
+            }
+            State::Starting | State::Aborted => cx.exit(server, ExitReason::Kill),
         }
     }
 
-    fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
+    fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
-        if mem::replace(&mut slot.state, State::Stopping) != State::Stopping {
-            slot.activity.stop();
-            slot.look_at(&mut self.agenda, serial, cx.now() + STOP_TIMEOUT);
+        if matches!(slot.state, State::Starting | State::Running) {
+            slot.state = State::Stopping;
+            // In a shutdown the server may still work, and so may handlers that call it.
+            let is_shutdown = cause == StopCause::Shutdown;
+            slot.activity.set_gate(if is_shutdown { Gate::Nested } else { Gate::Final });
+            slot.activity.stop(cause);
             cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
+            self.look_at(serial, cx.now() + self.kind.options.grace);
         }
     }
 
     /// Forgets a server that has ended. `error` is for its callers if it was starting.
     fn on_ended(&mut self, cx: &mut ActorContext<'_>, serial: Serial, error: KeyedError) {
-        let Some(Slot { key, state, due, asking, .. }) = self.servers.remove(&serial) else {
-            return;
-        };
-        self.agenda.remove(due, Task::LookAtServer(serial));
-        self.keys.remove(&key);
-        if state != State::Starting || error == KeyedError::NotRunning {
+        let Some(mut slot) = self.servers.remove(&serial) else { return };
+        self.agenda.remove(slot.due, Task::LookAtServer(serial));
+        self.keys.remove(&slot.key);
+        self.report_end(cx, &slot, &error);
+        if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
-            return answer_all(cx, asking, &Err(KeyedError::NotRunning));
+            return slot.asking.answer(cx, &Err(KeyedError::NotRunning));
         }
-        answer_all(cx, asking, &Err(error.clone()));
+        slot.asking.answer(cx, &Err(error.clone()));
         if self.failures.len() < MAX_FAILURES {
-            self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(key.clone()));
-            self.failures.insert(key, error);
+            self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
+            self.failures.insert(slot.key, error);
         }
+    }
+
+    /// Reports and counts the end of a server, unless it was orderly.
+    fn report_end(&self, cx: &mut ActorContext<'_>, slot: &Slot, error: &KeyedError) {
+        let reason = match error {
+            _ if slot.state == State::Aborted => ExitReason::from_text(
+                "killed, since it did not end within the grace; see `KeyedOptions::grace`",
+            ),
+            _ if slot.activity.is_aborted() => ExitReason::from_text(
+                "killed, since a handler hung; see `KeyedOptions::hang_limit`",
+            ),
+            KeyedError::Start(reason) if !reason.is_orderly() => reason.clone(),
+            _ => return,
+        };
+        self.kind.counts.note_crash();
+        let (kind, key) = (self.kind.options.kind().into(), slot.key.clone());
+        cx.report(Report::KeyCrashed { kind, key, reason });
     }
 
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) {
         if let Some(reply) = self.lease_call.and_then(|call| call.answer(&signal)) {
+            self.lease_call = None;
             return self.on_lease_reply(cx, reply.ok());
         }
         match signal {
             Signal::Down { target, .. } if target == self.router.into() => {
-                self.drain(cx, ExitReason::Normal);
+                self.hurry(cx, ExitReason::Normal);
             }
             Signal::Down { target: Target::Process(server), reason, .. } => {
                 let error = match reason == unserved(server) {
@@ -310,10 +492,24 @@ impl Shard {
                 self.on_ended(cx, process.serial, KeyedError::TooManyServers);
             }
             Signal::Exit { from, .. } if from.serial == Serial::NODE => {
-                self.drain(cx, ExitReason::Shutdown);
+                self.hurry(cx, ExitReason::Shutdown);
             }
-            Signal::Exit { .. } => self.drain(cx, ExitReason::Normal),
+            Signal::Exit { .. } => self.hurry(cx, ExitReason::Normal),
             _ => {}
+        }
+    }
+
+    fn on_message(&mut self, cx: &mut ActorContext<'_>, payload: &[u8]) {
+        if let Some(serial) = STARTED.read(payload) {
+            self.on_started(cx, serial);
+        } else if let Some(is_moving) = MOVE.read(payload) {
+            self.set_moving(cx, is_moving);
+        } else if RENEW.read(payload) == Some(()) && self.lease_call.is_none() {
+            self.look_at_lease_at(self.lease_due.min(cx.now() + MIN_LOOK));
+        } else if let Some(fence) = FenceRequest::read_reply(payload)
+            && self.phase == Phase::Fencing
+        {
+            self.on_fence(cx, fence);
         }
     }
 
@@ -321,11 +517,36 @@ impl Shard {
         match task {
             Task::LookAtLease => {
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
-                if is_used { self.ask_for_lease(cx) } else { self.drain(cx, ExitReason::Normal) }
+                if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
+            Task::LookAtMove => self.look_at_move(cx),
             Task::LookAtServer(serial) => self.look_at_server(cx, serial),
+            Task::Explain(serial) => {
+                if let Some(slot) = self.servers.get_mut(&serial) {
+                    slot.asking.answer(cx, &Err(slot.cause_of_wait()));
+                }
+            }
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
         }
+    }
+
+    /// Reports and counts the end of a shard that another host is to take.
+    fn report_move(&self, cx: &mut ActorContext<'_>) {
+        let (now, grace) = (cx.now(), self.kind.options.grace);
+        let waited = match (&self.moving, self.deadline) {
+            _ if self.permit.is_none() => return,
+            (Some(moving), _) => now.since(moving.began),
+            (None, Some(deadline)) => (now + grace).since(deadline),
+            (None, None) => return,
+        };
+        self.kind.counts.note_move();
+        let kind = self.kind.options.kind().into();
+        cx.report(Report::ShardMoved { kind, shard: self.number(), waited });
+    }
+
+    /// Returns the number of the shard, with which the name of its lease ends.
+    fn number(&self) -> ShardId {
+        self.lease.as_str().rsplit('-').next().and_then(|it| it.parse().ok()).unwrap_or_default()
     }
 }
 
@@ -339,21 +560,14 @@ impl Actor for Shard {
         match input {
             Input::Request { reply_to, payload } => self.on_request(cx, reply_to, &payload),
             Input::Signal(signal) => self.on_signal(cx, signal),
-            Input::Message { payload, .. } => {
-                if let Some(serial) = STARTED.read(&payload) {
-                    self.on_started(cx, serial);
-                } else if let Some(fence) = FenceRequest::read_reply(&payload)
-                    && self.phase == Phase::Fencing
-                {
-                    self.on_fence(cx, fence);
-                }
-            }
+            Input::Message { payload, .. } => self.on_message(cx, &payload),
         }
         while let Some(task) = self.agenda.take(cx) {
             self.perform(cx, task);
         }
         if let (Phase::Draining(reason), true) = (&self.phase, self.servers.is_empty()) {
             self.tenure.end();
+            self.report_move(cx);
             cx.end(reason.clone());
         }
     }
@@ -376,27 +590,6 @@ impl Drop for Shard {
     fn drop(&mut self) {
         self.tenure.end();
     }
-}
-
-impl Slot {
-    /// Moves the next look at this server to another time.
-    fn look_at(&mut self, agenda: &mut Agenda<Task>, serial: Serial, at: Instant) {
-        agenda.remove(mem::replace(&mut self.due, at), Task::LookAtServer(serial));
-        agenda.add(at, Task::LookAtServer(serial));
-    }
-}
-
-/// Lets a router wait. Returns its answer if too many do.
-fn wait(asking: &mut Vec<ReplyTo>, reply_to: ReplyTo) -> Option<Found> {
-    if asking.len() >= MAX_ASKING {
-        return Some(Err(KeyedError::NotRunning));
-    }
-    asking.push(reply_to);
-    None
-}
-
-fn answer_all(cx: &mut ActorContext<'_>, asking: Vec<ReplyTo>, found: &Found) {
-    asking.into_iter().for_each(|reply_to| answer(cx, reply_to, found));
 }
 
 #[cfg(test)]

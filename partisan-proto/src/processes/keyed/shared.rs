@@ -8,20 +8,39 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
-use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 
-use super::{Activation, KeyedOptions};
-use crate::processes::Actor;
-use crate::processes::behaviour::{Behaviour, Engine};
+use super::clocks::Offset;
+use super::error::undecodable;
+use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
+use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
-use crate::types::{Duration, Instant, ReplyTo};
+use crate::processes::{Actor, ActorContext};
+use crate::types::{Duration, Instant, NodeId, ReplyTo};
+
+/// The shortest time between two reports of shards that wait for votes, in seconds.
+const WAIT_REPORT_PAUSE: usize = 10;
+/// Stands for no time, among milliseconds.
+const NO_TIME: usize = usize::MAX;
 
 /// The live counts of one kind of keyed servers on one node. Reading them takes no lock and no call.
 #[derive(Clone, Debug, Default)]
 pub struct KeyedCounts {
     pub(super) shards: Gauge,
+    pub(super) moving: Gauge,
     pub(super) servers: Gauge,
     pub(super) waiting: Gauge,
+    totals: Arc<Totals>,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    moves: AtomicUsize,
+    vote_waits: AtomicUsize,
+    crashes: AtomicUsize,
+    /// The earliest second for the next report of a wait.
+    next_wait_report: AtomicUsize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -41,11 +60,14 @@ pub(super) struct Kind {
 
 /// A behavior of any type.
 pub(super) trait Hosted: Actor {
-    /// Whether a handler waits.
-    fn is_busy(&self) -> bool;
+    /// Returns the number of the handler that waits, and how many requests the behavior has put aside.
+    fn progress(&self) -> (Option<u64>, usize);
 
-    /// Removes the requests that the behavior has put aside and not begun.
-    fn take_held_requests(&mut self) -> Vec<ReplyTo>;
+    /// Removes those of these requests that the behavior has put aside and not begun, and returns them.
+    fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
+
+    /// Makes the answer to a request that does not decode prove that the request was not begun.
+    fn mark_refusals(&mut self);
 }
 
 /// The time until which the servers of a shard may work.
@@ -54,15 +76,37 @@ pub(super) struct Tenure {
     began: Instant,
     /// In milliseconds. Some targets have no atomic `u64`.
     length: AtomicUsize,
+    /// Whether no suspend was noticed since the last renewal.
+    is_trusted: AtomicBool,
+    /// The [`Offset`] of the clocks at that renewal.
+    offset: AtomicUsize,
 }
 
-/// What a server and its shard know of each other.
+/// What a server and its shard know of each other. Times are milliseconds of the tenure.
 #[derive(Debug)]
 pub(super) struct Activity {
     pub(super) tenure: Arc<Tenure>,
-    /// In milliseconds of the tenure. `usize::MAX` while a handler waits.
-    idle_since: AtomicUsize,
-    is_stopping: AtomicBool,
+    used_at: AtomicUsize,
+    busy_since: AtomicUsize,
+    /// [`NO_TIME`] while the caller of a begun request waits.
+    awaited_until: AtomicUsize,
+    /// One bit for each node that has located the server and not called it yet. Nodes may share a bit.
+    expected: AtomicUsize,
+    has_handler: AtomicBool,
+    gate: AtomicU8,
+    cause: AtomicU8,
+    is_aborted: AtomicBool,
+}
+
+/// Which requests a server begins. It refuses the others, and their callers locate the key again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gate {
+    Open,
+    /// Only [nested](super::local) ones.
+    Nested,
+    Closed,
+    /// Closed for good.
+    Final,
 }
 
 impl KeyedCounts {
@@ -70,6 +114,12 @@ impl KeyedCounts {
     #[must_use]
     pub fn shards(&self) -> usize {
         self.shards.get()
+    }
+
+    /// Returns how many of those shards wait to move to another host.
+    #[must_use]
+    pub fn moving(&self) -> usize {
+        self.moving.get()
     }
 
     /// Returns how many keys have their server on this node.
@@ -83,23 +133,64 @@ impl KeyedCounts {
     pub fn waiting(&self) -> usize {
         self.waiting.get()
     }
+
+    /// Returns how many shards this node has handed over since the start.
+    #[must_use]
+    pub fn moves(&self) -> usize {
+        self.totals.moves.load(Relaxed)
+    }
+
+    /// Returns how many attempts to reach a shard have failed for lack of votes or of a fencing number.
+    #[must_use]
+    pub fn vote_waits(&self) -> usize {
+        self.totals.vote_waits.load(Relaxed)
+    }
+
+    /// Returns how many servers have crashed, failed to start or were killed.
+    #[must_use]
+    pub fn crashes(&self) -> usize {
+        self.totals.crashes.load(Relaxed)
+    }
+
+    pub(super) fn note_move(&self) {
+        self.totals.moves.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_crash(&self) {
+        self.totals.crashes.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a wait for votes. One report stands for all shards, which try several times a second.
+    pub(super) fn note_wait(
+        &self,
+        cx: &mut ActorContext<'_>,
+        options: &KeyedOptions,
+        (shard, error): (ShardId, KeyedError),
+    ) {
+        self.totals.vote_waits.fetch_add(1, Relaxed);
+        let second = cx.now().since(Instant::ZERO).as_secs() as usize;
+        let advance = |next| (second >= next).then_some(second.saturating_add(WAIT_REPORT_PAUSE));
+        if self.totals.next_wait_report.fetch_update(Relaxed, Relaxed, advance).is_ok() {
+            cx.report(Report::ShardWaits { kind: options.kind().into(), shard, error });
+        }
+    }
 }
 
 impl Gauge {
     fn get(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.0.load(Relaxed)
     }
 
     /// Counts one more, unless there are `max` already.
     pub(super) fn take(&self, max: usize) -> Option<Permit> {
-        let (before, permit) = (self.0.fetch_add(1, Ordering::Relaxed), Permit(self.clone()));
+        let (before, permit) = (self.0.fetch_add(1, Relaxed), Permit(self.clone()));
         (before < max).then_some(permit)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.0.fetch_sub(1, Relaxed);
     }
 }
 
@@ -110,66 +201,183 @@ impl fmt::Debug for Kind {
 }
 
 impl<E: Engine> Hosted for Behaviour<E> {
-    fn is_busy(&self) -> bool {
-        self.engine().is_busy()
+    fn progress(&self) -> (Option<u64>, usize) {
+        Self::progress(self)
     }
 
-    fn take_held_requests(&mut self) -> Vec<ReplyTo> {
-        Self::take_held_requests(self)
+    fn take_held_requests(&mut self, mut requests: Vec<ReplyTo>) -> Vec<ReplyTo> {
+        requests.sort_unstable();
+        Self::take_held_requests(self, |request| requests.binary_search(request).is_ok())
+    }
+
+    fn mark_refusals(&mut self) {
+        self.refuse_with(undecodable);
     }
 }
 
 impl Tenure {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { began: now, length: AtomicUsize::new(0) }
+        let (length, offset) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
     }
 
     /// Returns `false` if the time does not fit, which takes 49 days on a machine with 32 bits.
     pub(super) fn extend(&self, until: Instant) -> bool {
         let length = usize::try_from(until.since(self.began).as_millis());
-        length.map(|length| self.length.store(length, Ordering::Release)).is_ok()
+        length.map(|length| self.length.store(length, Release)).is_ok()
     }
 
     pub(super) fn end(&self) {
-        self.length.store(0, Ordering::Release);
+        self.length.store(0, Release);
     }
 
+    #[inline]
     pub(super) fn is_valid(&self, now: Instant) -> bool {
-        self.millis(now) < self.length.load(Ordering::Acquire)
+        self.millis(now) < self.length.load(Acquire)
     }
 
+    /// Says at which offset of the clocks the length holds. With `None` it holds at none.
+    pub(super) fn trust(&self, offset: Option<Offset>) {
+        offset.into_iter().for_each(|Offset(offset)| self.offset.store(offset, Release));
+        self.is_trusted.store(offset.is_some(), Release);
+    }
+
+    /// Whether the machine was not suspended since the last renewal, if its clocks have this offset now.
+    #[inline]
+    pub(super) fn is_trusted(&self, offset: Offset) -> bool {
+        self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
+    }
+
+    #[inline]
     fn millis(&self, time: Instant) -> usize {
         let millis = time.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
         usize::try_from(millis).unwrap_or(usize::MAX)
     }
+
+    fn time(&self, millis: &AtomicUsize) -> Option<Instant> {
+        let millis = millis.load(Relaxed);
+        (millis != NO_TIME).then(|| self.began + Duration::from_millis(millis as u64))
+    }
 }
 
 impl Activity {
-    pub(super) const fn new(tenure: Arc<Tenure>) -> Self {
+    /// The activity of a server that starts now.
+    pub(super) fn new(tenure: Arc<Tenure>, now: Instant) -> Self {
+        let now = tenure.millis(now);
         Self {
             tenure,
-            idle_since: AtomicUsize::new(usize::MAX),
-            is_stopping: AtomicBool::new(false),
+            used_at: AtomicUsize::new(now),
+            busy_since: AtomicUsize::new(now),
+            awaited_until: AtomicUsize::new(now),
+            expected: AtomicUsize::new(0),
+            has_handler: AtomicBool::new(false),
+            gate: AtomicU8::new(Gate::Open as u8),
+            cause: AtomicU8::new(0),
+            is_aborted: AtomicBool::new(false),
         }
     }
 
-    /// Returns when the server was last used, to a millisecond. `None` while a handler waits.
+    /// Returns when the server was last used. `None` while it has unfinished work.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        let millis = self.idle_since.load(Ordering::Relaxed);
-        (millis < usize::MAX).then(|| self.tenure.began + Duration::from_millis(millis as u64))
+        self.tenure.time(&self.used_at).filter(|_| self.busy_since().is_none())
     }
 
-    pub(super) fn set_idle_since(&self, time: Option<Instant>) {
-        let millis = time.map_or(usize::MAX, |time| self.tenure.millis(time));
-        self.idle_since.store(millis, Ordering::Relaxed);
+    /// Returns when the oldest unfinished work began.
+    pub(super) fn busy_since(&self) -> Option<Instant> {
+        self.tenure.time(&self.busy_since)
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
+    /// Returns when the caller of a begun request last waited. `None` while one does.
+    pub(super) fn awaited_until(&self) -> Option<Instant> {
+        self.tenure.time(&self.awaited_until)
     }
 
-    /// Makes the server refuse requests from its next step on, also those ahead of the message that stops it.
-    pub(super) fn stop(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
+    /// Whether a handler waits, so that further requests would wait too.
+    pub(super) fn has_handler(&self) -> bool {
+        self.has_handler.load(Relaxed)
     }
+
+    #[inline]
+    pub(super) fn set_used(&self, now: Instant) {
+        self.used_at.store(self.tenure.millis(now), Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn set_work(&self, oldest: Option<Instant>, has_handler: bool) {
+        self.busy_since.store(oldest.map_or(NO_TIME, |time| self.tenure.millis(time)), Relaxed);
+        self.has_handler.store(has_handler, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn set_awaited(&self, now: Instant, is_awaited: bool) {
+        if is_awaited {
+            self.awaited_until.store(NO_TIME, Relaxed);
+        } else if self.awaited_until.load(Relaxed) == NO_TIME {
+            self.awaited_until.store(self.tenure.millis(now), Relaxed);
+        }
+    }
+
+    /// Notes that a node has located the server.
+    pub(super) fn expect(&self, node: NodeId) {
+        self.expected.fetch_or(bit_of(node), Relaxed);
+    }
+
+    /// Notes that the server has taken a request of a node.
+    #[inline]
+    pub(super) fn on_arrival(&self, node: NodeId) {
+        if self.expects_callers() {
+            self.expected.fetch_and(!bit_of(node), Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(super) fn expects_callers(&self) -> bool {
+        self.expected.load(Relaxed) != 0
+    }
+
+    #[inline]
+    pub(super) fn gate(&self) -> Gate {
+        [Gate::Open, Gate::Nested, Gate::Closed, Gate::Final]
+            [usize::from(self.gate.load(Acquire) & 3)]
+    }
+
+    /// Sets the gate from the next step of the server on, also for the requests in its mailbox.
+    pub(super) fn set_gate(&self, gate: Gate) {
+        let change = |before| (before != Gate::Final as u8).then_some(gate as u8);
+        _ = self.gate.fetch_update(Release, Relaxed, change);
+    }
+
+    #[inline]
+    pub(super) fn stop_cause(&self) -> Option<StopCause> {
+        let causes =
+            [None, Some(StopCause::Idle), Some(StopCause::Move), Some(StopCause::Shutdown)];
+        causes[usize::from(self.cause.load(Acquire) & 3)]
+    }
+
+    /// Makes the server end when it has answered its requests.
+    pub(super) fn stop(&self, cause: StopCause) {
+        self.cause.store(cause as u8 + 1, Release);
+    }
+
+    #[inline]
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Acquire)
+    }
+
+    /// Makes the server end in its next step.
+    pub(super) fn abort(&self) {
+        self.set_gate(Gate::Final);
+        self.is_aborted.store(true, Release);
+    }
+}
+
+impl Gate {
+    #[inline]
+    pub(super) fn admits(self, is_nested: bool) -> bool {
+        self == Self::Open || (self == Self::Nested && is_nested)
+    }
+}
+
+fn bit_of(node: NodeId) -> usize {
+    1 << (node.as_u64() % u64::from(usize::BITS))
 }

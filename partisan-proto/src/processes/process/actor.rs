@@ -74,6 +74,13 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// Whether the actor is a [keyed server](crate::processes::keyed). A driver that lets code call a key without
+    /// the context marks the calls from the steps of such an actor with
+    /// [`nested_request`](crate::processes::keyed::nested_request). The answer must not change.
+    fn is_keyed_server(&self) -> bool {
+        false
+    }
+
     /// Names the process for operators (`proc_lib:set_label/1`). The driver asks once, before the
     /// start. By default it is the name of the type.
     fn label(&self) -> Cow<'static, str> {
@@ -491,6 +498,11 @@ impl<'a> ActorContext<'a> {
     /// Returns the effects since a mark.
     pub(crate) fn effects_since(&mut self, mark: usize) -> &mut [Effect] {
         &mut self.effects[mark..]
+    }
+
+    /// Takes back the effects since a mark.
+    pub(crate) fn drop_effects_since(&mut self, mark: usize) {
+        self.effects.truncate(mark);
     }
 
     /// Returns the numbers that were revoked since a mark: no input about them may be handled.

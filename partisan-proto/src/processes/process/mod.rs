@@ -258,7 +258,8 @@ impl Processes {
         if Order::is_target(&late.target, cx.me.instance.node) {
             return self.on_lease_order(cx, transport, timer, &late.payload);
         }
-        let limit = (!self.is_of_library(owner)).then_some(cx.config.processes.max_timers);
+        let is_exempt = self.is_of_library(owner) || super::keyed::is_look(&late.payload);
+        let limit = (!is_exempt).then_some(cx.config.processes.max_timers);
         if !self.timers.set(cx, timer, at, late, limit) {
             self.kill(cx, transport, owner, ExitReason::SystemLimit);
         }

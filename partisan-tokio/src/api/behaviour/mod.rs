@@ -52,7 +52,7 @@
 //! |---|---|
 //! | `process` | the process that reports |
 //! | `report` | the kind of report in one word ([`Report::name`]), such as `child_ended` |
-//! | `about` | the child or the kind of handler, if the report is about one |
+//! | `about` | the child, the kind of handler or the kind of keyed servers, if the report is about one |
 //! | `reason` | the exit reason, if something ended |
 //! | `message` | the whole report as a sentence |
 

@@ -52,6 +52,13 @@ impl Node {
 thread_local! {
     /// An empty list for the effects of the next step, so that an actor that waits needs none.
     static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
+    /// Whether this thread runs a step of a keyed server.
+    static IN_KEYED_SERVER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the code that asks runs in a handler of a keyed server.
+pub(crate) fn is_in_keyed_server() -> bool {
+    IN_KEYED_SERVER.get()
 }
 
 /// An actor, and all that its task keeps for it.
@@ -268,7 +275,9 @@ impl ActorTask {
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Self { process, runner, effects, .. } = self;
+        let outside = IN_KEYED_SERVER.replace(runner.actor().is_keyed_server());
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
+        IN_KEYED_SERVER.set(outside);
         self.note_backlog();
     }
 

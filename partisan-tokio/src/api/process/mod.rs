@@ -57,7 +57,7 @@
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 
-mod actor;
+pub(crate) mod actor;
 mod effects;
 pub(crate) mod handle;
 pub(crate) mod info;

@@ -84,6 +84,10 @@ impl CallDriver for Port<'_> {
         self.shard.table.lock()
     }
 
+    fn is_open(&mut self, request: &ReplyTo) -> bool {
+        Port::new(self.driver).at(request).table().contains(request)
+    }
+
     fn find(&mut self, address: &ServerAt) -> Option<Serial> {
         self.mailbox.insert(Cow::Owned(self.driver.mailboxes.server(address)?)).owner
     }

@@ -31,6 +31,8 @@ pub struct AsyncEngine<S: AsyncServer> {
     server: Option<S>,
     handler: Option<Handler<S>>,
     cx: Option<AsyncContext>,
+    /// Why the server ends, once [`AsyncServer::terminate`] has begun.
+    ending: Option<Box<ExitReason>>,
 }
 
 /// A handler that runs. It owns the server, and gives it back with the reply to a call.
@@ -39,7 +41,7 @@ type Reply<S> = (Caller<<S as Protocol>::Reply>, <S as Protocol>::Reply);
 
 impl<S: AsyncServer> AsyncEngine<S> {
     pub(super) const fn new(server: S) -> Self {
-        Self { server: Some(server), handler: None, cx: None }
+        Self { server: Some(server), handler: None, cx: None, ending: None }
     }
 
     /// Starts a handler, and runs it until it waits.
@@ -83,9 +85,10 @@ impl<S: AsyncServer> AsyncEngine<S> {
         }
         // Other tasks may have asked for something.
         shared.perform(cx);
-        match shared.take_end() {
-            Some(reason) => ControlFlow::Break(reason),
-            None => ControlFlow::Continue(()),
+        match (self.ending.take(), shared.take_end()) {
+            (Some(reason), _) => ControlFlow::Break(*reason),
+            (None, Some(reason)) => self.stop(cx, reason),
+            (None, None) => ControlFlow::Continue(()),
         }
     }
 }
@@ -171,6 +174,14 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         // Set before the alarm is read, so that no wake is lost between the two.
         alarm.forward_to(task.waker());
         if alarm.take() { self.run(cx) } else { ControlFlow::Continue(()) }
+    }
+
+    fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {
+        self.ending = Some(Box::new(reason.clone()));
+        self.handle(cx, move |mut server: S, cx| async move {
+            server.terminate(&reason, &cx).await;
+            (server, None)
+        })
     }
 
     /// The server is lost with a handler that panicked.

@@ -59,6 +59,7 @@ use core::fmt;
 use core::future::Future;
 
 use super::{Behaviour, Info, Protocol, Report};
+use crate::types::ExitReason;
 
 /// A server whose handlers may wait. See the [module](self) for an example.
 ///
@@ -93,6 +94,23 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
     fn handle_info(&mut self, info: Info, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
         let report = Report::unexpected(&info);
         cx.act(move |cx| cx.report(report));
+        core::future::ready(())
+    }
+
+    /// Called before the server ends (`terminate/2`), for example to await a last write: after
+    /// [`AsyncContext::end`], when it is asked to stop, or when its parent ends and it traps exits. It is not
+    /// called after a panic, when the server is killed, or when an exit signal ends it because it does not trap
+    /// exits.
+    ///
+    /// A keyed server learns more from
+    /// [`Activation::stop_cause`](crate::processes::keyed::Activation::stop_cause). The next server of its key
+    /// starts after this has returned.
+    fn terminate(
+        &mut self,
+        reason: &ExitReason,
+        cx: &AsyncContext,
+    ) -> impl Future<Output = ()> + Send {
+        _ = (reason, cx);
         core::future::ready(())
     }
 }

@@ -139,6 +139,48 @@ fn a_handler_waits_for_an_answer_and_later_calls_wait_for_the_handler() {
     assert_eq!(reply(&mut server, second).unwrap(), "1s after 2", "the server keeps its state");
 }
 
+/// Calls the doubler at its end: with 1 if the reason is `Normal`.
+#[derive(Debug)]
+struct Saver;
+
+impl Protocol for Saver {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Saver {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+        cx.end(ExitReason::Normal);
+    }
+
+    async fn terminate(&mut self, reason: &ExitReason, cx: &AsyncContext) {
+        let doubler =
+            ServerRef::<Doubler>::new(ProcessId { serial: crate::types::Serial(9), ..process() });
+        _ = cx.call(&doubler, &u32::from(reason.is_normal()), None).await;
+    }
+}
+
+#[test]
+fn a_server_awaits_its_last_write_and_learns_why_it_ends() {
+    let stop = super::super::SystemRequest::Stop(ExitReason::Shutdown).write().unwrap();
+    let call = ServerRef::<Saver>::write_call(&()).unwrap();
+    for (request, reason) in [(stop, ExitReason::Shutdown), (call, ExitReason::Normal)] {
+        let mut server = Solo::start(AsyncServerProcess::of_async(Saver));
+        server.request(request);
+        server.run();
+        let Some(Effect::Act(ProcessAct::Call { number, payload, .. })) =
+            server.take_effects().pop()
+        else {
+            panic!("no last write");
+        };
+        assert_eq!((payload[1] == 1, server.ended()), (reason.is_normal(), None));
+        server.signal(Signal::Answer { number, result: Err(CallError::Timeout) });
+        server.run();
+        assert_eq!(server.ended(), Some(&reason));
+    }
+}
+
 #[test]
 fn a_failed_call_is_an_error_of_the_handler() {
     let mut server = start();

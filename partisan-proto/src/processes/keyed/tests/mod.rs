@@ -1,6 +1,7 @@
 //! Tests of each process alone. Tests on whole nodes are in the simulators and in `partisan-tokio`.
 
 mod activation;
+mod moving;
 mod router;
 mod shard;
 
@@ -8,6 +9,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -20,7 +22,7 @@ use super::shared::Kind;
 use super::*;
 use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{
-    CallResult, Caller, GenServer, Init, Never, Next, ServerProcess,
+    CallResult, Caller, GenServer, Init, Never, Next, Report, ServerProcess,
 };
 use crate::processes::description::Description;
 use crate::processes::overview::{Overview, Role};
@@ -79,6 +81,23 @@ fn kind(options: KeyedOptions) -> Arc<Kind> {
         create,
         describe: Description::default,
     })
+}
+
+/// Returns options with clocks, and a function that suspends their machine for a second.
+fn suspendable() -> (KeyedOptions, impl Fn()) {
+    let suspends = Arc::new(AtomicU32::new(0));
+    let read = Arc::clone(&suspends);
+    let options = options().clocks(move || (Duration::ZERO, SECOND * read.load(Ordering::Relaxed)));
+    (options, move || _ = suspends.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Takes the effects of an actor, and returns its reports.
+fn reports<A: Actor>(solo: &mut Solo<A>) -> Vec<Report> {
+    let reports = solo.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Report(report) => Some(*report),
+        _ => None,
+    });
+    reports.collect()
 }
 
 /// [`Solo`] runs on node 1.
@@ -159,6 +178,24 @@ fn only_a_request_that_no_server_has_begun_is_repeated() {
         assert!(verdict.err().is_none_or(|error| error.may_have_run()));
         assert_eq!(locations.get("a").is_none(), is_repeated);
     }
+}
+
+#[test]
+fn errors_and_the_refusal_of_a_server_keep_their_bytes() {
+    let unreachable = KeyedError::Unreachable(NodeId::from_u64(9));
+    let errors =
+        [unreachable, KeyedError::Starting, KeyedError::Stopping, KeyedError::Serialization];
+    assert_eq!(write_whole(&errors).unwrap()[..], [14, 9, 15, 16, 17]);
+    let refusal = write_whole(&error::undecodable()).unwrap();
+    assert_eq!(refusal[..], *b"\x03\x2Athe keyed server cannot decode the request");
+}
+
+#[test]
+fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
+    let error = |failure| KeyedError::of_server(CallError::Failed(failure));
+    assert_eq!(error(error::undecodable()), KeyedError::Failed(Failure::NotUnderstood));
+    assert!(!error(error::undecodable()).may_have_run());
+    assert!(error(Failure::NotUnderstood).may_have_run(), "the reply may not serialize");
 }
 
 #[test]

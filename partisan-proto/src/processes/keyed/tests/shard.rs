@@ -1,8 +1,12 @@
 //! The process of one shard.
 
 use super::*;
-use crate::processes::keyed::messages::STARTED;
-use crate::processes::keyed::shard::{ACTIVATION_BITS, MAX_ASKING, MAX_FAILURES, Shard};
+use crate::processes::keyed::local::{MOVE, RENEW};
+use crate::processes::keyed::messages::{QUESTION_TIMEOUT, STARTED};
+use crate::processes::keyed::shard::{
+    ABORT_TIMEOUT, ACTIVATION_BITS, EXPLAIN_AFTER, MAX_FAILURES, Shard,
+};
+use crate::processes::keyed::slot::MAX_ASKING;
 use crate::processes::leases::LeaseReply;
 use crate::types::write_behind;
 
@@ -80,7 +84,7 @@ fn the_next_server_of_a_key_starts_after_the_end_of_the_last_with_a_greater_numb
         [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
     );
     start(&mut *spawned(&mut solo).remove(0), solo.now());
-    solo.advance(SECOND);
+    solo.advance(QUESTION_TIMEOUT);
     let meanwhile = locate(&mut solo, "a");
     assert_eq!((spawned(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
     down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
@@ -97,6 +101,7 @@ fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
         locate(&mut solo, key);
         let mut server = spawned(&mut solo).remove(0);
         on_started(&mut solo, 2);
+        solo.advance(QUESTION_TIMEOUT);
         let is_stopped_within = |solo: &mut Solo<_>, span| {
             solo.advance(span);
             solo.take_effects().iter().any(|effect| matches!(effect, Effect::Send(_)))
@@ -125,7 +130,10 @@ fn a_shard_that_has_used_up_its_fencing_numbers_ends() {
 fn a_start_that_fails_is_not_tried_again_at_once() {
     let (mut solo, error) = (serving(options()), Found::Err(KeyedError::Start(ExitReason::Killed)));
     let first = locate(&mut solo, "a");
-    assert!(is_killed_within(&mut solo, START_TIMEOUT));
+    solo.advance(EXPLAIN_AFTER);
+    assert_eq!(reply(&mut solo, first), Some(Found::Err(KeyedError::Starting)));
+    assert!(is_killed_within(&mut solo, START_TIMEOUT - EXPLAIN_AFTER));
+    let first = locate(&mut solo, "a");
     down(&mut solo, 0, process(1, 2), ExitReason::Killed);
     let second = locate(&mut solo, "a");
     assert_eq!([first, second].map(|it| reply(&mut solo, it)), [Some(error.clone()), Some(error)]);
@@ -167,7 +175,7 @@ fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
     solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
     let late = locate(&mut solo, "a");
     assert_eq!(reply(&mut solo, late), Some(Found::Err(KeyedError::NotRunning)));
-    assert!(is_killed_within(&mut solo, STOP_TIMEOUT) && solo.ended().is_none());
+    assert!(is_killed_within(&mut solo, STOP_TIMEOUT + ABORT_TIMEOUT) && solo.ended().is_none());
     down(&mut solo, 0, process(1, 2), ExitReason::Killed);
     assert_eq!(solo.ended(), Some(&ExitReason::Shutdown));
 }
@@ -179,4 +187,69 @@ fn a_shard_without_servers_ends() {
     answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(300))));
     solo.advance(100 * SECOND);
     assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+}
+
+#[test]
+fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
+    let kind = kind(options());
+    let start = || {
+        let lease = options().lease_name(7).unwrap();
+        Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)))
+    };
+    let mut solo = start();
+    give_lease(&mut solo, Some(3));
+    locate(&mut solo, "a");
+    on_started(&mut solo, 2);
+    down(&mut solo, 0, process(1, 2), ExitReason::panicked("oh"));
+    solo.message(MOVE.write(&true));
+    solo.advance(SECOND);
+    let texts: Vec<_> = reports(&mut solo).iter().map(|report| format!("{report}")).collect();
+    let crash = "the server of \"a\" in `echo` ended: panicked: oh";
+    assert_eq!(texts, [crash, "shard 7 of `echo` was handed over after 10.0ms"]);
+
+    let wait = Report::ShardWaits { kind: "echo".into(), shard: 7, error: KeyedError::NoMajority };
+    for expected in [vec![wait], vec![]] {
+        let mut solo = start();
+        give_lease(&mut solo, None);
+        solo.run();
+        assert_eq!(reports(&mut solo), expected, "one report stands for many attempts");
+    }
+    let counts = &kind.counts;
+    assert_eq!((counts.crashes(), counts.moves(), counts.vote_waits()), (1, 1, 2));
+}
+
+#[test]
+fn a_shard_that_may_stay_after_all_serves_again() {
+    let mut solo = serving(options());
+    locate(&mut solo, "a");
+    solo.message(MOVE.write(&true));
+    let paused = locate(&mut solo, "b");
+    assert_eq!(reply(&mut solo, paused), Some(Found::Err(KeyedError::NotRunning)));
+    solo.message(MOVE.write(&false));
+    locate(&mut solo, "b");
+    solo.advance(SECOND);
+    assert_eq!((spawned(&mut solo).len(), solo.ended()), (2, None));
+}
+
+#[test]
+fn after_a_suspend_servers_start_only_with_votes_from_after_it() {
+    let (options, suspend) = suspendable();
+    let mut solo = serving(options);
+    let starts = |solo: &mut Solo<Shard>, key| {
+        locate(solo, key);
+        let mut server = spawned(solo).remove(0);
+        start(&mut *server, solo.now());
+        !server.is_full()
+    };
+    assert!(starts(&mut solo, "a"));
+    solo.advance(10 * SECOND);
+    suspend();
+    assert!(!starts(&mut solo, "b"));
+    solo.message(RENEW.write(&()));
+    // A renewal lasts for 200 s, and the shard notices the suspend after 11 s.
+    for (until, key, is_trusted) in [(200, "c", false), (209, "d", false), (212, "e", true)] {
+        solo.advance(SECOND);
+        answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(until))));
+        assert_eq!(starts(&mut solo, key), is_trusted, "{until}");
+    }
 }

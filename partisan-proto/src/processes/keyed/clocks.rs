@@ -1,0 +1,77 @@
+//! Notices that a machine was suspended.
+
+use crate::types::{Duration, Instant};
+
+/// The time of day may move this many milliseconds against the steady clock before that counts as a suspend.
+const TOLERANCE: usize = 20;
+
+/// Notices suspends of a machine: its steady clock stands still, and the time of day does not. Votes from
+/// before a suspend may have expired, so the holder of a lease must wait for the next renewal.
+///
+/// A time of day that is set looks the same, and causes the same wait.
+///
+/// A *reading* is the steady clock and the time of day, read together. Each may count from any fixed origin.
+#[derive(Clone, Copy, Debug)]
+pub struct Clocks {
+    offset: Offset,
+    /// When the clocks were last found apart, by the clock of the node.
+    trusted_from: Instant,
+}
+
+/// How far the time of day is ahead of the steady clock, in milliseconds. It wraps, so that it fits into an
+/// atomic number on each target.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Offset(pub(super) usize);
+
+impl Clocks {
+    /// Takes the first reading at the time `now` of the node.
+    #[must_use]
+    pub fn new(reading: (Duration, Duration), now: Instant) -> Self {
+        Self { offset: Offset::of(reading), trusted_from: now }
+    }
+
+    /// Takes a reading at the time `now` of the node. Returns the time from which votes can be trusted.
+    pub fn compare(&mut self, reading: (Duration, Duration), now: Instant) -> Instant {
+        if !self.offset.is_near(Offset::of(reading)) {
+            *self = Self::new(reading, now);
+        }
+        self.trusted_from
+    }
+
+    pub(super) const fn offset(&self) -> Offset {
+        self.offset
+    }
+}
+
+impl Offset {
+    #[inline]
+    pub(super) fn of((steady, of_day): (Duration, Duration)) -> Self {
+        let millis = |span: Duration| span.as_millis() as usize;
+        Self(match of_day.checked_sub(steady) {
+            Some(ahead) => millis(ahead),
+            None => millis(steady.saturating_sub(of_day)).wrapping_neg(),
+        })
+    }
+
+    #[inline]
+    pub(super) fn is_near(self, other: Self) -> bool {
+        self.0.wrapping_sub(other.0).min(other.0.wrapping_sub(self.0)) <= TOLERANCE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn votes_are_trusted_from_the_last_time_that_the_clocks_were_apart() {
+        let reading =
+            |steady, of_day| (Duration::from_millis(steady), Duration::from_millis(of_day));
+        let at = Instant::from_secs;
+        let mut clocks = Clocks::new(reading(1_000, 990), at(1));
+        assert_eq!(clocks.compare(reading(2_000, 2_010), at(2)), at(1));
+        assert_eq!(clocks.compare(reading(3_000, 3_011), at(3)), at(3), "small steps add up");
+        assert_eq!(clocks.compare(reading(4_000, 4_011), at(4)), at(3));
+        assert_eq!(clocks.compare(reading(5_000, 0), at(5)), at(5), "the time of day was set back");
+    }
+}

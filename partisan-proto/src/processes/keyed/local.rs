@@ -1,0 +1,43 @@
+//! What a router, its shards and their servers say to each other within one node.
+//!
+//! A *nested* request comes from a handler of a keyed server of this node. A shard that begins no other requests
+//! still begins these, because its move may wait for that very handler.
+
+use bytes::Bytes;
+
+use crate::processes::ActorContext;
+use crate::processes::marked::Mark;
+use crate::types::{ProcessId, ReplyTo};
+
+/// Marks the message and the timer that make a server look at its work. Nothing follows.
+pub(super) const LOOK: Mark = Mark::new(*b"kl");
+/// Marks the message with which a router tells a shard whether to move. A `bool` follows.
+pub(super) const MOVE: Mark = Mark::new(*b"km");
+/// Marks the message with which a server tells its shard that it waits for a renewal. Nothing follows.
+pub(super) const RENEW: Mark = Mark::new(*b"kr");
+/// Marks a nested request. The request follows.
+const NESTED: Mark = Mark::new(*b"kn");
+
+/// Marks a request for the router of this node as made by the handler of a keyed server; for drivers. See
+/// [`Actor::is_keyed_server`](crate::processes::Actor::is_keyed_server).
+#[must_use]
+pub fn nested_request(request: &[u8]) -> Bytes {
+    let request = NESTED.split(request).map_or(request, |((), request)| request);
+    [&NESTED.write(&())[..], request].concat().into()
+}
+
+/// Returns the content of a nested request. `None` for any other.
+#[inline]
+pub(super) fn as_nested<'a>(me: ProcessId, from: ReplyTo, payload: &'a [u8]) -> Option<&'a [u8]> {
+    NESTED.split(payload).filter(|_| from.node == me.node).map(|((), request)| request)
+}
+
+/// Tells a shard to move when it can do so without harm, or to stay after all.
+pub(super) fn set_moving(cx: &mut ActorContext<'_>, shard: ProcessId, is_moving: bool) {
+    cx.send(&shard.into(), MOVE.write(&is_moving));
+}
+
+/// Whether a timer is the one with which a keyed server watches its work. It counts toward no limit.
+pub(crate) fn is_look(payload: &[u8]) -> bool {
+    LOOK.read(payload) == Some(())
+}

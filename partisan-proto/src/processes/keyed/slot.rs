@@ -1,0 +1,89 @@
+//! What a shard knows of one of its servers.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::KeyedError;
+use super::messages::{Found, QUESTION_TIMEOUT, answer};
+use super::shared::Activity;
+use crate::processes::ActorContext;
+use crate::types::{Instant, ProcessId, ReplyTo};
+
+/// The most questions that wait for the lease, or for one server.
+pub(super) const MAX_ASKING: usize = 4_096;
+
+/// One server of a shard.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) key: String,
+    pub(super) state: State,
+    pub(super) activity: Arc<Activity>,
+    /// When the shard looks at the server next.
+    pub(super) due: Instant,
+    /// Whether the shard started the server while it drained, for a nested request.
+    pub(super) is_extra: bool,
+    /// The routers that wait for this server, or for the next if it stops.
+    pub(super) asking: Asking,
+    /// When a router last learned of the server.
+    pub(super) located_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Starting,
+    Running,
+    Stopping,
+    /// The grace is over, and the server was told to end at once.
+    Aborted,
+}
+
+/// The routers that wait for an answer.
+#[derive(Debug, Default)]
+pub(super) struct Asking(Vec<ReplyTo>);
+
+impl Slot {
+    /// Returns the answer for a router that will call this server. The server waits for that call.
+    pub(super) fn found(&mut self, now: Instant, server: ProcessId, router: ReplyTo) -> Found {
+        self.activity.expect(router.node);
+        self.located_at = now;
+        Ok(server)
+    }
+
+    /// Tells the routers that wait where the server is.
+    pub(super) fn announce(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        for router in mem::take(&mut self.asking.0) {
+            let found = self.found(cx.now(), server, router);
+            answer(cx, router, &found);
+        }
+    }
+
+    /// Whether a caller that has located the server may still be on its way. It gets as long as its question
+    /// had for a round trip.
+    pub(super) fn expects_callers(&self, now: Instant) -> bool {
+        self.activity.expects_callers() && now < self.located_at + QUESTION_TIMEOUT
+    }
+
+    /// Returns why the routers must wait.
+    pub(super) fn cause_of_wait(&self) -> KeyedError {
+        if self.state == State::Starting { KeyedError::Starting } else { KeyedError::Stopping }
+    }
+}
+
+impl Asking {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Lets a router wait. Returns `false` if too many do.
+    pub(super) fn add(&mut self, router: ReplyTo) -> bool {
+        let has_room = self.0.len() < MAX_ASKING;
+        self.0.extend(has_room.then_some(router));
+        has_room
+    }
+
+    pub(super) fn answer(&mut self, cx: &mut ActorContext<'_>, found: &Found) {
+        mem::take(&mut self.0).into_iter().for_each(|router| answer(cx, router, found));
+    }
+}
