@@ -1,15 +1,18 @@
 //! Keyed servers and fencing numbers, over TCP.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::processes::keyed::MAX_KEY;
 use partisan_tokio::behaviour::{
-    ActorContext, CallResult, Caller, GenServer, Init, Never, Next, Protocol, ServerProcess,
+    ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
+    Init, Never, Next, Protocol, ServerProcess,
 };
 use partisan_tokio::{
     Activation, Config, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
-    LocalCluster, NodeId, Process,
+    LocalCluster, NodeId, Process, StopCause,
 };
+use tokio::sync::{Barrier, Mutex};
 
 use crate::support::DEADLINE;
 
@@ -92,4 +95,92 @@ async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     leases.release("writer", holder).await.unwrap();
     assert_eq!(lease.fence().await, Err(LeaseError::Unavailable));
     assert!(directory.path().join(format!("fence-{}", cluster.node(0).id())).exists());
+}
+
+/// Counts in memory, and saves the count at its end.
+#[derive(Debug)]
+struct Saver {
+    activation: Activation,
+    count: u64,
+    /// Tells that a handler has begun, and lets it go on.
+    steps: Arc<Barrier>,
+    saved: Arc<Mutex<(u64, Option<StopCause>)>>,
+}
+
+impl Protocol for Saver {
+    /// Whether the handler waits for the test.
+    type Call = bool;
+    type Reply = (u64, NodeId);
+    type Cast = ();
+}
+
+impl AsyncServer for Saver {
+    async fn started(&mut self, _: &AsyncContext) {
+        self.count = self.saved.lock().await.0;
+    }
+
+    async fn handle_call(&mut self, waits: bool, cx: &AsyncContext) -> Self::Reply {
+        if waits {
+            self.steps.wait().await;
+            self.steps.wait().await;
+        }
+        self.count += 1;
+        (self.count, cx.me().node)
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.sleep(Duration::from_millis(50)).await;
+        *self.saved.lock().await = (self.count, self.activation.stop_cause());
+    }
+}
+
+/// Node 0 votes and only calls, nodes 1 and 2 run the servers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_ends() {
+    let cluster = LocalCluster::builder(3).start().await.unwrap();
+    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(3));
+    cluster.node(0).leases(voters.clone()).await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let options =
+        KeyedOptions::new("savers").unwrap().grace(DEADLINE).hang_limit(Duration::from_millis(200));
+    let client = Keyed::<Saver>::client(cluster.node(0), options.clone()).await.unwrap();
+    let (steps, saved) = (Arc::new(Barrier::new(2)), Arc::new(Mutex::new((0, None))));
+    let mut hosts = Vec::new();
+    for node in &cluster.nodes()[1..] {
+        let (leases, steps, saved) =
+            (node.leases(voters.clone()).await.unwrap(), steps.clone(), saved.clone());
+        let create = move |activation| {
+            let (steps, saved) = (steps.clone(), saved.clone());
+            AsyncServerProcess::of_async(Saver { activation, count: 0, steps, saved })
+        };
+        hosts.push((node, Keyed::start(&leases, options.clone(), create).await.unwrap()));
+    }
+
+    client.call_with("a", &false, DEADLINE).await.unwrap();
+    let stop = async {
+        steps.wait().await;
+        let (node, _) = hosts.iter().find(|(_, host)| host.counts().servers() == 1).unwrap();
+        // The stop has begun when the next call waits in the router.
+        let next = async {
+            while client.counts().waiting() == 0 {
+                tokio::task::yield_now().await;
+            }
+            steps.wait().await;
+        };
+        tokio::join!(node.shutdown(), client.call_with("a", &false, DEADLINE), next).1.unwrap()
+    };
+    let (begun, (count, next_node)) = tokio::join!(client.call_with("a", &true, DEADLINE), stop);
+    assert!(begun.is_ok_and(|(count, node)| count == 2 && node != next_node));
+    assert_eq!((count, saved.lock().await.0), (3, 2));
+    assert!(saved.lock().await.1.is_some());
+
+    // The caller is on the node of the server, and gives up.
+    let (_, host) = hosts.iter().find(|(node, _)| node.id() == next_node).unwrap();
+    host.call_with("a", &false, DEADLINE).await.unwrap();
+    assert_eq!(
+        host.call_with("a", &true, Duration::from_millis(500)).await,
+        Err(KeyedError::Timeout)
+    );
+    assert_eq!(client.call_with("a", &false, DEADLINE).await, Ok((3, next_node)));
+    assert_eq!(host.counts().crashes(), 1);
 }

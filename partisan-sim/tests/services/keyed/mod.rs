@@ -1,5 +1,7 @@
 //! Keyed servers through restarts, crashes and all faults.
 
+mod hand_over;
+mod lab;
 mod rooms;
 
 use std::time::Duration;

@@ -112,6 +112,12 @@ fn calls<A: Actor>(solo: &mut Solo<A>) -> Vec<(u64, Target, Bytes)> {
         Effect::Act(ProcessAct::Call { number, server: Server::Process(to), payload, .. }) => {
             Some((number, to, payload))
         }
+        Effect::Act(ProcessAct::Call {
+            number,
+            server: Server::Function(node, name),
+            payload,
+            ..
+        }) => Some((number, (node, name).into(), payload)),
         _ => None,
     });
     calls.collect()

@@ -1,0 +1,255 @@
+//! Hosts whose servers do what each call says, and the book of what they did.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use partisan_proto::processes::keyed::{KeyedCall, shard_of};
+use partisan_sim::services::Simulation;
+use partisan_tokio::behaviour::{
+    ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
+    Next, Protocol, ServerProcess, ServerRef,
+};
+use partisan_tokio::{
+    Activation, Contact, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId,
+    Settings, StopCause,
+};
+use serde::{Deserialize, Serialize};
+
+use super::rooms::name;
+use crate::pass;
+
+/// The server of this key never finishes its start.
+pub(super) const NEVER_STARTS: &str = "never starts";
+
+/// Machine 0 is the only voter, and only calls. All others are hosts.
+#[derive(Clone)]
+pub(super) struct Lab {
+    pub(super) simulation: Simulation,
+    plan: Plan,
+    book: Arc<Mutex<Book>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Plan {
+    pub(super) lease: Duration,
+    /// How long the last write of a worker takes.
+    pub(super) last_write: Duration,
+    pub(super) options: fn(KeyedOptions) -> KeyedOptions,
+}
+
+#[derive(Default)]
+pub(super) struct Book {
+    /// The count that each worker has saved at its end.
+    database: BTreeMap<String, u64>,
+    pub(super) causes: Vec<StopCause>,
+    pub(super) starts: usize,
+    machines: BTreeMap<NodeId, Machine>,
+}
+
+#[derive(Clone)]
+pub(super) struct Machine {
+    pub(super) node: Node,
+    pub(super) workers: Keyed<Worker>,
+    pub(super) clerks: Keyed<Clerk>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Job {
+    Work(Duration),
+    /// Works, and then calls another key with the handle of its node.
+    Call(Duration, String),
+    /// Works, and then calls another key through the router.
+    Route(Duration, String),
+    Crash,
+    /// The reply does not serialize.
+    Garble,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Done {
+    /// How many jobs the key has done, and where it did this one.
+    At(u64, NodeId),
+    Failed(KeyedError),
+    #[serde(skip)]
+    Garbled,
+}
+
+/// Counts its jobs in memory, and saves the count at its end.
+pub(super) struct Worker {
+    activation: Activation,
+    count: u64,
+    lab: Lab,
+}
+
+/// Answers after the given time: itself, or by the helper of its node.
+#[derive(Debug)]
+pub(super) struct Clerk(pub(super) Option<ServerRef<Clerk>>);
+
+impl Plan {
+    pub(super) const USUAL: Self =
+        Self { lease: Duration::from_secs(2), last_write: Duration::ZERO, options: |it| it };
+}
+
+impl Lab {
+    /// Starts machine 0 and so many hosts, and waits until they serve.
+    pub(super) async fn start(simulation: &Simulation, hosts: usize, plan: Plan) -> Self {
+        let lab = Self { simulation: simulation.clone(), plan, book: Arc::default() };
+        (0..=hosts).for_each(|number| lab.add(number));
+        pass(plan.lease * 3 / 2).await;
+        lab
+    }
+
+    pub(super) fn add(&self, number: usize) {
+        let lab = self.clone();
+        self.simulation.start(name(number).as_str(), move |it| lab.clone().run(number, it));
+    }
+
+    pub(super) fn book(&self) -> MutexGuard<'_, Book> {
+        self.book.lock().unwrap()
+    }
+
+    pub(super) fn on(&self, number: usize) -> Machine {
+        self.book().machines[&name(number).id()].clone()
+    }
+
+    /// Gives a key a job from machine 0. Returns its count and its host.
+    pub(super) async fn call(
+        &self,
+        key: &str,
+        job: Job,
+        timeout: Duration,
+    ) -> Result<(u64, NodeId), KeyedError> {
+        match self.on(0).workers.call_with(key, &job, timeout).await? {
+            Done::At(count, host) => Ok((count, host)),
+            Done::Failed(error) => Err(error),
+            Done::Garbled => unreachable!("it does not serialize"),
+        }
+    }
+
+    /// Drops the handles, which keep their nodes and so this book alive.
+    pub(super) fn close(&self) {
+        let machines = std::mem::take(&mut self.book().machines);
+        drop(machines);
+    }
+
+    async fn run(
+        self,
+        number: usize,
+        settings: Settings,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let node = Node::start(settings).await?;
+        node.discover(vec![Contact::at("h0:9000".parse()?)]).detach();
+        let leases = node.leases(LeaseOptions::new(&[name(0)]).length(self.plan.lease)).await?;
+        let [workers, clerks] =
+            ["workers", "clerks"].map(|kind| KeyedOptions::new(kind).map(self.plan.options));
+        let (workers, clerks) = if number == 0 {
+            (Keyed::client(&node, workers?).await?, Keyed::client(&node, clerks?).await?)
+        } else {
+            let (lab, helper) =
+                (self.clone(), node.start_server(Clerk(None)).await?.reference().clone());
+            let worker = move |activation| {
+                AsyncServerProcess::of_async(Worker { activation, count: 0, lab: lab.clone() })
+            };
+            let clerk = move |_| ServerProcess::new(Clerk(Some(helper.clone())));
+            (
+                Keyed::start(&leases, workers?, worker).await?,
+                Keyed::start(&leases, clerks?, clerk).await?,
+            )
+        };
+        self.book().machines.insert(node.id(), Machine { node: node.clone(), workers, clerks });
+        node.stopped().await;
+        Ok(())
+    }
+}
+
+/// Returns the keys of the shard of this one, without it.
+pub(super) fn neighbors(key: &str) -> impl Iterator<Item = String> {
+    let shard = shard_of(key);
+    (0..).map(|number| format!("neighbor {number}")).filter(move |key| shard_of(key) == shard)
+}
+
+impl Protocol for Worker {
+    type Call = Job;
+    type Reply = Done;
+    type Cast = ();
+}
+
+impl AsyncServer for Worker {
+    async fn started(&mut self, _: &AsyncContext) {
+        if self.activation.key == NEVER_STARTS {
+            std::future::pending().await
+        }
+        let mut book = self.lab.book();
+        book.starts += 1;
+        self.count = book.database.get(&self.activation.key).copied().unwrap_or(0);
+    }
+
+    async fn handle_call(&mut self, job: Job, cx: &AsyncContext) -> Done {
+        let quick = Job::Work(Duration::ZERO);
+        let outcome = match job {
+            Job::Work(span) => {
+                pass(span).await;
+                None
+            }
+            Job::Call(span, key) => {
+                pass(span).await;
+                let workers = self.lab.book().machines[&cx.me().node].workers.clone();
+                workers.call(&key, &quick).await.err()
+            }
+            Job::Route(span, key) => {
+                pass(span).await;
+                let router = KeyedOptions::new("workers").unwrap().router::<Self>(cx.me().node);
+                let timeout = Duration::from_secs(5);
+                let call = KeyedCall { key, timeout, call: quick };
+                cx.call(&router, &call, None).await.unwrap().err()
+            }
+            Job::Crash => std::panic::resume_unwind(Box::new("as asked")),
+            Job::Garble => return Done::Garbled,
+        };
+        self.count += 1;
+        outcome.map_or(Done::At(self.count, cx.me().node), Done::Failed)
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
+        pass(self.lab.plan.last_write).await;
+        let mut book = self.lab.book();
+        book.database.insert(self.activation.key.clone(), self.count);
+        book.causes.extend(self.activation.stop_cause());
+    }
+}
+
+impl std::fmt::Debug for Worker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.activation.fmt(f)
+    }
+}
+
+impl Protocol for Clerk {
+    /// The time, and whether the helper answers.
+    type Call = (Duration, bool);
+    type Reply = NodeId;
+    /// Answer this caller now.
+    type Cast = Caller<NodeId>;
+}
+
+impl GenServer for Clerk {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        (span, by_helper): Self::Call,
+        caller: Caller<NodeId>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        let server = self.0.clone().filter(|_| by_helper).unwrap_or_else(|| cx.me().into());
+        server.cast_after(cx, span, &caller).unwrap();
+        CallResult::later()
+    }
+
+    fn handle_cast(&mut self, caller: Caller<NodeId>, cx: &mut ActorContext<'_>) -> Next<Self> {
+        caller.reply(cx, &cx.me().node);
+        Next::Wait
+    }
+}
