@@ -22,7 +22,7 @@
 //! | receive | [`open_mailbox`](Endpoint::open_mailbox) and [`recv`](Endpoint::recv), [`subscribe`](Endpoint::subscribe) and [`recv_broadcast`](Endpoint::recv_broadcast) |
 //! | run actors, servers and supervisors | [`spawn`](Endpoint::spawn), [`register_function`](Endpoint::register_function) |
 //! | call, monitor, use groups, leases and streams | [`attach`](Endpoint::attach), [`act`](Endpoint::act), [`receive`](Endpoint::receive) |
-//! | end | [`stop`](Endpoint::stop), [`is_stopped`](Endpoint::is_stopped) |
+//! | end | [`stop`](Endpoint::stop), [`retire`](Endpoint::retire), [`is_stopped`](Endpoint::is_stopped) |
 //!
 //! # Memory is bounded in both directions
 //!
@@ -190,7 +190,8 @@ impl Endpoint {
         };
         start.manager = manager(&start)?;
         let (readiness, mut out) = (Readiness::new(&start), Outbox::default());
-        let node = Node::start(now, start, Arc::new(config), &mut out)?;
+        let mut node = Node::start(now, start, Arc::new(config), &mut out)?;
+        node.set_process_grace(limits.process_grace);
         let mut endpoint = Self {
             now,
             catch: options.host.catch,
@@ -347,12 +348,19 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Begins the orderly stop: the processes end, the node says goodbye, and the connections write
+    /// Begins the orderly stop: shards move, the processes end, the node says goodbye, and the connections write
     /// their queues. The node stays a member for its peers. Go on with the loop until
     /// [`Endpoint::is_stopped`].
     pub fn stop(&mut self, now: Instant) {
         self.set_time(now);
         self.host.stop(self.now, self.limits.process_grace);
+        self.settle();
+    }
+
+    /// As [`Endpoint::stop`], for good: the node leaves its cluster before it says goodbye.
+    pub fn retire(&mut self, now: Instant) {
+        self.set_time(now);
+        self.host.retire(self.now, self.limits.process_grace);
         self.settle();
     }
 

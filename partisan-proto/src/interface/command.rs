@@ -43,6 +43,11 @@ pub enum Command {
     },
     /// Leave the cluster (`partisan_peer_service:leave/0`). The node tells its peers, sends what is
     /// in its queues, closes all connections and continues alone as a new incarnation.
+    ///
+    /// A node that has peers hands over first, and answers after that: its keyed servers end as for
+    /// [`Command::HandOver`], and then the holders of leases as in a stop. So other nodes get the shards
+    /// and the leases at once. No other process ends. A [`Command::Join`] in that time follows the leave;
+    /// all other joins end with it.
     Leave,
     /// Remove another node from the cluster (`partisan_peer_service:leave/1`), whether it runs or
     /// not. The removed node is told if this node can reach it. If the node is not a member, the
@@ -142,6 +147,11 @@ pub enum Command {
     /// closes all connections. It stays a member for its peers. Later commands fail with
     /// [`CommandError::Stopping`](crate::CommandError::Stopping).
     Stop,
+    /// Hand over all shards of [keyed servers](crate::processes::keyed), and take none again. This is the
+    /// first step of an orderly [stop](crate::processes::host::Stop). The answer is
+    /// [`Answer::Done`](crate::Answer::Done), at once.
+    /// [`Node::is_handing_over`](crate::Node::is_handing_over) is true until all keyed servers have ended.
+    HandOver,
 }
 
 /// A node to join.

@@ -63,6 +63,8 @@ pub enum Timer {
     Ordered(NodeId),
     /// Kill the processes whose leases were not renewed in time.
     Lease,
+    /// The node looks at the progress of its hand-over.
+    HandOver,
 }
 
 /// The timers for broadcasts.

@@ -11,6 +11,7 @@
 //! | [`TAGS`] | `()` | [`Tags`] |
 //! | [`BROADCAST_TREE`] | [`NodeId`] of the root | [`TreePart`] |
 //! | [`OVERVIEW`] | `()` | [`Overview`](crate::processes::overview::Overview) |
+//! | [`FULL_OVERVIEW`] | `()` | the same and more, for [`Overview::read`](crate::processes::overview::Overview::read) |
 //!
 //! A driver gives each request for a reserved name to [`serve`].
 
@@ -47,6 +48,8 @@ pub const TAGS: &str = "partisan.tags";
 pub const BROADCAST_TREE: &str = "partisan.broadcast_tree";
 /// Returns what the application does on the node.
 pub const OVERVIEW: &str = "partisan.overview";
+/// As [`OVERVIEW`], with what nodes tell since 0.1.3.
+pub const FULL_OVERVIEW: &str = "partisan.full_overview";
 
 /// The number of the monitor that a held process has on its spawner. Processes count from 1.
 const SPAWNER_MONITOR: u64 = 0;
@@ -61,7 +64,8 @@ pub enum Served {
     Answer(Bytes),
     /// Spawn a process, as [`RemoteSpawn`] says.
     Spawn(SpawnRequest),
-    /// Reply with the [`Overview`](crate::processes::overview::Overview) of the node.
+    /// Reply with the [`Overview`](crate::processes::overview::Overview) of the node, as
+    /// [`Overview::write`](crate::processes::overview::Overview::write) encodes it.
     Overview,
 }
 
@@ -95,7 +99,7 @@ pub fn serve(
             write_whole(&TreePart { eager, lazy })
         }
         SPAWN => return read(payload).map(Served::Spawn),
-        OVERVIEW => return read(payload).map(|()| Served::Overview),
+        OVERVIEW | FULL_OVERVIEW => return read(payload).map(|()| Served::Overview),
         _ => return Err(Failure::NoFunction),
     };
     answer.map(Served::Answer).map_err(|_| Failure::AnswerTooLarge)

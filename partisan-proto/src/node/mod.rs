@@ -3,6 +3,7 @@
 mod broadcasts;
 pub mod built_in;
 mod calls;
+mod departure;
 mod parts;
 pub mod process_host;
 pub mod readiness;
@@ -32,8 +33,8 @@ use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
 use crate::types::{
-    ConfigError, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, ProcessId,
-    ProcessName, Seed, Serial,
+    ConfigError, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec,
+    ProcessId, ProcessName, Seed, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 
@@ -191,6 +192,13 @@ impl Node {
         self.connections.encrypt(encryption);
     }
 
+    /// Sets the time in which the holders of leases must end when the node
+    /// [leaves](crate::Command::Leave). The default is
+    /// [`PROCESS_GRACE`](crate::processes::host::PROCESS_GRACE).
+    pub const fn set_process_grace(&mut self, grace: Duration) {
+        self.services.grace = grace;
+    }
+
     /// Replaces the shared secrets for new connections. Open connections stay. A driver that speaks TLS
     /// also calls [`Node::encrypt`] with the keys of these secrets.
     ///
@@ -233,9 +241,7 @@ impl Node {
             receivers,
         };
         step(&mut parts, &mut cx);
-        while let Some(change) = cx.changes.pop_front() {
-            parts.change(&mut cx, &change);
-        }
+        parts.pass_changes(&mut cx);
     }
 
     /// This node's identifier and its current incarnation.
@@ -464,13 +470,15 @@ impl Node {
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
         self.services.inspect(&self.config, |parts| {
-            let OptionalParts { relay, partitions, processes, calls, deliveries } = parts;
+            let OptionalParts { relay, partitions, processes, calls, deliveries, departure } =
+                parts;
             relay.fingerprint(&mut hasher);
             partitions.fingerprint(&mut hasher);
             self.broadcast.hash(&mut hasher);
             processes.fingerprint(&mut hasher);
             calls.table.fingerprint(&mut hasher);
             deliveries.fingerprint(&mut hasher);
+            departure.fingerprint(&mut hasher);
         });
         hasher.finish()
     }

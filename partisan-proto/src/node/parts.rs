@@ -13,8 +13,10 @@ use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
 use crate::processes::Late;
 use crate::processes::call::CallRoute;
+use crate::processes::host::Notice;
 use crate::types::{
     ChannelId, CommandError, ExitReason, Instance, Misbehaviour, NodeId, RequestId, Serial, Ticket,
+    TimerId,
 };
 use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessage, RelayedFrame};
 
@@ -26,8 +28,14 @@ pub(super) struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// Passes a change to every part.
-    pub(super) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    /// Passes each change to every part, until none is left.
+    pub(super) fn pass_changes(&mut self, cx: &mut Context<'_>) {
+        while let Some(change) = cx.changes.pop_front() {
+            self.change(cx, &change);
+        }
+    }
+
+    fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         self.transport.connections.change(cx, change);
         self.transport.manager.change(cx, change);
         self.broadcast.change(cx, change);
@@ -259,14 +267,29 @@ impl Parts<'_> {
                 let left = due.map(|due| due.since(cx.now));
                 cx.reply(ticket, Ok(Answer::TimeLeft(left)));
             }
-            Command::Leave | Command::Remove(_) | Command::Stop => self.end(cx, ticket, command),
-            membership => self.transport.manager.command(cx, ticket, membership),
+            membership => self.membership_command(cx, ticket, membership),
+        }
+    }
+
+    fn membership_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+        match command {
+            Command::HandOver => self.hand_over(cx, ticket),
+            Command::Leave => self.leave(cx, ticket, command),
+            Command::Remove(node) if node == cx.me.instance.node => self.leave(cx, ticket, command),
+            Command::Remove(_) => self.end(cx, ticket, command),
+            Command::Stop => {
+                self.finish_departure(cx);
+                self.end(cx, ticket, command);
+            }
+            // Not the joins that wait for an answer: discovery gives them, and must end with the leave.
+            Command::Join(_) if self.is_leaving() => self.wait_for_leave(cx, ticket, command),
+            _ => self.transport.manager.command(cx, ticket, command),
         }
     }
 
     /// Handles the commands that end sessions. Acknowledges all received messages first, since the
     /// peers would otherwise take them for lost.
-    fn end(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+    pub(super) fn end(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         if let Some(services) = self.services.get_mut() {
             services.deliveries.acknowledge_all(cx);
         }
@@ -350,6 +373,7 @@ impl Parts<'_> {
                 self.services.deliveries(cx).fire(cx, &mut self.transport, timer);
             }
             Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
+            Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }
     }
@@ -380,6 +404,11 @@ impl Parts<'_> {
                 if processes.lives(process) {
                     processes.kill(cx, &mut self.transport, process, reason);
                 }
+            }
+            ProcessAct::SendAfter { number, ref target, .. }
+                if Notice::is_confirmation(target, cx.me.instance.node) =>
+            {
+                self.on_confirmation(cx, TimerId { owner: process, number });
             }
             act => self.services.processes(cx).act(cx, &mut self.transport, process, act),
         }

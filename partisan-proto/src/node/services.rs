@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 
 use super::calls::NodeCalls;
+use super::departure::Departure;
 use super::transport::NodeTransport;
 use crate::config::Config;
 use crate::interface::{Change, Context};
@@ -13,7 +14,8 @@ use crate::messaging::Partitions;
 use crate::messaging::delivery::Deliveries;
 use crate::messaging::relay::Relay;
 use crate::processes::Processes;
-use crate::types::{Incarnation, Seed};
+use crate::processes::host::PROCESS_GRACE;
+use crate::types::{Duration, Incarnation, Seed};
 
 /// Creates the optional parts together when one of them is first needed. Many nodes never need
 /// them: in a large overlay such a node stores only a pointer.
@@ -24,6 +26,8 @@ pub(super) struct Services {
     parts: Option<Box<OptionalParts>>,
     /// The last fresh seed, kept until the parts are created.
     seed: Option<Box<Seed>>,
+    /// The time in which holders of leases must end when the node leaves.
+    pub(super) grace: Duration,
 }
 
 /// The optional parts. New parts do nothing on any [`Change`], nor when a connection has room
@@ -35,6 +39,7 @@ pub(super) struct OptionalParts {
     pub(super) processes: Processes,
     pub(super) calls: NodeCalls,
     pub(super) deliveries: Deliveries,
+    pub(super) departure: Departure,
 }
 
 /// How many numbers of relayed messages are skipped after fresh randomness. This exceeds what a
@@ -51,7 +56,7 @@ impl OptionalParts {
 
 impl Services {
     pub(super) const fn new(birth: Incarnation) -> Self {
-        Self { birth, parts: None, seed: None }
+        Self { birth, parts: None, seed: None, grace: PROCESS_GRACE }
     }
 
     /// The incarnation that the node was started in.
@@ -128,6 +133,7 @@ impl OptionalParts {
             processes: Processes::new(birth),
             calls: NodeCalls::new(birth, config),
             deliveries: Deliveries::new(config),
+            departure: Departure::default(),
         }
     }
 

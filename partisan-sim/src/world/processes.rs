@@ -63,6 +63,12 @@ impl World {
         self.with_host(node, |host| host.stop(now, grace));
     }
 
+    /// Like [`World::shut_down`], for good: the node leaves its cluster when its processes have ended.
+    pub fn retire(&mut self, node: usize, grace: Duration) {
+        let now = self.now;
+        self.with_host(node, |host| host.retire(now, grace));
+    }
+
     /// The running processes of a node, ordered by their numbers.
     #[must_use]
     pub fn processes(&self, node: usize) -> Vec<ProcessId> {

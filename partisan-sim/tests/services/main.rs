@@ -7,6 +7,7 @@ mod flow;
 mod keyed;
 mod machines;
 mod reports;
+mod retire;
 mod runner;
 mod service_faults;
 mod whole_api;

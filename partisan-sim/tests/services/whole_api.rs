@@ -379,13 +379,17 @@ async fn end(task: &Task) -> Outcome {
     if let Ok(partition) = node.inject_partition(1).await {
         report! { task; node.resolve_partition(partition).await; }
     }
+    let kind = KeyedOptions::new("rooms")?;
     report! { task;
+        (node.drain(peer, &kind, SECOND).await, node.undrain(peer, &kind, SECOND).await);
         node.disconnect(peer).await;
         node.update_members(node.members().iter().map(|member| NodeSpec::clone(&member.spec)).collect()).await;
         node.remove(peer).await;
         node.leave().await;
     }
-    if node.id() < peer {
+    if node.id() < peer && task.number.is_multiple_of(2) {
+        report! { task; node.retire().await; }
+    } else if node.id() < peer {
         node.shutdown().await
     } else {
         node.abort().await

@@ -5,6 +5,7 @@ pub(crate) mod broadcasts;
 pub(crate) mod calls;
 pub(crate) mod cluster;
 mod discovery;
+mod drain;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod keyed;

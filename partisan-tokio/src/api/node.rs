@@ -210,6 +210,10 @@ impl Node {
 
     /// Leaves the cluster. The node continues alone, as a new incarnation: see [`Command::Leave`].
     ///
+    /// First it hands over its shards and leases, as [`Node::shutdown`] does. So its keyed servers and the
+    /// holders of its leases end, and no other process. It takes shards again when it has joined a cluster.
+    /// To end a node for good, use [`Node::retire`].
+    ///
     /// # Errors
     /// [`NodeError`].
     pub async fn leave(&self) -> Result<(), NodeError> {
@@ -436,14 +440,27 @@ impl Node {
     }
 
     /// Stops the node without leaving the cluster, so that it can come back later. The node stops
-    /// being ready, and ends its processes in [order](partisan_proto::processes::host::Stop). Then it
-    /// writes what is queued, tells its peers, and waits for all its tasks, each within the configured
-    /// deadlines. A second call waits for the first one to finish.
+    /// being ready, hands over its shards, and ends its processes in
+    /// [order](partisan_proto::processes::host::Stop). Then it writes what is queued, tells its peers, and
+    /// waits for all its tasks, each within the configured deadlines. A second call waits for the first one to finish.
     pub async fn shutdown(&self) {
         // An error means that the node is stopping already; the next line waits for the end in any
         // case.
         let _ = self.command(Command::Stop).await;
         self.stopped().await;
+    }
+
+    /// Stops the node for good. As [`Node::shutdown`], but the node leaves its cluster when its processes have
+    /// ended. So no peer keeps it as a member that is down.
+    ///
+    /// A voter of [leases](Node::leases) stays a voter: change the voters first.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the node has stopped without leaving. [Remove](Node::remove) it on another node then.
+    pub async fn retire(&self) -> Result<(), NodeError> {
+        let left = self.ask_loop(LoopRequest::Retire).await;
+        self.stopped().await;
+        Ok(left?.map(drop)?)
     }
 
     /// Stops the node at once, as a crash would: peers are not told, and queues are not flushed.

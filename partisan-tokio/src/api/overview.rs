@@ -1,7 +1,9 @@
 //! What the application does on a node, for its operators.
 
-use partisan_proto::built_in::OVERVIEW;
+use bytes::Bytes;
+use partisan_proto::built_in::{FULL_OVERVIEW, OVERVIEW};
 use partisan_proto::processes::overview::Overview;
+use partisan_proto::types::{CallError, Failure};
 
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};
@@ -37,13 +39,19 @@ impl Node {
     /// The [overview](Node::overview) of a connected node.
     ///
     /// # Errors
-    /// [`RequestError`]. A node of an earlier release answers
+    /// [`RequestError`]. A node before 0.1.2 answers
     /// [`Failure::NoFunction`](crate::Failure::NoFunction).
     pub async fn overview_on(
         &self,
         node: impl Into<Recipient>,
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
-        self.rpc(node, OVERVIEW, &(), options).await
+        let (node, options) = (node.into().id(), options.into());
+        let ask = |function| self.rpc_bytes(node, function, Bytes::new(), options.clone());
+        let answer = match ask(FULL_OVERVIEW).await {
+            Err(RequestError::Call(CallError::Failed(Failure::NoFunction))) => ask(OVERVIEW).await,
+            answer => answer,
+        };
+        Overview::read(&answer?).map_err(RequestError::Decode)
     }
 }

@@ -99,6 +99,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum LoopRequest {
     Command(Command, Reply),
+    /// Stop, and leave the cluster right before the goodbye.
+    Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
@@ -333,6 +335,7 @@ impl EventLoop {
         match request {
             LoopRequest::Abort => return true,
             LoopRequest::Command(Command::Stop, reply) => self.stop(reply),
+            LoopRequest::Retire(reply) => self.retire(reply),
             LoopRequest::Command(command, reply) => self.command(command, reply),
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {

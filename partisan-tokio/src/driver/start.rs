@@ -73,6 +73,7 @@ pub(crate) async fn start(
     let span = tracing::error_span!("partisan", %name).entered();
     let (readiness, mut out) = (Readiness::new(&options), Outbox::default());
     let mut core = partisan_proto::Node::start(Instant::ZERO, options, Arc::new(config), &mut out)?;
+    core.set_process_grace(limits.process_grace);
     if let Some(encryption) = encryption {
         core.encrypt(encryption);
     }

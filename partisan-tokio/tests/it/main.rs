@@ -22,6 +22,7 @@ mod managers;
 mod messages;
 mod processes;
 mod remote_children;
+mod retire;
 mod returning;
 mod rpc;
 mod servers;

@@ -27,6 +27,8 @@ pub(super) enum Awaited {
     First(Serial, Effect),
     /// The same for one that has waited.
     Again(Head),
+    /// A step of the stop, which goes on in any case.
+    Nothing,
 }
 
 /// Why an effect must wait.

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
-use crate::types::{Bounded, Failure, ProcessName, ReplyTo, write_whole};
+use crate::types::{Bounded, Failure, ProcessName, ReplyTo};
 
 /// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
 /// work belongs in a process, which can answer later.
@@ -120,9 +120,7 @@ impl ProcessHost {
         match built_in::serve(node, name, payload, &self.functions.tags, waiting)? {
             Served::Answer(answer) => Ok(Some(answer)),
             Served::Spawn(request) => self.spawn_requested(reply_to, &request).map(|()| None),
-            Served::Overview => {
-                write_whole(&self.overview(self.now)).map(Some).map_err(|_| Failure::AnswerTooLarge)
-            }
+            Served::Overview => self.overview(self.now).write(name.as_str()).map(Some),
         }
     }
 

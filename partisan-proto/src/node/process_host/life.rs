@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::node::built_in::{Release, RemoteSpawn, act};
 use crate::processes::behaviour::{Report, Severity};
 use crate::processes::host::{Runner, Stop, StopStep};
+use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::mailbox::Load;
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
@@ -59,12 +60,29 @@ impl ProcessHost {
         }
     }
 
-    /// Begins the orderly [`Stop`] of all processes, which have `grace` to end.
-    /// [`HostEvent::Stopped`] tells of its end. No process is spawned from now on.
+    /// Hands over the shards of keyed servers, and then begins the orderly [`Stop`] of all processes, which
+    /// have `grace` to end. No process is spawned from then on. [`HostEvent::Stopped`] tells of the end.
     pub fn stop(&mut self, now: Instant, grace: Duration) {
-        if !core::mem::replace(&mut self.is_stopping, true) {
-            self.stop = Some(Stop::of_all(now, grace, &self.mailboxes.directory));
+        if self.is_stopping || self.handing_over.is_some() {
+            return;
         }
+        if self.mailboxes.directory.registered().any(|(name, _)| name.starts_with(KEYED_PREFIX)) {
+            self.handing_over = Some(grace);
+            self.command(Command::HandOver, Awaited::Nothing);
+        } else {
+            self.stop_processes(now, grace);
+        }
+    }
+
+    /// As [`ProcessHost::stop`], for good: the node leaves its cluster when its processes have ended.
+    pub fn retire(&mut self, now: Instant, grace: Duration) {
+        self.is_retiring = true;
+        self.stop(now, grace);
+    }
+
+    fn stop_processes(&mut self, now: Instant, grace: Duration) {
+        self.is_stopping = true;
+        self.stop = Some(Stop::of_all(now, grace, &self.mailboxes.directory));
     }
 
     pub(super) fn spawn_for(
@@ -198,6 +216,9 @@ impl ProcessHost {
 
     /// Performs the next step of the stop. Returns `false` if none is due.
     pub(super) fn continue_stop(&mut self, now: Instant, node: &Node) -> bool {
+        if let Some(grace) = self.handing_over.take_if(|_| !node.is_handing_over()) {
+            self.stop_processes(now, grace);
+        }
         let step = self.stop.as_mut().and_then(|stop| stop.poll(now, node.has_unsent_calls()));
         match step {
             None => return false,
@@ -208,6 +229,9 @@ impl ProcessHost {
             Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
             Some(StopStep::Goodbye) => {
                 self.stop = None;
+                if self.is_retiring {
+                    self.command(Command::Leave, Awaited::Nothing);
+                }
                 self.events.push_back(HostEvent::Stopped);
             }
         }

@@ -60,7 +60,9 @@ use crate::processes::behaviour::Report;
 use crate::processes::host::{Catch, Intake, Place, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
-use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket};
+use crate::types::{
+    CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket,
+};
 use crate::wire::Destination;
 
 /// The ticket of the host's own commands. The driver must not use it.
@@ -98,7 +100,10 @@ pub struct ProcessHost {
     without_signal_room: BTreeSet<NodeId>,
     /// When the first call times out that waits in the output of a process.
     deadlines: BTreeSet<(Instant, Serial)>,
+    /// The grace of the stop that begins after the hand-over.
+    handing_over: Option<Duration>,
     is_stopping: bool,
+    is_retiring: bool,
     stop: Option<Stop>,
 }
 
@@ -236,7 +241,9 @@ impl ProcessHost {
             routes_version: node.routes().version(),
             without_signal_room: BTreeSet::new(),
             deadlines: BTreeSet::new(),
+            handing_over: None,
             is_stopping: false,
+            is_retiring: false,
             stop: None,
         }
     }

@@ -16,6 +16,7 @@
 mod directory;
 mod input;
 mod line;
+mod notice;
 mod output;
 mod panics;
 mod runner;
@@ -27,8 +28,10 @@ mod tests;
 pub use directory::{Directory, NameRefused};
 pub use input::{Queued, urgent_signal};
 pub use line::Place;
+pub(crate) use notice::Notice;
 pub use output::{Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output};
 pub use panics::{Catch, catch_as_failure, catch_panic, panic_text};
 pub use runner::{Intake, Runner, Step};
 pub use service::{Service, is_service};
+pub(crate) use stop::UNSENT_TIME;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};

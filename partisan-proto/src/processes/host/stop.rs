@@ -9,30 +9,43 @@ use crate::types::{Duration, Instant, Serial};
 /// The default time in which processes must end when their node stops.
 pub const PROCESS_GRACE: Duration = Duration::from_secs(5);
 
-/// How long the servers of the library and the last answers may take, unless the grace is shorter.
-const LAST_PHASE: Duration = Duration::from_secs(1);
+/// How long the servers of the library may take, unless the grace is shorter. Routers wait for their peers.
+const SERVICES_TIME: Duration = Duration::from_secs(5);
+/// How long the answers that wait for room may take.
+pub(crate) const UNSENT_TIME: Duration = Duration::from_secs(1);
 
-/// The orderly stop of the processes of a node, in three phases.
+/// The orderly stop of the processes of a node.
+///
+/// The driver gives the node [`Command::HandOver`](crate::Command::HandOver), and begins the stop when that is
+/// complete. It spawns no process from then on. So keyed servers end first, while all that they
+/// need still runs.
 ///
 /// 1. The node asks its processes to end. A supervisor ends its children itself, in reverse order.
 ///    The servers of the library go on, so they renew leases and give back those of ended holders.
 ///    A process that is left after the grace is killed.
-/// 2. The servers of the library end, and the answers and requests that wait for room leave. This
-///    takes at most a second.
-/// 3. The node says goodbye.
+/// 2. The servers of the library end, within five seconds.
+/// 3. The answers and requests that wait for room leave, within a second.
+/// 4. The node says goodbye. A node that retires leaves its cluster right before.
 ///
 /// The driver reports each end of a process, and performs what [`Stop::poll`] returns.
 #[derive(Debug)]
 pub struct Stop {
     grace: Duration,
     until: Instant,
-    is_last_phase: bool,
+    phase: Phase,
     /// The processes that must end in the present phase.
     running: OrderedSet<Serial>,
     /// The supervisors, each with a child that nothing else asks to end.
     children: OrderedSet<(Serial, Serial)>,
     services: OrderedSet<Serial>,
     to_ask: VecDeque<Serial>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Processes,
+    Services,
+    Unsent,
 }
 
 /// What a process is, as far as its end depends on it.
@@ -65,7 +78,7 @@ impl Stop {
         Self {
             grace,
             until: now + grace,
-            is_last_phase: false,
+            phase: Phase::Processes,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
             services: OrderedSet::new(),
@@ -84,7 +97,7 @@ impl Stop {
     /// Adds a process that runs.
     pub(super) fn add(&mut self, process: Serial, role: Role) {
         match role {
-            Role::Service if !self.is_last_phase => {
+            Role::Service if self.phase == Phase::Processes => {
                 self.services.insert(process);
                 return;
             }
@@ -120,10 +133,12 @@ impl Stop {
         if let Some(process) = self.running.iter().next() {
             return is_late.then_some(StopStep::Kill(*process));
         }
-        if self.is_last_phase {
-            return (is_late || !has_unsent).then_some(StopStep::Goodbye);
-        }
-        (self.is_last_phase, self.until) = (true, now + self.grace.min(LAST_PHASE));
+        let (phase, time) = match self.phase {
+            Phase::Processes => (Phase::Services, SERVICES_TIME),
+            Phase::Services => (Phase::Unsent, UNSENT_TIME),
+            Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
+        };
+        (self.phase, self.until) = (phase, now + self.grace.min(time));
         for service in core::mem::take(&mut self.services).iter() {
             self.add(*service, Role::Service);
         }

@@ -4,6 +4,7 @@
 //! request = nothing                         "does this node run a router?"; the answer is a `Presence`
 //!         | 00  key  timeout  call          a `KeyedCall`, to a router
 //!         | 02  `Question`                  to a router or a shard
+//!         | 03  `HostRequest`               to a router, since 0.1.3
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -32,6 +33,7 @@ use crate::types::{
 /// The first byte of a call to any behavior.
 const CALL: u8 = 0;
 const QUESTION: u8 = 2;
+const HOST: u8 = 3;
 /// The first byte of an `Ok`.
 const OK: u8 = 0;
 /// How long a router waits for the answer to a [`Question`] before it asks again.
@@ -57,6 +59,18 @@ pub struct KeyedCall<C> {
     pub call: C,
 }
 
+/// A request of an operator to a [`KeyRouter`](super::KeyRouter). The answer is a `bool` in the postcard
+/// format: whether the node is drained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum HostRequest {
+    /// Move all shards to the other hosts, as for a join, and take no more. The answer comes when none is
+    /// left, or with [`HostRequest::Undrain`].
+    Drain,
+    /// Take shards again.
+    Undrain,
+}
+
 /// A request to a router or a shard, as it arrives.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
@@ -64,6 +78,7 @@ pub(super) enum Request {
     /// The content is the request for the server.
     Call(KeyedCall<Bytes>),
     Question(Question),
+    Host(HostRequest),
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,9 +97,28 @@ pub(super) type Found = Result<ProcessId, KeyedError>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Presence {
     pub(super) router: ProcessId,
-    /// Grows with each change of the role.
+    /// Grows with each change of the role, from [`Presence::FIRST_VERSION`] on.
     pub(super) version: u64,
     pub(super) role: Role,
+}
+
+impl HostRequest {
+    /// Encodes the request, for a call to [`KeyedOptions::router_name`](super::KeyedOptions::router_name).
+    #[must_use]
+    pub fn write(self) -> Bytes {
+        write_behind(&[HOST], &self).unwrap_or_default()
+    }
+}
+
+impl Presence {
+    /// Routers of 0.1.2 count from 0, and only compare versions. So the version tells which placement a
+    /// router has, with no new message.
+    pub(super) const FIRST_VERSION: u64 = 1 << 32;
+
+    /// Whether the router proposes owners with bounded loads.
+    pub(super) const fn bounds_loads(&self) -> bool {
+        self.version >= Self::FIRST_VERSION
+    }
 }
 
 impl<P: Protocol> Protocol for KeyedProtocol<P> {
@@ -120,6 +154,7 @@ impl Request {
                 Self::Call(KeyedCall { key, timeout, call: [&[CALL], call].concat().into() })
             }
             [QUESTION, rest @ ..] => Self::Question(read_whole(rest).ok()?),
+            [HOST, rest @ ..] => Self::Host(read_whole(rest).ok()?),
             _ => return None,
         })
     }

@@ -102,7 +102,9 @@ mod requests;
 mod router;
 mod shard;
 mod shared;
+mod shares;
 mod slot;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -112,7 +114,7 @@ pub use error::KeyedError;
 pub(crate) use local::is_look;
 pub use local::nested_request;
 pub use locations::{Locations, SharedLocations};
-pub use messages::{KeyedCall, KeyedProtocol};
+pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;
 

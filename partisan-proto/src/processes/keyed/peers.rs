@@ -46,7 +46,7 @@ impl Peers {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         Self {
             name,
-            me: Presence { router: cx.me(), version: 0, role },
+            me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
             nodes: BTreeMap::new(),
             calls: BTreeMap::new(),
             probes: Agenda::new(),
@@ -70,9 +70,9 @@ impl Peers {
         self.calls.is_empty().then_some(self.settled)
     }
 
-    /// Changes the role of this router. [`Role::Leaving`] is final.
+    /// Changes the role of this router.
     pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role) {
-        if self.me.role != role && self.me.role != Role::Leaving {
+        if self.me.role != role {
             (self.me.role, self.me.version, self.has_changed) = (role, self.me.version + 1, true);
             for (node, peer) in &self.nodes {
                 if let Some(peer) = peer {

@@ -1,4 +1,10 @@
-//! Which host is proposed for a shard, and the shards of this node.
+//! The shards of this node: which ones it takes, and when it gives them up.
+//!
+//! Nodes may disagree about the owner of a shard, because they see other hosts or run another version. Three
+//! rules keep such a shard available and in one place:
+//! - A host passes a question on only to a host with a lower score, so questions never go in a circle.
+//! - A host that is asked for a shard for [`PATIENCE`] takes it, whichever host it proposes itself.
+//! - A host gives up shards only when the hosts change.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -6,38 +12,35 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::agenda::Alarm;
+use super::local::set_moving;
 use super::messages::{Found, Presence};
 use super::peers::Peers;
 use super::shard::Shard;
 use super::shared::Kind;
-use super::{KeyedError, KeyedOptions, ShardId, mix};
+use super::shares::{Shares, score};
+use super::standing::Standing;
+use super::{KeyedError, KeyedOptions, ShardId};
 use crate::interface::{Signal, SpawnOptions};
 use crate::processes::ActorContext;
-use crate::processes::behaviour::Pending;
-use crate::processes::leases::{LeaseCall, LeaseReply, LeaseServer};
 use crate::processes::overview::{Role, Router};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
-/// The pause between two checks of whether this node reaches a majority of the voters.
-const CHECK_PAUSE: Duration = Duration::from_millis(200);
+/// How long nodes may take to agree on the hosts. Questions with a longer pause between them count anew.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Starts the shards for which this node is proposed, and hands over the others.
-///
-/// A node is a host only while it reaches a majority of the voters. Otherwise it would be proposed for shards
-/// that it cannot get, for example right after its start.
 #[derive(Debug)]
 pub(super) struct Placement {
     pub(super) peers: Peers,
     /// `None` on a node that only calls.
     kind: Option<Arc<Kind>>,
+    shares: Shares,
+    standing: Standing,
     shards: BTreeMap<ShardId, ProcessId>,
-    /// The call that asks the voters about a lease that nobody holds.
-    check: Option<Pending<LeaseReply>>,
-    needs_check: bool,
-    /// The earliest time for the next check.
-    check_at: Instant,
-    alarm: Alarm,
+    /// For the shards of other hosts: the first and the last time at which this node was asked.
+    asked: BTreeMap<ShardId, (Instant, Instant)>,
+    is_drained: bool,
+    is_leaving: bool,
 }
 
 impl Placement {
@@ -50,16 +53,25 @@ impl Placement {
         Self {
             peers: Peers::start(cx, options.router.clone(), role),
             kind,
+            shares: Shares::default(),
+            standing: Standing::default(),
             shards: BTreeMap::new(),
-            check: None,
-            needs_check: true,
-            check_at: cx.now(),
-            alarm: Alarm::default(),
+            asked: BTreeMap::new(),
+            is_drained: false,
+            is_leaving: false,
         }
     }
 
     pub(super) fn has_shards(&self) -> bool {
         !self.shards.is_empty()
+    }
+
+    pub(super) const fn has_hosts(&self) -> bool {
+        self.shares.has_hosts()
+    }
+
+    pub(super) const fn is_drained(&self) -> bool {
+        self.is_drained
     }
 
     /// Returns the numbers of the shards of this node.
@@ -69,31 +81,64 @@ impl Placement {
 
     /// Describes the routers of this node and of the connected ones.
     pub(super) fn routers(&self) -> Vec<Router> {
-        let owners: Vec<_> = (0..=ShardId::MAX).map(|it| owner(self.peers.all(), it)).collect();
         let describe = |Presence { router, role, .. }| {
-            let proposed = owners.iter().filter(|owner| **owner == Ok(router)).count();
-            Router { node: router.node, role, proposed }
+            let shards = (0..=ShardId::MAX).filter(|it| self.shares.owner(*it) == Some(router));
+            Router { node: router.node, role, proposed: shards.count() }
         };
         self.peers.all().map(describe).collect()
     }
 
+    pub(super) const fn set_drained(&mut self, is_drained: bool) {
+        self.is_drained = is_drained && self.kind.is_some();
+    }
+
+    /// Gives up all shards within their grace, and takes no more.
+    pub(super) fn leave(&mut self, cx: &mut ActorContext<'_>) {
+        if !mem::replace(&mut self.is_leaving, true) {
+            self.shards.values().for_each(|shard| cx.exit(*shard, ExitReason::Shutdown));
+        }
+    }
+
+    /// Takes shards again as soon as the voters answer.
+    pub(super) fn on_left(&mut self) {
+        (self.is_leaving, self.standing) = (false, Standing::default());
+    }
+
     /// Returns the process to ask first about a shard.
     pub(super) fn find(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
-        match owner(self.peers.all(), shard)? {
+        if let Some(process) = self.shards.get(&shard) {
+            return Ok(*process);
+        }
+        // Without a host, a node that is cut off knows why.
+        let mut cut_off = self.peers.all().filter(|it| it.role == Role::CutOff).map(|it| it.router);
+        let router = self.shares.owner(shard).or_else(|| match self.peers.me.role {
+            Role::CutOff => Some(cx.me()),
+            _ => cut_off.next(),
+        });
+        drop(cut_off);
+        match router.ok_or(KeyedError::NoHost)? {
             router if router == cx.me() => self.open(cx, shard),
             router => Ok(router),
         }
     }
 
-    /// Returns the process of a shard on this node. Starts one if this node is proposed.
+    /// Returns the process of a shard on this node, which it may start, or the router to ask instead.
     pub(super) fn open(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }
-        let is_owner = owner(self.peers.all(), shard)? == cx.me();
-        let kind = self.kind.clone().filter(|_| is_owner).ok_or(KeyedError::NotRunning)?;
+        let (me, owner) = (cx.me(), self.shares.owner(shard));
+        let (kind, owner) = match (self.peers.me.role, self.kind.clone().zip(owner)) {
+            (Role::Host, Some(found)) => found,
+            (Role::CutOff, _) => return Err(self.standing.cause()),
+            _ => return Err(KeyedError::NotRunning),
+        };
+        if owner != me && !self.is_asked_for_long(cx.now(), shard) {
+            let is_lower = score(owner, shard) < score(me, shard);
+            return is_lower.then_some(owner).ok_or(KeyedError::NotRunning);
+        }
         let lease = kind.options.lease_name(shard).map_err(|_| KeyedError::NotRunning)?;
-        let actor = Box::new(Shard::new(cx.now(), kind, lease, cx.me()));
+        let actor = Box::new(Shard::new(cx.now(), kind, lease, me));
         let options = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
         let (process, _) = cx.spawn_monitor_with(actor, options);
         self.shards.insert(shard, process);
@@ -103,25 +148,17 @@ impl Placement {
     /// Handles the signals that concern nodes, routers and the shards of this node. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.peers.on_signal(cx, signal);
-        if let Some(reply) = self.check.and_then(|check| check.answer(signal)) {
-            let has_majority = matches!(reply, Ok(LeaseReply::Free | LeaseReply::Taken(_)));
-            self.peers.set_role(cx, if has_majority { Role::Host } else { Role::CutOff });
-            self.check = None;
-            self.needs_check |= !has_majority;
-        }
+        self.standing.on_signal(signal);
         match signal {
-            Signal::NodeUp { .. } | Signal::NodeDown { .. } => self.needs_check = true,
-            Signal::NotSpawned { error: CommandError::Stopping, .. } => {
-                self.peers.set_role(cx, Role::Leaving);
-            }
+            Signal::NotSpawned { error: CommandError::Stopping, .. } => self.leave(cx),
             Signal::Down { target, reason, .. } => {
                 let ended = self.shards.iter().find(|(_, process)| *target == (**process).into());
                 let Some((&shard, _)) = ended else { return };
                 self.shards.remove(&shard);
-                self.needs_check = true;
-                // The node asks its shards to end long before it asks the router.
+                self.standing.doubt();
+                // The node stops, and this router has started after the hand-over.
                 if *reason == ExitReason::Shutdown {
-                    self.peers.set_role(cx, Role::Leaving);
+                    self.leave(cx);
                 }
             }
             _ => {}
@@ -131,41 +168,40 @@ impl Placement {
     /// Does what follows from the last input.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
         self.peers.run(cx);
-        self.check_majority(cx);
-        if !mem::take(&mut self.peers.has_changed) {
-            return;
+        if let Some(kind) = self.kind.as_ref().filter(|_| !self.is_leaving) {
+            self.standing.run(cx, kind.options.router_name());
         }
-        for (shard, process) in &self.shards {
-            // Without any host, a shard stays as long as its lease.
-            let is_elsewhere = owner(self.peers.all(), *shard).is_ok_and(|owner| owner != cx.me());
-            if is_elsewhere || self.peers.me.role == Role::Leaving {
-                cx.exit(*process, ExitReason::Shutdown);
+        let (before, role) = (self.peers.me.role, self.role());
+        self.peers.set_role(cx, role);
+        let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
+        if is_new {
+            self.asked.clear();
+        }
+        if (is_new || role != before) && !self.is_leaving {
+            for (shard, process) in &self.shards {
+                // Without any host, a shard stays as long as its lease.
+                let is_elsewhere = self.shares.owner(*shard).is_some_and(|owner| owner != cx.me());
+                set_moving(cx, *process, is_elsewhere || self.is_drained);
             }
         }
     }
 
-    fn check_majority(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(kind) = &self.kind else { return };
-        let is_wanted = self.needs_check && self.peers.me.role != Role::Leaving;
-        if is_wanted && self.check.is_none() && self.alarm.is_due(cx, self.check_at) {
-            let call = LeaseCall::Holder(kind.options.router.clone());
-            self.check = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();
-            (self.needs_check, self.check_at) = (false, cx.now() + CHECK_PAUSE);
+    /// A drained host counts as a client. Unlike a node that leaves, it still gets calls for its servers.
+    const fn role(&self) -> Role {
+        match self.kind {
+            _ if self.is_leaving => Role::Leaving,
+            Some(_) if !self.is_drained && self.standing.is_good() => Role::Host,
+            Some(_) if !self.is_drained => Role::CutOff,
+            _ => Role::Client,
         }
     }
-}
 
-/// Returns the router that a rendezvous hash proposes for a shard.
-pub(super) fn owner(routers: impl Iterator<Item = Presence>, shard: ShardId) -> Found {
-    let (mut best, mut error) = (None, KeyedError::NoHost);
-    for Presence { router, role, .. } in routers {
-        match role {
-            Role::Host => {
-                best = best.max(Some((mix(router.node.as_u64() ^ mix(shard.into())), router)));
-            }
-            Role::CutOff => error = KeyedError::NoMajority,
-            Role::Client | Role::Leaving => {}
+    /// Notes a question for the shard of another host.
+    fn is_asked_for_long(&mut self, now: Instant, shard: ShardId) -> bool {
+        let (first, last) = self.asked.entry(shard).or_insert((now, now));
+        if now.since(mem::replace(last, now)) > PATIENCE {
+            *first = now;
         }
+        now.since(*first) >= PATIENCE
     }
-    best.map(|(_, router)| router).ok_or(error)
 }

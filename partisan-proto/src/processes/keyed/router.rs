@@ -2,25 +2,33 @@
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
 use super::agenda::Alarm;
-use super::messages::{Question, Request, answer, unpack_error};
+use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
 use super::shared::{Hosted, KeyedCounts, Kind};
-use super::{Activation, KeyedOptions, SharedLocations};
+use super::{Activation, KeyedError, KeyedOptions, SharedLocations};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine};
 use crate::processes::description::Description;
-use crate::processes::overview::{self, Overview, Role};
+use crate::processes::host::Notice;
+use crate::processes::overview::{self, KeyedDetails, Overview};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, ExitReason, Failure, Instant, ReplyTo};
 
-/// A router that is asked to end does so within this time. A node gives it a second.
-const LAST_TIME: Duration = Duration::from_millis(800);
+/// How long a router that goes waits for its peers to learn of it, and for its calls. A node gives it five
+/// seconds.
+const PEERS_TIME: Duration = Duration::from_millis(2_500);
+const CALLS_TIME: Duration = Duration::from_millis(4_500);
+/// How long it waits for its calls while no host is left.
+const LAST_CALLS_TIME: Duration = Duration::from_millis(800);
+/// The most requests that wait for a drain. One more fails the oldest, whose caller has probably gone.
+pub(super) const MAX_DRAINS: usize = 64;
 /// How long a router stays after all others know that it leaves. Their callers may have looked up a server
 /// just before. Such a request must find the node, and learn that it was not carried out.
 const LINGER: Duration = Duration::from_millis(100);
@@ -37,8 +45,12 @@ pub struct KeyRouter {
     requests: Requests,
     /// `None` before the start.
     placement: Option<Placement>,
-    /// When the router ends at the latest, once it was asked to.
-    end_at: Option<Instant>,
+    /// When the router was asked to end.
+    ending_since: Option<Instant>,
+    /// The notice of the node that the router has yet to confirm, and its time.
+    notice: Option<(Notice, Instant)>,
+    /// The requests that wait for the end of a drain.
+    drains: VecDeque<ReplyTo>,
     alarm: Alarm,
 }
 
@@ -61,8 +73,17 @@ impl KeyRouter {
     pub fn client(options: KeyedOptions) -> Self {
         let counts = KeyedCounts::default();
         let requests = Requests::new(counts.waiting.clone());
-        let alarm = Alarm::default();
-        Self { options, counts, kind: None, requests, placement: None, end_at: None, alarm }
+        Self {
+            options,
+            counts,
+            kind: None,
+            requests,
+            placement: None,
+            ending_since: None,
+            notice: None,
+            drains: VecDeque::new(),
+            alarm: Alarm::default(),
+        }
     }
 
     /// Keeps the locations of servers where the driver can read them.
@@ -79,6 +100,9 @@ impl KeyRouter {
     }
 
     fn on_request(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, payload: &[u8]) {
+        if self.requests.on_nested_call(cx, reply_to, payload) {
+            return;
+        }
         let Some(placement) = &mut self.placement else { return };
         match Request::read(payload) {
             Some(Request::Call(call)) => self.requests.on_call(cx, reply_to, call),
@@ -89,7 +113,26 @@ impl KeyRouter {
             }
             Some(Request::Question(Question::Find(shard))) => {
                 let found = placement.open(cx, shard);
+                if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = &found
+                {
+                    self.counts.note_wait(cx, &self.options, (shard, error.clone()));
+                }
                 answer(cx, reply_to, &found);
+            }
+            Some(Request::Host(request)) => {
+                placement.set_drained(request == HostRequest::Drain);
+                self.drains.push_back(reply_to);
+                match request {
+                    HostRequest::Drain => {}
+                    HostRequest::Undrain => {
+                        self.drains.drain(..).for_each(|it| answer(cx, it, &false))
+                    }
+                }
+                if self.drains.len() > MAX_DRAINS
+                    && let Some(oldest) = self.drains.pop_front()
+                {
+                    cx.reply(oldest, Err(Failure::Overloaded));
+                }
             }
             _ => cx.reply(reply_to, Err(Failure::NotUnderstood)),
         }
@@ -98,11 +141,22 @@ impl KeyRouter {
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) {
         let Some(placement) = &mut self.placement else { return };
         if matches!(signal, Signal::Exit { .. }) {
-            placement.peers.set_role(cx, Role::Leaving);
-            self.end_at.get_or_insert_with(|| cx.now() + LAST_TIME);
+            placement.leave(cx);
+            self.ending_since.get_or_insert(cx.now());
         }
         placement.on_signal(cx, &signal);
         self.requests.on_signal(cx, placement, signal);
+    }
+
+    fn on_notice(&mut self, cx: &mut ActorContext<'_>, notice: Notice) {
+        let Some(placement) = &mut self.placement else { return };
+        if notice != Notice::Left {
+            placement.leave(cx);
+            self.notice = Some((notice, cx.now()));
+        } else if self.ending_since.is_none() {
+            placement.on_left();
+            self.notice = None;
+        }
     }
 
     /// Does what follows from the last input.
@@ -113,13 +167,34 @@ impl KeyRouter {
         }
         placement.run(cx);
         self.requests.run(cx, placement);
-        let Some(latest) = self.end_at else { return };
-        let is_done = !placement.has_shards() && !self.requests.has_calls();
-        let settled = placement.peers.settled().filter(|_| is_done);
-        if self.alarm.is_due(cx, settled.map_or(latest, |at| latest.min(at + LINGER))) {
+        self.requests.report_wait(cx, &self.options, &self.counts);
+        if placement.has_shards() {
+            return;
+        }
+        self.drains.drain(..).for_each(|reply_to| answer(cx, reply_to, &true));
+        if let Some((notice, since)) = self.notice
+            && (notice == Notice::HandOver || self.can_go(cx, since))
+        {
+            self.notice = None;
+            Notice::confirm(cx);
+        }
+        if self.ending_since.is_some_and(|since| self.can_go(cx, since)) {
             self.requests.fail_waiting(cx);
             cx.end(ExitReason::Shutdown);
         }
+    }
+
+    /// Whether a router without shards needs its peers no more, or has waited for them long enough.
+    fn can_go(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
+        let Some(placement) = &self.placement else { return true };
+        let latest = since + PEERS_TIME;
+        let known = placement.peers.settled().map_or(latest, |at| latest.min(at + LINGER));
+        let for_calls = match (self.requests.has_calls(), placement.has_hosts()) {
+            (false, _) => Duration::ZERO,
+            (true, true) => CALLS_TIME,
+            (true, false) => LAST_CALLS_TIME,
+        };
+        self.alarm.is_due(cx, known.max(since + for_calls))
     }
 }
 
@@ -135,7 +210,11 @@ impl Actor for KeyRouter {
         match input {
             Input::Request { reply_to, payload } => self.on_request(cx, reply_to, &payload),
             Input::Signal(signal) => self.on_signal(cx, signal),
-            Input::Message { .. } => {}
+            Input::Message { from, payload, .. } => {
+                if let Some(notice) = Notice::read(cx, from, &payload) {
+                    self.on_notice(cx, notice);
+                }
+            }
         }
         self.run(cx);
     }
@@ -157,6 +236,13 @@ impl Actor for KeyRouter {
             waiting: self.counts.waiting(),
             failed: self.requests.failed,
             routers: placement.routers(),
+            details: Some(KeyedDetails {
+                is_drained: placement.is_drained(),
+                moving: self.counts.moving(),
+                moves: self.counts.moves(),
+                vote_waits: self.counts.vote_waits(),
+                crashes: self.counts.crashes(),
+            }),
         }));
     }
 }

@@ -9,10 +9,11 @@ use super::{Keyed, Leases, Loss, Mailbox, Overview, Role};
 
 /// How many mailboxes or topics a concern names.
 const MAX_NAMED: usize = 3;
+const STARTING: &str = "this voter gives no votes or no fencing numbers yet";
 
 impl<N: Display> Overview<N> {
-    /// What needs attention, the most serious first: voters that are missing, keyed servers that
-    /// cannot run, topics with a [recent](Loss::is_recent) loss, and receivers that are
+    /// What needs attention, the most serious first: [problems](Overview::problems), voters that are
+    /// missing or starting, keyed servers that cannot run, topics with a [recent](Loss::is_recent) loss, and receivers that are
     /// [behind](Mailbox::is_behind).
     #[must_use]
     pub fn concerns(&self) -> Vec<String> {
@@ -20,7 +21,10 @@ impl<N: Display> Overview<N> {
         let losses = losses.filter(|loss| loss.is_recent()).map(loss);
         let behind = self.mailboxes.fullest.iter().filter(|row| row.is_behind()).map(behind);
         let voters = self.leases.iter().filter_map(voters);
-        voters
+        let starting = self.leases.iter().filter(|leases| leases.is_starting).map(|_| STARTING);
+        (self.problems.iter().cloned())
+            .chain(voters)
+            .chain(starting.map(String::from))
             .chain(self.keyed.iter().filter_map(keyed))
             .chain(list("subscribers missed publications in the last minute", losses))
             .chain(list("behind", behind))
@@ -40,6 +44,7 @@ fn keyed<N>(keyed: &Keyed<N>) -> Option<String> {
     let problem = match keyed.role {
         _ if keyed.hosts() == 0 => "no node takes shards, so calls wait and fail",
         Role::CutOff => "this node takes no shards until a majority of the voters answers",
+        _ if keyed.details.is_some_and(|it| it.is_drained) => "this node is drained",
         Role::Host | Role::Client | Role::Leaving => return None,
     };
     Some(format!("{}: {problem}", keyed.kind))

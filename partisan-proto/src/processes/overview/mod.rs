@@ -4,7 +4,7 @@
 //! entries, so its size does not follow the number of processes, topics or keys. Metrics, `ctl` and
 //! the live page of `partisan-tokio` are made from it. A driver with one thread gets it from
 //! [`ProcessHost::overview`](crate::process_host::ProcessHost::overview). Other nodes ask for it with
-//! [`OVERVIEW`](crate::built_in::OVERVIEW), so its encoding is a part of the wire format.
+//! [`FULL_OVERVIEW`](crate::built_in::FULL_OVERVIEW), so its encoding is a part of the wire format.
 //!
 //! **Servers are read, not called.** The driver reads each server of the library between two of its
 //! steps ([`Actor::inspect`]). A call would wait in the mailbox of the server
@@ -18,15 +18,18 @@
 //! Names and labels are the application's text. Escape them for the place that shows them.
 
 mod concerns;
+mod details;
 mod mailboxes;
 mod services;
 #[cfg(test)]
 mod tests;
 
+pub use details::KeyedDetails;
 pub use mailboxes::{Mailbox, Mailboxes, Receiver, Total};
 pub(crate) use services::Losses;
 pub use services::{Group, Groups, Keyed, Leases, Loss, Role, Router, Topic, Topics, Voter};
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -55,6 +58,9 @@ pub struct Overview<N = NodeId> {
     pub leases: Option<Leases<N>>,
     /// The first [`MAX_KINDS`] kinds of keyed servers, by name.
     pub keyed: Vec<Keyed<N>>,
+    /// Why the node can get no lease or no fencing number, in words. Nodes of 0.1.2 name none.
+    #[serde(default, with = "details")]
+    pub problems: Vec<String>,
 }
 
 impl Overview {
@@ -68,17 +74,17 @@ impl Overview {
     /// Replaces the identifier of each node with its name.
     #[must_use]
     pub fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Overview<N> {
-        let Self { mailboxes, groups, topics, leases, keyed } = self;
+        let Self { mailboxes, groups, topics, leases, keyed, problems } = self;
         let leases = leases.map(|leases| leases.with_names(&name));
         let keyed = keyed.into_iter().map(|keyed| keyed.with_names(&name)).collect();
-        Overview { mailboxes, groups, topics, leases, keyed }
+        Overview { mailboxes, groups, topics, leases, keyed, problems }
     }
 }
 
 impl Default for Overview {
     fn default() -> Self {
         let (mailboxes, keyed) = (Mailboxes::default(), Vec::new());
-        Self { mailboxes, groups: None, topics: None, leases: None, keyed }
+        Self { mailboxes, groups: None, topics: None, leases: None, keyed, problems: Vec::new() }
     }
 }
 

@@ -7,7 +7,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::rank;
+use super::{KeyedDetails, rank};
 use crate::processes::groups::GroupCounts;
 use crate::processes::topics::TopicCounts;
 use crate::types::{Duration, Instant, NodeId};
@@ -135,6 +135,9 @@ pub struct Keyed<N = NodeId> {
     pub failed: u64,
     /// The routers of this node and of the connected ones.
     pub routers: Vec<Router<N>>,
+    /// `None` for a node of 0.1.2.
+    #[serde(default, with = "super::details")]
+    pub details: Option<KeyedDetails>,
 }
 
 /// The router of a node for one kind of keyed servers.
@@ -158,9 +161,9 @@ pub enum Role {
     Host,
     /// The node would take shards, but no majority of the voters answers it.
     CutOff,
-    /// The node only calls.
+    /// The node only calls, or is drained.
     Client,
-    /// The node stops, and hands its shards over.
+    /// The node stops or leaves, and hands its shards over.
     Leaving,
 }
 
@@ -260,10 +263,10 @@ impl<N> Leases<N> {
 
 impl Keyed {
     pub(super) fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Keyed<N> {
-        let Self { kind, role, shards, servers, waiting, failed, routers } = self;
+        let Self { kind, role, shards, servers, waiting, failed, routers, details } = self;
         let router = |Router { node, role, proposed }| Router { node: name(node), role, proposed };
         let routers = routers.into_iter().map(router).collect();
-        Keyed { kind, role, shards, servers, waiting, failed, routers }
+        Keyed { kind, role, shards, servers, waiting, failed, routers, details }
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 
 use super::*;
+use crate::built_in::{FULL_OVERVIEW, OVERVIEW};
 use crate::processes::groups::GroupCounts;
 use crate::processes::host::Directory;
 use crate::processes::mailbox::{Admission, FlowControl, Load, OVERFLOW_BYTES};
@@ -29,7 +30,7 @@ fn keyed(kind: &str, role: Role, other: Role) -> Keyed {
     let router = |node, role| Router { node: NodeId::from_u64(node), role, proposed: 128 };
     let (kind, shards, routers) =
         (kind.into(), vec![3, 200], vec![router(1, role), router(2, other)]);
-    Keyed { kind, role, shards, servers: 4, waiting: 5, failed: 6, routers }
+    Keyed { kind, role, shards, servers: 4, waiting: 5, failed: 6, routers, details: None }
 }
 
 /// Counts a process with the name `p{serial}`, whose mailbox is full at 1,000 bytes.
@@ -148,4 +149,25 @@ fn an_overview_keeps_its_encoding() {
     ];
     assert_eq!(hex, parts.concat());
     assert_eq!(read_whole::<Overview>(&bytes), Ok(troubled()));
+}
+
+#[test]
+fn details_follow_only_for_a_node_that_asks_for_them() {
+    let (old, mut new) = (troubled(), troubled());
+    new.problems.push("p".into());
+    new.keyed[0].details =
+        Some(KeyedDetails { is_drained: true, moving: 2, moves: 3, vote_waits: 4, crashes: 5 });
+    let (short, full) = (new.write(OVERVIEW).unwrap(), new.write(FULL_OVERVIEW).unwrap());
+    assert_eq!(short, write_whole(&old).unwrap());
+    assert_eq!(full, [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat());
+    assert_eq!(Overview::read(&short), Ok(old));
+    assert_eq!(Overview::read(&[&full[..], b"of a later version"].concat()), Ok(new.clone()));
+    assert!(Overview::read(&full[..full.len() - 1]).is_err());
+
+    new.keyed[0].role = Role::Client;
+    new.leases.as_mut().unwrap().is_starting = true;
+    let concerns = new.with_names(NodeId::as_u64).concerns();
+    assert_eq!(concerns[0], "p");
+    assert!(concerns[2].starts_with("this voter gives no votes"), "{concerns:?}");
+    assert_eq!(concerns[3], "rooms: this node is drained");
 }

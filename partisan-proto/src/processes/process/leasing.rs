@@ -7,6 +7,8 @@
 //! The lease server gives an [`Order`] as a timer for the reserved name [`ORDERS`], because every driver
 //! passes timers to the node, in order. The timer fires when the order is carried out.
 
+mod holders;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;

@@ -260,6 +260,14 @@ pub(crate) enum Ask {
     Joins,
     /// Leave the cluster. The node continues alone.
     Leave,
+    /// Move the keyed servers off a connected node. It goes on running, and takes no more shards.
+    Drain {
+        /// The name of the node.
+        node: String,
+        /// Let the node take its share again.
+        #[arg(long)]
+        undo: bool,
+    },
     /// Remove another node, running or not, from the cluster. If the given node is the asked one
     /// itself, it leaves.
     Remove {
@@ -367,6 +375,8 @@ pub(crate) enum Ask {
     },
     /// Stop the node in good order. It stays a member of its cluster.
     Shutdown,
+    /// Stop the node for good. It leaves its cluster.
+    Retire,
 }
 
 // No documentation here: it would replace that of the command.

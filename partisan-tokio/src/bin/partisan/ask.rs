@@ -125,6 +125,7 @@ impl Ask {
             }
             Self::Joins => Request::Joins,
             Self::Leave => Request::Leave,
+            Self::Drain { node, undo } => Request::Drain { node, undo },
             Self::Remove { node } => Request::Remove { node },
             Self::Send { node, channel, text } => {
                 Request::Send { node, channel, text: text.join(" ") }
@@ -150,6 +151,7 @@ impl Ask {
             }
             Self::Resolve { id } => Request::Resolve { id },
             Self::Shutdown => Request::Shutdown,
+            Self::Retire => Request::Retire,
         }
     }
 }

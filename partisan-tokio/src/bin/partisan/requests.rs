@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use partisan_tokio::overview::{Overview, Role};
+use partisan_tokio::overview::{KeyedDetails, Overview, Role};
 use serde::{Deserialize, Serialize};
 
 /// The longest request in bytes, without its newline.
@@ -26,6 +26,12 @@ pub(crate) enum Request {
         wait_ms: u64,
     },
     Leave,
+    /// Moves the keyed servers off a node, or with `undo` lets it take its share again.
+    Drain {
+        node: String,
+        #[serde(default)]
+        undo: bool,
+    },
     Remove {
         node: String,
     },
@@ -93,6 +99,7 @@ pub(crate) enum Request {
         text: String,
     },
     Shutdown,
+    Retire,
 }
 
 /// What the log contains: everything at this level and above.
@@ -292,6 +299,8 @@ pub(crate) struct ShardRow {
     pub(crate) servers: usize,
     pub(crate) waiting: usize,
     pub(crate) failed: u64,
+    #[serde(default)]
+    pub(crate) details: Option<KeyedDetails>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,9 +54,9 @@ pub(crate) struct Processes {
 }
 
 impl Processes {
-    /// When the present phase of the stop ends, once the node is stopping.
+    /// When the present phase of the stop ends, once the processes of the node are asked to end.
     pub(crate) fn stops_at(&self) -> Option<Instant> {
-        self.stopping.as_ref().map(|stopping| stopping.stop.wake_at())
+        Some(self.stopping.as_ref()?.stop.as_ref()?.wake_at())
     }
 
     /// The state of a process that has not ended.
@@ -161,7 +161,7 @@ impl EventLoop {
     }
 
     fn spawning(&mut self, spawn: Box<Spawn>) -> Option<Event> {
-        if self.driver.is_stopping() {
+        if self.processes.stops_at().is_some() || self.core.is_stopping() {
             self.refuse(spawn.start, CommandError::Stopping.into());
             return None;
         }
@@ -283,8 +283,8 @@ impl EventLoop {
     /// aborted.
     pub(crate) fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Some(entry) = self.processes.entries.remove(&process) else { return };
-        if let Some(stopping) = &mut self.processes.stopping {
-            stopping.stop.on_ended(process);
+        if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
+            stop.on_ended(process);
         }
         let ProcessEntry { state, task, .. } = entry;
         self.driver.mailboxes.directory.write().remove(process);

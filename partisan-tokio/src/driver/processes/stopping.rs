@@ -4,13 +4,17 @@ use std::sync::atomic::Ordering;
 
 use partisan_proto::processes::host::{Stop, StopStep};
 use partisan_proto::{Command, Event, ExitReason, ProcessAct, Serial, Signal};
+use tokio::sync::oneshot;
 
 use crate::driver::event_loop::{EventLoop, Reply};
 
 /// A stop in progress, and the callers that wait for it.
 #[derive(Debug)]
 pub(crate) struct Stopping {
-    pub(crate) stop: Stop,
+    /// `None` until the node has handed over its shards.
+    pub(crate) stop: Option<Stop>,
+    /// The callers that wait for the leave of a node that retires.
+    leaves: Vec<Reply>,
     replies: Vec<Reply>,
 }
 
@@ -21,14 +25,29 @@ impl EventLoop {
             return stopping.replies.push(reply);
         }
         self.driver.is_stopping.store(true, Ordering::Release);
-        let (now, grace) = (self.driver.clock(), self.driver.limits.process_grace);
-        let stop = Stop::of_all(now, grace, &self.driver.mailboxes.directory.read());
-        self.processes.stopping = Some(Stopping { stop, replies: vec![reply] });
+        self.command(Command::HandOver, oneshot::channel().0);
+        let (leaves, replies) = (Vec::new(), vec![reply]);
+        self.processes.stopping = Some(Stopping { stop: None, leaves, replies });
+    }
+
+    /// Begins to stop the node for good.
+    pub(crate) fn retire(&mut self, reply: Reply) {
+        self.stop(oneshot::channel().0);
+        if let Some(stopping) = &mut self.processes.stopping {
+            stopping.leaves.push(reply);
+        }
     }
 
     /// Performs the steps of the stop that are due.
     pub(crate) fn continue_stop(&mut self) {
-        while let Some(Stopping { stop, replies }) = &mut self.processes.stopping
+        if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
+            && !self.core.is_handing_over()
+        {
+            let (now, grace) = (self.driver.clock(), self.driver.limits.process_grace);
+            *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
+        }
+        while let Some(Stopping { stop: Some(stop), leaves, replies, .. }) =
+            &mut self.processes.stopping
             && let Some(step) = stop.poll(self.driver.clock(), self.driver.calls.has_unsent())
         {
             match step {
@@ -41,8 +60,9 @@ impl EventLoop {
                     self.end_process(process, ExitReason::Killed);
                 }
                 StopStep::Goodbye => {
-                    let replies = std::mem::take(replies);
+                    let (leaves, replies) = (std::mem::take(leaves), std::mem::take(replies));
                     self.processes.stopping = None;
+                    leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
                     replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
                 }
             }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use partisan_proto::CommandError;
 use partisan_proto::built_in::{self, RemoteSpawn, Served, SpawnRequest};
 use partisan_proto::interface::{Request, Servant};
 use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::{CommandError, ProcessName};
 
-use super::functions::{Function, typed};
+use super::functions::Function;
 use crate::driver::Driver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::{Spawn, Start};
@@ -26,7 +26,7 @@ impl EventLoop {
                 Err(failure) => Err(failure),
             },
             Ok(Served::Overview) => {
-                let (driver, function) = (&self.driver, overview_of(&self.driver));
+                let (driver, function) = (&self.driver, overview_of(&self.driver, &name));
                 match driver.functions.start(&name, function, payload, reply_to, driver) {
                     Ok(()) => return,
                     Err(failure) => Err(failure),
@@ -54,10 +54,10 @@ impl EventLoop {
 }
 
 /// The function that takes an overview. It runs in a task, because it may take long.
-fn overview_of(driver: &Arc<Driver>) -> Function {
-    let driver = Arc::clone(driver);
-    typed(move |()| {
-        let driver = Arc::clone(&driver);
-        async move { Ok::<_, ()>(driver.overview().await) }
+fn overview_of(driver: &Arc<Driver>, name: &ProcessName) -> Function {
+    let (driver, name) = (Arc::clone(driver), name.clone());
+    Arc::new(move |_| {
+        let (driver, name) = (Arc::clone(&driver), name.clone());
+        Box::pin(async move { driver.overview().await.write(name.as_str()) })
     })
 }

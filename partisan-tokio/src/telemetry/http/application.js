@@ -4,6 +4,8 @@
 const SHARDS = 256;
 const COLORS = 8;  // the classes color-0 and so on; with more nodes they repeat
 const ROLES = { host: "takes shards", "cut-off": "no majority", client: "only calls", leaving: "leaving" };
+// Nodes of 0.1.2 do not tell these.
+const DETAILS = [["shards moving", "moving"], ["shards moved", "moves"], ["waits for votes", "vote_waits"], ["crashes", "crashes"]];
 
 let holders = [];  // what each node has said about its shards
 
@@ -30,26 +32,39 @@ function showFigures(list, figures) {
   });
 }
 
-function showKind(card, keyed, me) {
+// The sum of a value over all nodes, as text. It is only a lower bound if a node has not told its value.
+function total(values, seesAll) {
+  const told = values.filter((value) => value !== undefined);
+  const sum = count(told.reduce((sum, value) => sum + value, 0));
+  return seesAll && told.length === values.length ? sum : `at least ${sum}`;
+}
+
+// `seesAll` says whether this node is connected to all others.
+function showKind(card, keyed, me, seesAll) {
   const told = holders.filter((row) => row.kind === keyed.kind && row.node !== me);
   const byNode = new Map([...told.map((row) => [row.node, row]), [me, keyed]]);
   const routers = [...keyed.routers].sort((a, b) => byName(a.node, b.node));
   const nodes = routers.map((router, at) => ({ ...router, color: `color-${at % COLORS}`, has: byNode.get(router.node) }));
-  const sum = (value) => nodes.reduce((sum, { has }) => sum + (has ? value(has) : 0), 0);
-  const waiting = sum((has) => has.waiting), hosts = nodes.filter((node) => node.role === "host").length;
+  const sum = (value) => total(nodes.map(({ has }) => has && value(has)), seesAll);
+  const isAny = (value) => nodes.some(({ has }) => has && value(has) > 0);
+  const waiting = (has) => has.waiting, hosts = nodes.filter((node) => node.role === "host").length;
+  const answered = nodes.filter(({ has }) => has).length;
   setText(card.querySelector("h2 bdi"), keyed.kind);
   showFigures(card.querySelector("dl"), [
-    ["servers", count(sum((has) => has.servers))], ["nodes take shards", count(hosts), !hosts],
-    ["shards in use", `${count(sum((has) => has.shards.length))} of ${SHARDS}`],
-    ["calls waiting", count(waiting), waiting > 0], ["calls failed", count(sum((has) => has.failed))],
+    ["servers", sum((has) => has.servers)], ["nodes take shards", total([hosts], seesAll), !hosts],
+    ["shards in use", `${sum((has) => has.shards.length)} of ${SHARDS}`],
+    ["calls waiting", sum(waiting), isAny(waiting)], ["calls failed", sum((has) => has.failed)],
+    ...DETAILS.map(([name, key]) => [name, sum((has) => has.details?.[key])]),
+    ["nodes answered", `${count(answered)} of ${count(nodes.length)}`, answered < nodes.length],
   ]);
   const owners = Array(SHARDS).fill(null);
   for (const node of nodes) node.has?.shards.forEach((shard) => owners[shard] = node);
   each(card.querySelector(".shards"), owners, () => document.createElement("i"), (cell, owner, shard) =>
     setAll(cell, { class: owner?.color ?? "", title: `shard ${shard}: ${owner?.node ?? "not in use"}` }));
   fillRows(card.querySelector("tbody"), nodes.map(({ node, role, proposed, color, has }) => [[
-    node === me ? `${node} (this node)` : node, ROLES[role] ?? role,
+    node === me ? `${node} (this node)` : node, has?.details?.is_drained ? "drained" : ROLES[role] ?? role,
     ...has ? [has.shards.length, has.servers, has.waiting, has.failed].map(count) : Array(4).fill("?"), count(proposed),
+    ...DETAILS.map(([, key]) => has?.details ? count(has.details[key]) : "?"),
     has?.behind ? `${has.behind.name ?? has.behind.label} (${count(has.behind.messages)})` : "",
   ], `${color} ${role === "cut-off" ? "warn" : ""}`]));
 }
@@ -65,8 +80,8 @@ function showFullest({ fullest }, behind) {
 function showTopics(topics, recent) {
   showFigures(byId("topic-figures"), [
     ["in the cluster", count(topics.counts.topics)], ["subscribers here", count(topics.counts.subscribers)],
-    ["published", count(topics.published)], ["missed", count(topics.missed), recent.includes(true)],
-    ["waiting", count(topics.waiting)],
+    ["published here", count(topics.published)], ["missed here", count(topics.missed), recent.includes(true)],
+    ["waiting here", count(topics.waiting)],
   ]);
   fillRows(byId("losses"), topics.losses.map((loss, at) => [
     [loss.name, count(loss.missed), count(loss.gaps), loss.age.secs ? `${span(loss.age.secs * 1000)} ago` : "now"],
@@ -95,12 +110,13 @@ function showLeases({ voters, is_starting, held, waiting }, hasMajority, me) {
     .map((voter) => [[voter.node, state(voter)], !voter.is_connected && "warn"]));
 }
 
-function showApplication({ name, overview, verdicts }) {
+function showApplication({ name, overview, verdicts, members, connected, partial_view }) {
+  const seesAll = !partial_view && connected + 1 >= members;
   const { mailboxes, topics, groups, leases, keyed } = overview;
   // Without any of these, the overlay comes first.
   byId("application").classList.toggle("unused", !(topics || groups || leases || keyed.length));
   each(byId("kinds"), keyed, () => byId("kind").content.firstElementChild.cloneNode(true),
-    (card, kind) => showKind(card, { ...kind, behind: mailboxes.fullest[verdicts.behind.indexOf(true)] }, name));
+    (card, kind) => showKind(card, { ...kind, behind: mailboxes.fullest[verdicts.behind.indexOf(true)] }, name, seesAll));
   showFullest(mailboxes, verdicts.behind);
   for (const [id, part] of [["topics-card", topics], ["groups-card", groups], ["leases-card", leases]]) byId(id).hidden = !part;
   if (topics) showTopics(topics, verdicts.recent);

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use partisan_proto::NodeId;
-use partisan_proto::built_in::OVERVIEW;
-use partisan_proto::processes::overview::{Mailbox, Overview};
+use futures_util::future::join_all;
+use partisan_proto::processes::overview::{KeyedDetails, Mailbox};
 use serde::Serialize;
 
 use super::cache::PATIENCE;
@@ -22,6 +21,7 @@ pub(super) struct Row {
     servers: usize,
     waiting: usize,
     failed: u64,
+    details: Option<KeyedDetails>,
     /// The receiver of any kind that is furthest behind on the node.
     behind: Option<Mailbox>,
 }
@@ -34,9 +34,10 @@ pub(super) async fn ask(node: &Node) -> Vec<Row> {
     routers.sort_by_key(|router| router.proposed == 0);
     let mut seen = BTreeSet::new();
     let nodes = routers.iter().map(|router| router.node).filter(|node| seen.insert(*node));
-    let nodes: Vec<NodeId> = nodes.take(MAX_NODES).collect();
+    let ask = |id| async move { (id, node.overview_on(id, PATIENCE).await) };
+    let answers: Vec<_> = nodes.take(MAX_NODES).map(ask).collect();
     let mut rows = Vec::new();
-    for (id, answer) in node.rpc_multicall::<_, Overview>(nodes, OVERVIEW, &(), PATIENCE).await {
+    for (id, answer) in join_all(answers).await {
         let Ok(overview) = answer else { continue };
         let behind = overview.mailboxes.fullest.into_iter().find(Mailbox::is_behind);
         rows.extend(overview.keyed.into_iter().map(|keyed| Row {
@@ -46,6 +47,7 @@ pub(super) async fn ask(node: &Node) -> Vec<Row> {
             servers: keyed.servers,
             waiting: keyed.waiting,
             failed: keyed.failed,
+            details: keyed.details,
             behind: behind.clone(),
         }));
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use partisan_proto::processes::overview::{
-    Groups, Keyed, Leases, Mailboxes, Overview, Topics, Total,
+    Groups, Keyed, KeyedDetails, Leases, Mailboxes, Overview, Topics, Total,
 };
 
 use super::{Kind, Labels, Metric};
@@ -14,8 +14,9 @@ pub(crate) fn sums(overview: &Overview) -> Vec<Metric> {
     let mut all = mailboxes(&overview.mailboxes);
     all.extend(overview.groups.iter().flat_map(groups));
     all.extend(overview.topics.iter().flat_map(topics));
-    all.extend(overview.leases.iter().flat_map(leases));
-    all.extend(keyed(&overview.keyed).into_iter().filter(|metric| !metric.values.is_empty()));
+    all.extend(overview.leases.iter().flat_map(|it| leases(it, &overview.problems)));
+    let keyed = keyed(&overview.keyed).into_iter().chain(details(&overview.keyed));
+    all.extend(keyed.filter(|metric| !metric.values.is_empty()));
     all
 }
 
@@ -114,7 +115,7 @@ fn topics(topics: &Topics) -> [Metric; 7] {
     ]
 }
 
-fn leases(leases: &Leases) -> [Metric; 5] {
+fn leases(leases: &Leases, problems: &[String]) -> [Metric; 7] {
     let majority = leases.has_majority().into();
     [
         gauge("lease_voters", "Nodes that vote on leases.", leases.voters.len()),
@@ -122,6 +123,8 @@ fn leases(leases: &Leases) -> [Metric; 5] {
         gauge("lease_majority", "1 if more than half of the voters are connected.", majority),
         gauge("leases_held", "Leases that processes of this node hold.", leases.held),
         gauge("lease_requests_waiting", "Requests for leases that wait for votes.", leases.waiting),
+        gauge("lease_voter_starting", "1 while this voter starts.", leases.is_starting.into()),
+        gauge("lease_problems", "Reasons why this node gets no lease or number.", problems.len()),
     ]
 }
 
@@ -138,5 +141,22 @@ fn keyed(kinds: &[Keyed]) -> [Metric; 5] {
         metric(Kind::Counter, "keyed_calls_failed", "Calls that failed in the router.", |it| {
             it.failed as f64
         }),
+    ]
+}
+
+fn details(kinds: &[Keyed]) -> [Metric; 5] {
+    let metric = |kind, name, help, value: fn(KeyedDetails) -> usize| {
+        let values = kinds.iter().filter_map(|keyed| {
+            Some((vec![("kind", Cow::Owned(keyed.kind.clone()))], value(keyed.details?) as f64))
+        });
+        Metric::new(kind, name, help, values.collect())
+    };
+    let (gauge, counter) = (Kind::Gauge, Kind::Counter);
+    [
+        metric(gauge, "keyed_drained", "1 if this node is drained.", |it| it.is_drained.into()),
+        metric(gauge, "keyed_shards_moving", "Shards that wait to move.", |it| it.moving),
+        metric(counter, "keyed_shard_moves", "Shards that were handed over.", |it| it.moves),
+        metric(counter, "keyed_vote_waits", "Shards that got no votes.", |it| it.vote_waits),
+        metric(counter, "keyed_crashes", "Servers that crashed or were killed.", |it| it.crashes),
     ]
 }

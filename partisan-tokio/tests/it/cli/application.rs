@@ -5,6 +5,7 @@ use std::os::unix::net::UnixListener;
 
 use serde_json::{Value, json};
 
+use crate::support::DEADLINE;
 use crate::support::program::{Process, errors, output};
 use crate::telemetry::application::{Chat, HOSTILE, STUCK};
 
@@ -35,8 +36,18 @@ async fn ctl_shows_a_service_that_has_no_control_socket() {
         assert_eq!(holders["nodes"][0]["node"], "a@127.0.0.1");
         assert_eq!(holders["nodes"][0]["shards"], json!([holders["shard"]]));
         assert!(text(&["overview"]).starts_with("ops@127.0.0.1: nothing needs attention\n"));
+
+        // The room that is stuck keeps its shard.
+        assert!(errors(&node.ctl(&["drain", "a"])).contains("still hands over shards of rooms"));
+        assert!(text(&["shards"]).contains("rooms  a@127.0.0.1  drained"));
+        assert_eq!(text(&["drain", "a", "--undo"]), "a@127.0.0.1 takes shards again\n");
+        assert_eq!(text(&["drain", "b"]), "b@127.0.0.1 is drained\n");
+        assert!(errors(&node.ctl(&["drain", "ops"])).contains("has no keyed servers"));
+        assert_eq!(text(&["retire"]), "retiring\n");
+        assert_eq!(node.await_exit(), Some(0));
     });
     asking.await.unwrap();
+    chat.a.wait_until(DEADLINE, |view| view.members.len() == 2).await.unwrap();
 }
 
 #[test]

@@ -113,6 +113,10 @@ async fn metrics_and_the_page_tell_what_is_wrong_with_a_chat_backend() {
     assert_eq!(value("largest_group_members", &[("group", "<i>")]), 1.0);
     assert_eq!([value("lease_voters_connected", &[]), value("lease_majority", &[])], [2.0, 1.0]);
     assert_eq!([value("keyed_shards", &kind), value("keyed_servers", &kind)], [1.0; 2]);
+    for name in ["drained", "shards_moving", "shard_moves_total", "crashes_total"] {
+        assert_eq!(value(&format!("keyed_{name}"), &kind), 0.0);
+    }
+    assert_eq!([value("lease_problems", &[]), value("lease_voter_starting", &[])], [0.0; 2]);
     let of_b = Exposition::parse(&chat.b.metrics_text().await).unwrap();
     assert_eq!(of_b.value("partisan_topic_published_total", &[]), 5.0);
 
@@ -130,6 +134,8 @@ async fn metrics_and_the_page_tell_what_is_wrong_with_a_chat_backend() {
     let rows: Vec<Value> = shards.as_array().unwrap().iter().map(of).collect();
     assert_eq!(rows, [json!(["a@127.0.0.1", [shard], 1]), json!(["b@127.0.0.1", [], 0])]);
     assert_eq!(shards[0]["behind"]["is_full"], true);
+    assert_eq!(shards[0]["details"], state["overview"]["keyed"][0]["details"]);
+    assert_eq!(shards[0]["details"]["crashes"], 0);
 }
 
 #[tokio::test]

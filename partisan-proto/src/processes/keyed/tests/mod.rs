@@ -2,6 +2,7 @@
 
 mod activation;
 mod moving;
+mod placement;
 mod router;
 mod shard;
 
@@ -17,7 +18,6 @@ use serde::de::DeserializeOwned;
 
 use super::locations::MAX_PER_PART;
 use super::messages::{Found, Presence, Question, Request, unserved};
-use super::placement::owner;
 use super::shared::Kind;
 use super::*;
 use crate::interface::{ProcessAct, Server, Signal};
@@ -151,19 +151,6 @@ fn names_and_keys_have_limits() {
     assert!(KeyedOptions::new("").is_err() && KeyedOptions::new(&"k".repeat(240)).is_err());
     assert!(options().keep(&"k".repeat(MAX_KEY)).is_ok());
     assert_eq!(options().keep(&"k".repeat(MAX_KEY + 1)), Err(KeyedError::KeyTooLong));
-}
-
-#[test]
-fn hosts_share_the_shards_and_only_those_of_one_that_goes_move() {
-    let owners = |hosts: u64| (0..=ShardId::MAX).map(move |it| owner((1..=hosts).map(host), it));
-    for node in 1..=5 {
-        let share = owners(5).filter(|owner| *owner == Ok(process(node, 1))).count();
-        assert!((35..70).contains(&share), "{share}");
-    }
-    assert!(owners(5).zip(owners(4)).all(|(old, new)| old == new || old == Ok(process(5, 1))));
-    let alone = |role| owner([Presence { role, ..host(1) }].into_iter(), 0);
-    assert_eq!(alone(Role::CutOff), Err(KeyedError::NoMajority));
-    assert_eq!(alone(Role::Leaving), Err(KeyedError::NoHost));
 }
 
 #[test]

@@ -1,16 +1,18 @@
-//! Requests about what the application does: overviews and shards.
+//! Requests about what the application does: overviews, shards and drains.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use partisan_proto::processes::keyed::shard_of;
-use partisan_tokio::overview::Overview;
-use partisan_tokio::{CallError, Failure, Node, NodeId, RequestError};
+use partisan_tokio::overview::{MAX_KINDS, Overview};
+use partisan_tokio::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
 
 use crate::requests::{OverviewRow, ShardRow, ShardsRow};
 
 /// How long another node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long `drain` waits for the shards to move.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(4);
 /// How many nodes `shards` asks.
 const MAX_NODES: usize = 500;
 
@@ -40,11 +42,44 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
             servers: keyed.servers,
             waiting: keyed.waiting,
             failed: keyed.failed,
+            details: keyed.details,
         }));
     }
     missing.extend((more > 0).then(|| format!("{more} more nodes were not asked")));
     rows.sort_by(|a, b| (&a.kind, &a.node).cmp(&(&b.kind, &b.node)));
     ShardsRow { shard, nodes: rows, missing }
+}
+
+/// Drains a node of all its kinds of keyed servers, or undoes that.
+pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String, String> {
+    let (kinds, name) = (ask(node, of).await?.keyed, name(node, of));
+    if kinds.is_empty() {
+        return Err(format!("{name} has no keyed servers"));
+    }
+    if kinds.iter().any(|keyed| keyed.details.is_none()) {
+        return Err(format!("{name} runs 0.1.2, which cannot be drained; stop it instead"));
+    }
+    let ask = async |kind: &str| {
+        let options = KeyedOptions::new(kind).map_err(|error| error.to_string())?;
+        let is_done = match undo {
+            true => node.undrain(of, &options, DRAIN_PATIENCE).await.map(|()| true),
+            false => node.drain(of, &options, DRAIN_PATIENCE).await,
+        };
+        match is_done {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(format!("the drain of {name} was undone")),
+            Err(RequestError::Call(CallError::Timeout)) if !undo => {
+                Err(format!("{name} still hands over shards of {kind}; repeat this to wait"))
+            }
+            Err(error) => Err(format!("{name} does not answer: {error}")),
+        }
+    };
+    let asked: Vec<_> = kinds.iter().map(|keyed| ask(&keyed.kind)).collect();
+    join_all(asked).await.into_iter().collect::<Result<(), String>>()?;
+    if kinds.len() == MAX_KINDS {
+        return Err(format!("only {MAX_KINDS} kinds of {name} were asked; use `Node::drain`"));
+    }
+    Ok(format!("{name} {}", if undo { "takes shards again" } else { "is drained" }))
 }
 
 async fn ask(node: &Node, of: NodeId) -> Result<Overview, String> {

@@ -170,7 +170,7 @@ mod unix {
                         )),
                     },
                     Ok(request) => {
-                        stop = request == Request::Shutdown;
+                        stop = matches!(request, Request::Shutdown | Request::Retire);
                         perform(host, request).await
                     }
                     Err(error) => Reply::Error(format!("that is no request: {error}")),

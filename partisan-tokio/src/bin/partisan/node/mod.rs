@@ -21,6 +21,7 @@ pub(crate) mod tell;
 mod wall_clock;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_tokio::{
     Address, Broadcast, Broadcasts, Contact, DiscoveryConfig, EventStream, Mailbox, Node, Overflow,
@@ -45,6 +46,8 @@ use signals::{SignalAction, Signals};
 pub(crate) struct Host {
     pub(crate) node: Node,
     pub(crate) stop: Arc<Notify>,
+    /// Whether the node leaves its cluster when it stops.
+    pub(crate) is_retiring: Arc<AtomicBool>,
     pub(crate) ends: partitions::Ends,
     pub(crate) log: Log,
 }
@@ -69,7 +72,8 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     // Probes reach the node before its joins and its discovery have begun.
     let starting = node.delay_ready();
     let (stop, ends) = (Arc::default(), partitions::Ends::default());
-    let host = Host { node: node.clone(), stop, ends, log: log.clone() };
+    let host =
+        Host { node: node.clone(), stop, is_retiring: Arc::default(), ends, log: log.clone() };
     let mut services = match Services::open(&host, &plan).await {
         Ok(services) => services,
         Err(failure) => {
@@ -101,7 +105,7 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     console.print("stopping; a second signal stops at once");
     tokio::select! {
         biased;
-        () = async { host.ends.end_all(&node).await; node.shutdown().await } => {}
+        () = stop_node(&host, &console) => {}
         () = signals.stop() => node.abort().await,
     }
     // The task of the events ends with the node.
@@ -109,6 +113,15 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     drop(services);
     console.close();
     Ok(())
+}
+
+async fn stop_node(host: &Host, console: &Console) {
+    host.ends.end_all(&host.node).await;
+    if !host.is_retiring.load(Ordering::Relaxed) {
+        host.node.shutdown().await;
+    } else if let Err(error) = host.node.retire().await {
+        console.error(&format!("the node has not left: {error}; `remove` it on another node"));
+    }
 }
 
 /// Begins to join each address. Returns a line for each one that the node refuses to join.
@@ -202,6 +215,9 @@ async fn answer(host: &Host, console: &Console, ask: &Ask) {
         Reply::Done(text) if text.is_empty() => {}
         Reply::Error(text) => console.error(&text),
         reply => console.print(render(&reply).trim_end()),
+    }
+    if matches!(ask, Ask::Retire) {
+        host.stop.notify_one();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Performs the requests to a node.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_tokio::{
@@ -18,7 +19,8 @@ const TAGS_PATIENCE: Duration = Duration::from_secs(1);
 /// How long the receiver of a message may take to acknowledge it.
 const SEND_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Performs a request and returns the answer. For `Shutdown`, the caller has to stop the node.
+/// Performs a request and returns the answer. For `Shutdown` and `Retire`, the caller has to stop
+/// the node.
 pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
     let node = &host.node;
     let result = match request {
@@ -29,6 +31,7 @@ pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
         Request::Joins => joins(node).await.map(Reply::Joins),
         Request::Join { address, wait_ms } => join(node, &address, wait_ms).await.map(Reply::Done),
         Request::Leave => leave(node).await.map(Reply::Done),
+        Request::Drain { node: name, undo } => drain(node, &name, undo).await.map(Reply::Done),
         Request::Remove { node: name } => remove(node, &name).await.map(Reply::Done),
         Request::Send { node: name, channel, text } => {
             send(node, &name, channel.as_deref(), &text).await.map(Reply::Done)
@@ -62,6 +65,10 @@ pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
             partitions::resolve(node, &host.ends, &id).await.map(Reply::Done)
         }
         Request::Shutdown => Ok(Reply::Done("stopping".into())),
+        Request::Retire => {
+            host.is_retiring.store(true, Ordering::Relaxed);
+            Ok(Reply::Done("retiring".into()))
+        }
     };
     result.unwrap_or_else(Reply::Error)
 }
@@ -279,6 +286,11 @@ async fn overview(node: &Node, of: Option<String>) -> Result<Reply, String> {
     let name = of.map_or_else(|| Ok(node.name()), |of| member(node, &of))?;
     let row = application::overview(node, name.id()).await;
     row.map(|row| Reply::Overview(Box::new(row))).map_err(|error| by_name(&error, &name))
+}
+
+async fn drain(node: &Node, name: &str, undo: bool) -> Result<String, String> {
+    let name = member(node, name)?;
+    application::drain(node, name.id(), undo).await.map_err(|error| by_name(&error, &name))
 }
 
 async fn whereis(node: &Node, of: &str, wanted: &str) -> Result<String, String> {

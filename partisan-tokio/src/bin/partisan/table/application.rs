@@ -1,6 +1,6 @@
 //! Formats overviews and shards for people.
 
-use partisan_tokio::overview::{Groups, Keyed, Leases, Mailboxes, Overview, Topics};
+use partisan_tokio::overview::{Groups, Keyed, KeyedDetails, Leases, Mailboxes, Overview, Topics};
 
 use super::{or_dash, table, yes_or_no};
 use crate::node::tell::harmless;
@@ -30,7 +30,10 @@ pub(super) fn shards(ShardsRow { shard, nodes, missing }: &ShardsRow) -> String 
         [
             row.kind.clone(),
             row.node.clone(),
-            row.role.to_string(),
+            match row.details.is_some_and(|it| it.is_drained) {
+                true => "drained".into(),
+                false => row.role.to_string(),
+            },
             row.proposed.to_string(),
             row.shards.len().to_string(),
             row.servers.to_string(),
@@ -92,13 +95,17 @@ fn leases(leases: &Leases<String>) -> String {
 }
 
 fn keyed(keyed: &Keyed<String>) -> String {
-    let Keyed { kind, shards, servers, waiting, failed, routers, .. } = keyed;
+    let Keyed { kind, shards, servers, waiting, failed, routers, details, .. } = keyed;
+    let details = details.map(|KeyedDetails { moving, moves, vote_waits, crashes, .. }| {
+        format!(", moving {moving}, moved {moves}, waits for votes {vote_waits}, crashes {crashes}")
+    });
     let rows =
         routers.iter().map(|it| [it.node.clone(), it.role.to_string(), it.proposed.to_string()]);
     line(&format!(
         "Keyed servers of {kind}: shards here {}, servers here {servers}, calls waiting {waiting}, \
-         failed {failed}",
-        shards.len()
+         failed {failed}{}",
+        shards.len(),
+        details.unwrap_or_default()
     )) + &list(["NODE", "ROLE", "PROPOSED SHARDS"], rows)
 }
 

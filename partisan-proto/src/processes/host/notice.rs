@@ -1,0 +1,52 @@
+//! What a node tells the servers of the library while it hands over.
+//!
+//! A notice is a message from the node to its own process. A confirmation is a timer for a reserved name,
+//! because every driver passes timers to the node, in order.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::interface::Delivery;
+use crate::processes::ActorContext;
+use crate::processes::marked::Mark;
+use crate::types::{ChannelId, Duration, NodeId, ProcessId, ProcessName, Target};
+use crate::wire::{Destination, ProcessAt};
+
+const MARK: Mark = Mark::new(*b"hn");
+/// The reserved name to which confirmations are addressed.
+const CONFIRMATIONS: &str = "partisan.handed-over";
+
+/// One step of a hand-over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Notice {
+    /// A router gives up its shards, and confirms when it has none.
+    HandOver,
+    /// The lease server gives no new leases. A router confirms when it needs its peers no more.
+    Leaving,
+    /// The node has left its cluster, and may join one again.
+    Left,
+}
+
+impl Notice {
+    pub(crate) fn to(self, ProcessId { node, birth, serial }: ProcessId) -> Delivery {
+        let destination = Destination::Process(ProcessAt { birth, serial });
+        let (channel, payload) = (ChannelId::DEFAULT, MARK.write(&self));
+        Delivery { from: node, channel, relayed: false, destination, payload }
+    }
+
+    /// Reads a message from the node `from`. `None` if it is no notice of the process's own node.
+    pub(crate) fn read(cx: &ActorContext<'_>, from: NodeId, payload: &[u8]) -> Option<Self> {
+        MARK.read(payload).filter(|_| from == cx.me().node)
+    }
+
+    /// Tells the node that this router has done what the last notice asked for.
+    pub(crate) fn confirm(cx: &mut ActorContext<'_>) {
+        let name = ProcessName::new(CONFIRMATIONS).expect("the constant name is valid");
+        cx.send_after(Duration::ZERO, (cx.me().node, name), Bytes::new());
+    }
+
+    /// Whether a timer for this target is a confirmation to the node `me`.
+    pub(crate) fn is_confirmation(target: &Target, me: NodeId) -> bool {
+        matches!(target, Target::Name(node, name) if *node == me && name.as_str() == CONFIRMATIONS)
+    }
+}

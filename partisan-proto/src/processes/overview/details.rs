@@ -1,0 +1,80 @@
+//! What an overview has since 0.1.3.
+//!
+//! Nodes of 0.1.2 refuse an overview with more bytes. So the newer fields take no bytes in the binary encoding
+//! of an [`Overview`], and follow it in the answer to [`FULL_OVERVIEW`]. A reader ignores the bytes behind
+//! those that it knows, so the next version can append more. Formats for people, such as JSON, have all fields.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Overview;
+use crate::built_in::FULL_OVERVIEW;
+use crate::types::{Failure, write_whole};
+
+/// What has happened to the shards and servers of one kind on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyedDetails {
+    /// Whether the node is [drained](crate::processes::keyed::HostRequest::Drain). Its role is that of a
+    /// client then.
+    pub is_drained: bool,
+    /// The shards that wait to move to another node.
+    pub moving: usize,
+    /// The shards that the node has handed over since its start.
+    pub moves: usize,
+    /// The attempts to get a shard that found no majority or no fencing number.
+    pub vote_waits: usize,
+    /// The servers that crashed, failed to start or were killed.
+    pub crashes: usize,
+}
+
+/// The problems, and the details of each kind of keyed servers.
+type Details = (Vec<String>, Vec<Option<KeyedDetails>>);
+
+impl Overview {
+    /// Encodes the answer to the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
+    /// [`FULL_OVERVIEW`]; for drivers.
+    ///
+    /// # Errors
+    /// The failure that the driver replies with.
+    pub fn write(&self, function: &str) -> Result<Bytes, Failure> {
+        let keyed: Vec<_> = self.keyed.iter().map(|keyed| keyed.details).collect();
+        let written = match function {
+            FULL_OVERVIEW => write_whole(&(self, &self.problems, keyed)),
+            _ => write_whole(self),
+        };
+        written.map_err(|_| Failure::AnswerTooLarge)
+    }
+
+    /// Decodes the answer to either function.
+    ///
+    /// # Errors
+    /// The bytes are no overview.
+    pub fn read(answer: &[u8]) -> Result<Self, postcard::Error> {
+        let (mut overview, rest) = postcard::take_from_bytes::<Self>(answer)?;
+        if !rest.is_empty() {
+            let (problems, keyed): Details = postcard::from_bytes(rest)?;
+            overview.problems = problems;
+            overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
+        }
+        Ok(overview)
+    }
+}
+
+pub(super) fn serialize<S: Serializer>(field: &impl Serialize, to: S) -> Result<S::Ok, S::Error> {
+    if to.is_human_readable() { field.serialize(to) } else { to.serialize_unit() }
+}
+
+pub(super) fn deserialize<'a, T, D>(from: D) -> Result<T, D::Error>
+where
+    T: Deserialize<'a> + Default,
+    D: Deserializer<'a>,
+{
+    match from.is_human_readable() {
+        true => T::deserialize(from),
+        false => <()>::deserialize(from).map(|()| T::default()),
+    }
+}

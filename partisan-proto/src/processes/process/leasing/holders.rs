@@ -1,0 +1,33 @@
+//! The holders of leases, for a node that leaves its cluster.
+
+use alloc::vec::Vec;
+
+use crate::interface::{Context, Transport};
+use crate::processes::Processes;
+use crate::types::{ExitReason, Serial};
+
+impl Processes {
+    /// Returns the processes that hold a lease, ascending.
+    pub(crate) fn holders(&self) -> Vec<Serial> {
+        let mut holders: Vec<_> = self.leasing.deadlines.keys().map(|(it, _)| *it).collect();
+        holders.dedup();
+        holders
+    }
+
+    /// Whether a shard of keyed servers holds a lease. No other helper of the library holds one.
+    pub(crate) fn has_shards(&self) -> bool {
+        let is_helper = |holder| self.table.get(holder).is_some_and(|process| process.is_helper);
+        self.leasing.deadlines.keys().any(|(holder, _)| is_helper(holder))
+    }
+
+    /// Gives a process the exit signal with which its node asks it to end.
+    pub(crate) fn ask_to_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        process: Serial,
+    ) {
+        let node = self.id(cx, Serial::NODE);
+        self.exit_signal(cx, transport, process, node, ExitReason::Shutdown, false);
+    }
+}
