@@ -1,6 +1,8 @@
 //! Tests of each process alone. Tests on whole nodes are in the simulators and in `partisan-tokio`.
 
 mod activation;
+mod moving;
+mod placement;
 mod router;
 mod shard;
 
@@ -8,6 +10,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -15,12 +18,11 @@ use serde::de::DeserializeOwned;
 
 use super::locations::MAX_PER_PART;
 use super::messages::{Found, Presence, Question, Request, unserved};
-use super::placement::owner;
 use super::shared::Kind;
 use super::*;
 use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{
-    CallResult, Caller, GenServer, Init, Never, Next, ServerProcess,
+    CallResult, Caller, GenServer, Init, Never, Next, Report, ServerProcess,
 };
 use crate::processes::description::Description;
 use crate::processes::overview::{Overview, Role};
@@ -81,6 +83,23 @@ fn kind(options: KeyedOptions) -> Arc<Kind> {
     })
 }
 
+/// Returns options with clocks, and a function that suspends their machine for a second.
+fn suspendable() -> (KeyedOptions, impl Fn()) {
+    let suspends = Arc::new(AtomicU32::new(0));
+    let read = Arc::clone(&suspends);
+    let options = options().clocks(move || (Duration::ZERO, SECOND * read.load(Ordering::Relaxed)));
+    (options, move || _ = suspends.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Takes the effects of an actor, and returns its reports.
+fn reports<A: Actor>(solo: &mut Solo<A>) -> Vec<Report> {
+    let reports = solo.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Report(report) => Some(*report),
+        _ => None,
+    });
+    reports.collect()
+}
+
 /// [`Solo`] runs on node 1.
 fn process(node: u64, serial: u64) -> ProcessId {
     ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
@@ -93,6 +112,12 @@ fn calls<A: Actor>(solo: &mut Solo<A>) -> Vec<(u64, Target, Bytes)> {
         Effect::Act(ProcessAct::Call { number, server: Server::Process(to), payload, .. }) => {
             Some((number, to, payload))
         }
+        Effect::Act(ProcessAct::Call {
+            number,
+            server: Server::Function(node, name),
+            payload,
+            ..
+        }) => Some((number, (node, name).into(), payload)),
         _ => None,
     });
     calls.collect()
@@ -129,19 +154,6 @@ fn names_and_keys_have_limits() {
 }
 
 #[test]
-fn hosts_share_the_shards_and_only_those_of_one_that_goes_move() {
-    let owners = |hosts: u64| (0..=ShardId::MAX).map(move |it| owner((1..=hosts).map(host), it));
-    for node in 1..=5 {
-        let share = owners(5).filter(|owner| *owner == Ok(process(node, 1))).count();
-        assert!((35..70).contains(&share), "{share}");
-    }
-    assert!(owners(5).zip(owners(4)).all(|(old, new)| old == new || old == Ok(process(5, 1))));
-    let alone = |role| owner([Presence { role, ..host(1) }].into_iter(), 0);
-    assert_eq!(alone(Role::CutOff), Err(KeyedError::NoMajority));
-    assert_eq!(alone(Role::Leaving), Err(KeyedError::NoHost));
-}
-
-#[test]
 fn only_a_request_that_no_server_has_begun_is_repeated() {
     let (server, exited) = (process(2, 7), |reason| CallError::Failed(Failure::Exited(reason)));
     for (error, is_repeated) in [
@@ -159,6 +171,24 @@ fn only_a_request_that_no_server_has_begun_is_repeated() {
         assert!(verdict.err().is_none_or(|error| error.may_have_run()));
         assert_eq!(locations.get("a").is_none(), is_repeated);
     }
+}
+
+#[test]
+fn errors_and_the_refusal_of_a_server_keep_their_bytes() {
+    let unreachable = KeyedError::Unreachable(NodeId::from_u64(9));
+    let errors =
+        [unreachable, KeyedError::Starting, KeyedError::Stopping, KeyedError::Serialization];
+    assert_eq!(write_whole(&errors).unwrap()[..], [14, 9, 15, 16, 17]);
+    let refusal = write_whole(&error::undecodable()).unwrap();
+    assert_eq!(refusal[..], *b"\x03\x2Athe keyed server cannot decode the request");
+}
+
+#[test]
+fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
+    let error = |failure| KeyedError::of_server(CallError::Failed(failure));
+    assert_eq!(error(error::undecodable()), KeyedError::Failed(Failure::NotUnderstood));
+    assert!(!error(error::undecodable()).may_have_run());
+    assert!(error(Failure::NotUnderstood).may_have_run(), "the reply may not serialize");
 }
 
 #[test]
