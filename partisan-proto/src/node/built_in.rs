@@ -11,6 +11,7 @@
 //! | [`TAGS`] | `()` | [`Tags`] |
 //! | [`BROADCAST_TREE`] | [`NodeId`] of the root | [`TreePart`] |
 //! | [`OVERVIEW`] | `()` | [`Overview`](crate::processes::overview::Overview) |
+//! | `partisan.previous_run`, for topic servers | `()` | the stored [`Incarnation`](crate::Incarnation) at the start |
 //!
 //! A driver gives each request for a reserved name to [`serve`].
 
@@ -26,6 +27,7 @@ use super::Node;
 use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
 use crate::processes::mailbox::Load;
+use crate::processes::topics::PREVIOUS_RUN;
 use crate::types::{
     Bounded, ExitReason, Failure, MAX_TAGS, NodeId, ProcessId, ProcessName, Reference, ReplyTo,
     Serial, SpecError, Tag, read_whole, write_whole,
@@ -90,6 +92,7 @@ pub fn serve(
             write_whole(&all.collect::<Vec<_>>())
         }
         TAGS => read(payload).map(|()| write_whole(tags))?,
+        PREVIOUS_RUN => read(payload).map(|()| write_whole(&node.previous_run))?,
         BROADCAST_TREE => {
             let BroadcastTree { eager, lazy, .. } = node.broadcast_tree(read(payload)?);
             write_whole(&TreePart { eager, lazy })

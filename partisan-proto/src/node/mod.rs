@@ -83,6 +83,8 @@ pub struct Node {
     questions: QuestionId,
     broadcast: Broadcasts,
     services: Services,
+    /// The incarnation in the snapshot that the node started with; `NONE` without one.
+    previous_run: Incarnation,
 }
 
 impl Node {
@@ -108,6 +110,7 @@ impl Node {
         let incarnation = incarnation.min(Incarnation::MAX);
         let instance = Instance { node: spec.id(), incarnation };
         let me = Me { instance, spec: Arc::new(spec), stopping: false };
+        let previous_run = snapshot.as_ref().map_or(Incarnation::NONE, |it| it.incarnation);
         let manager = match (manager, &config.manager) {
             (Some(own), _) => own,
             (None, ManagerConfig::Pluggable(pluggable)) => {
@@ -135,6 +138,7 @@ impl Node {
             manager,
             broadcast: Broadcasts::new(&seed),
             services: Services::new(incarnation),
+            previous_run,
             config,
         };
         node.run(out, None, |parts, cx| {

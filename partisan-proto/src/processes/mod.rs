@@ -69,6 +69,7 @@ pub mod keyed;
 pub mod leases;
 pub mod mailbox;
 mod marked;
+mod names;
 mod offer;
 pub mod overview;
 mod process;

@@ -5,6 +5,7 @@ mod channels;
 pub(crate) mod compact;
 mod depth;
 mod error;
+pub(crate) mod escape;
 mod exit_reason;
 mod id;
 pub(crate) mod limited;

@@ -1,6 +1,8 @@
 //! Topics and presence, in a full mesh and under HyParView: subscribers miss nothing untold, and
 //! all nodes know the same values.
 
+mod disturbed;
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

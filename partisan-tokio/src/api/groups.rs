@@ -103,21 +103,23 @@ pub enum GroupError {
 }
 
 impl Node {
-    /// Returns a group of processes. Its name is a [`ProcessName`], so unlike that of a topic it has no
-    /// white space.
+    /// Returns a group of processes. Its name is any text of at most 255 bytes, as that of a topic is.
+    /// Nodes before 0.1.3 share the groups whose text is a valid [`ProcessName`], except
+    /// `partisan.topics` and those that begin with `partisan~`.
     ///
     /// The first use of groups or cluster names on a node starts its
     /// group server, which then learns from the others. So use them early on each node that needs
     /// them.
     ///
     /// # Errors
-    /// [`GroupError::Name`]; [`GroupError::Start`].
+    /// [`GroupError::Name`] if the name is too long; [`GroupError::Start`].
     pub async fn group(&self, name: &str) -> Result<Group, GroupError> {
-        let (server, name) = (self.group_server().await?, ProcessName::new(name)?);
+        let (server, name) = (self.group_server().await?, ProcessName::escape(name)?);
         Ok(Group { server, name, picked: Arc::default() })
     }
 
-    /// The names of all groups that have a process (`pg:which_groups/0`).
+    /// The names of all groups that have a process (`pg:which_groups/0`). [`ProcessName::unescape`]
+    /// returns the text of each.
     ///
     /// # Errors
     /// [`GroupError::Start`]; [`GroupError::Request`].
@@ -132,7 +134,8 @@ impl Node {
         }
     }
 
-    /// The numbers of groups and members; zero until the node uses groups. This takes no time.
+    /// The numbers of groups and members; zero until the node uses groups. This waits for
+    /// the lock of the group server, which that server holds for one input at a time.
     #[must_use]
     pub fn group_counts(&self) -> GroupCounts {
         self.driver.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
@@ -242,7 +245,7 @@ impl Node {
 }
 
 impl Group {
-    /// The name of the group.
+    /// The name of the group: its text, [escaped](ProcessName::escape) if that is no valid name.
     #[must_use]
     pub const fn name(&self) -> &ProcessName {
         &self.name

@@ -101,7 +101,8 @@ impl Node {
         Ok(Topic { server, turn, channel, message: PhantomData })
     }
 
-    /// The numbers of topics and subscribers; zero until the node uses topics. This takes no time.
+    /// The numbers of topics and subscribers; zero until the node uses topics. This waits for
+    /// the lock of the topic server, which that server holds for one input at a time.
     #[must_use]
     pub fn topic_counts(&self) -> TopicCounts {
         self.driver.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()

@@ -50,6 +50,40 @@ async fn all_nodes_know_the_processes_of_a_group() {
 }
 
 #[tokio::test]
+async fn each_text_that_is_a_topic_is_a_group_of_its_own() {
+    let (a, b) = pair().await;
+    let (spaces, escaped) = (" ".repeat(255), "partisan~tea%20room");
+    let texts =
+        ["partisan.topics", "partisan~partisan.topics", "", "*", "tea room", escaped, &spaces];
+    let mut members = Vec::new();
+    for text in texts {
+        soon(a.topic::<()>(text).await.unwrap().subscribe()).await.unwrap();
+        soon(b.topic::<()>(text).await.unwrap().subscribe()).await.unwrap();
+        let (member, heard) = listener(&a).await;
+        a.group(text).await.unwrap().join_with(member, text).await.unwrap();
+        members.push((text, member, heard));
+    }
+    for (text, member, mut heard) in members {
+        let group = b.group(text).await.unwrap();
+        let mut changes = group.changes().await.unwrap();
+        while soon(changes.recv()).await == Some(MemberChange::Joined(member, None)) {}
+        assert_eq!(group.values().await, Ok(vec![(member, text.to_owned())]));
+        assert_eq!(group.processes().await.unwrap(), [member]);
+        assert_eq!(group.send(text).await, Ok(1));
+        assert_eq!(group.offer(text, &SendOptions::default()).await.unwrap().sent, 1);
+        assert_eq!(
+            [soon(heard.recv()).await.unwrap(), soon(heard.recv()).await.unwrap()],
+            [text; 2]
+        );
+        assert!(b.groups().await.unwrap().contains(group.name()));
+        assert_eq!(group.name().unescape().as_deref(), (text != spaces).then_some(text));
+    }
+    assert_eq!((b.group_counts().groups, b.topic_counts().nodes), (texts.len(), 1));
+    assert!(matches!(a.group(&" ".repeat(256)).await, Err(GroupError::Name(_))));
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
 async fn followers_on_other_nodes_get_the_values_of_members() {
     let (a, b) = pair().await;
     let (here, there) = (a.group("room").await.unwrap(), b.group("room").await.unwrap());

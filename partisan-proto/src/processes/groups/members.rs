@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Recipient;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::marked::Mark;
+use crate::processes::names::Namespace;
 use crate::types::{Bounded, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
 
 /// The greatest length of the value of a member, in bytes.
@@ -75,6 +76,25 @@ pub enum MemberRequest {
     OfferRecipients(ProcessName),
     /// Get the sizes of what the server keeps.
     Counts,
+}
+
+impl MemberRequest {
+    /// The request of an application, with its group as servers keep it.
+    pub(super) fn into_wire(mut self) -> Self {
+        match &mut self {
+            Self::Join(group, ..)
+            | Self::Follow(group, _)
+            | Self::Unfollow(group, _)
+            | Self::Count(group)
+            | Self::Pick(group, _)
+            | Self::Value(group, _)
+            | Self::Values(group)
+            | Self::Recipients(group)
+            | Self::OfferRecipients(group) => *group = Namespace::Groups.to_wire(group),
+            Self::Counts => {}
+        }
+        self
+    }
 }
 
 /// The reply to a [`MemberRequest`].
@@ -178,6 +198,6 @@ impl MemberChange {
     }
 
     pub(super) fn write(&self, group: &ProcessName) -> Bytes {
-        CHANGE_MARK.write(&(group, self))
+        CHANGE_MARK.write(&(Namespace::Groups.to_application(group), self))
     }
 }

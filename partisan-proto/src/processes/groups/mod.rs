@@ -30,13 +30,17 @@
 //! the name of a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer, or if the node
 //! is connected to none of its members, and for a second if a peer runs no group server.
 //!
+//! **Names.** An application may use any name. The library's own group and cluster names are apart from
+//! those of the application, also where they have the same text. [`ProcessName::escape`] gives the name
+//! for a text that is not a valid name.
+//!
 //! **Presence.** A member can carry a [`Value`], and change it. Nodes that can reach each other know
 //! the same values soon after the last change; they may skip values in between. A follower gets each
 //! difference as a [`MemberChange`]. These, the cheap reads, and messages for all members are
 //! [`MemberRequest`]s to [`GroupServer::members_on`].
 //!
 //! **Earlier releases** share members and names with this one. They know no values, and their members
-//! get one copy each of a message for the group.
+//! get one copy each of a message for the group. Nodes before 0.1.3 do not keep the library's names apart.
 //!
 //! **How it works.** Each server numbers its own changes: a process joined or left. It broadcasts
 //! them, and the others take them in their order. Every ten seconds a server compares what it knows
@@ -66,7 +70,7 @@ pub use members::{
     GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
-pub(super) use news::meaning;
+pub(super) use news::{is_announcement, meaning};
 pub use sending::{MAX_COURIERS, Recipient, SendOutcome};
 pub use server::GroupServer;
 
@@ -74,6 +78,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::names::Namespace;
 use crate::types::{ExitReason, Incarnation, NodeId, ProcessId, ProcessName, Serial};
 
 /// The name under which each node runs its [`GroupServer`].
@@ -121,6 +126,24 @@ pub enum GroupCall {
     Unregister(ProcessName, ProcessId),
     /// Get the process with a cluster name (`global:whereis_name/1`).
     Whereis(ProcessName),
+}
+
+impl GroupCall {
+    /// The call of an application, with its name as servers keep it.
+    fn into_wire(mut self) -> Self {
+        match &mut self {
+            Self::Join(group, _)
+            | Self::Leave(group, _)
+            | Self::Processes(group)
+            | Self::Watch(group, _)
+            | Self::Unwatch(group, _) => *group = Namespace::Groups.to_wire(group),
+            Self::Register(name, _) | Self::Unregister(name, _) | Self::Whereis(name) => {
+                *name = Namespace::ClusterNames.to_wire(name);
+            }
+            Self::Groups => {}
+        }
+        self
+    }
 }
 
 /// The reply of a group server.

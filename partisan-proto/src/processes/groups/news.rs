@@ -19,6 +19,8 @@ use crate::processes::marked::Mark;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 
 const MARK: Mark = Mark::new(*b"gn");
+const OFFERS_PREFIX: &str = "partisan.offers.";
+const VALUES_PREFIX: &str = "partisan.values.";
 const COURIER_PREFIX: &str = "partisan.courier.";
 
 /// A message to a group server. Variants are appended, and never change.
@@ -72,14 +74,21 @@ pub(in crate::processes) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
     (variant == OFFER).then(|| Meaning::new(MessageKind::Message, message).about(group))
 }
 
+/// Whether a cluster name begins as an announcement of any node does.
+pub(in crate::processes) fn is_announcement(name: &str) -> bool {
+    let prefixes = [OFFERS_PREFIX, VALUES_PREFIX, COURIER_PREFIX];
+    let node = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)?.get(..16));
+    node.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 /// The server of this node takes [`MemberNews::Offer`].
 pub(super) fn offers_name(node: NodeId) -> Place {
-    name(&format!("partisan.offers.{node}"))
+    name(&format!("{OFFERS_PREFIX}{node}"))
 }
 
 /// Members of this node have values. Its server takes the name anew with each new value.
 pub(super) fn values_name(node: NodeId) -> Place {
-    name(&format!("partisan.values.{node}"))
+    name(&format!("{VALUES_PREFIX}{node}"))
 }
 
 /// The holder passes messages on to the members of a group on this node.

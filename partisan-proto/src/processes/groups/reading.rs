@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use super::news::{GroupDigest, offers_name};
 use super::records::Records;
 use super::{GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient, TOPIC_GROUP};
+use crate::processes::names::Namespace;
 use crate::types::{NodeId, ProcessId, ProcessName};
 
 /// How many members each group has on each node, and its couriers.
@@ -77,6 +78,11 @@ impl GroupServer {
     /// Answers a request that changes nothing. `None` for any other.
     #[must_use]
     pub fn read(&self, request: &MemberRequest) -> Option<MemberReply> {
+        self.answer(&request.clone().into_wire())
+    }
+
+    /// As [`GroupServer::read`], for a group as servers keep it.
+    pub(super) fn answer(&self, request: &MemberRequest) -> Option<MemberReply> {
         Some(match request {
             MemberRequest::Count(group) => MemberReply::Count(self.sizes.count(group)),
             MemberRequest::Pick(group, last) => MemberReply::Picked(self.pick(group, *last)),
@@ -113,13 +119,17 @@ impl GroupServer {
     /// The processes of a group. Those of this node come first.
     #[must_use]
     pub fn processes(&self, group: &ProcessName) -> Vec<ProcessId> {
-        self.node.map(|me| self.records.processes(me, group.clone())).unwrap_or_default()
+        let group = Namespace::Groups.to_wire(group);
+        self.node.map(|me| self.records.processes(me, group)).unwrap_or_default()
     }
 
     /// The names of the groups that have a process, sorted.
     #[must_use]
     pub fn groups(&self) -> Vec<ProcessName> {
-        self.sizes.by_group.keys().cloned().collect()
+        let groups = self.sizes.by_group.keys();
+        let mut groups: Vec<_> = groups.map(|it| Namespace::Groups.to_application(it)).collect();
+        groups.sort();
+        groups
     }
 
     fn pick(&self, group: &ProcessName, last: Option<ProcessId>) -> Option<ProcessId> {

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::news::MemberNews;
 use crate::interface::Signal;
 use crate::processes::marked::Mark;
+use crate::processes::names::Namespace;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
@@ -66,7 +67,8 @@ impl SendOutcome {
     /// `reply_to`.
     #[must_use]
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: &[u8]) -> Bytes {
-        MemberNews::Offer { group: group.clone(), reply_to, payload: payload.to_vec() }.write()
+        let group = Namespace::Groups.to_wire(group);
+        MemberNews::Offer { group, reply_to, payload: payload.to_vec() }.write()
     }
 
     /// Notes whether a recipient is known to have been sent its copy. That is `false` for an offer,

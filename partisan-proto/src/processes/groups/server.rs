@@ -22,6 +22,7 @@ use crate::interface::{NodeFilter, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
+use crate::processes::names::{Namespace, read_library_call};
 use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -78,6 +79,7 @@ impl GroupServer {
         ServerRef::new(Self::on(node).target().clone())
     }
 
+    /// Serves a call whose name is as servers keep it.
     pub(super) fn serve(&mut self, cx: &mut ActorContext<'_>, call: GroupCall) -> GroupReply {
         let me = cx.me();
         match call {
@@ -105,7 +107,9 @@ impl GroupServer {
                 let holder = self.records.at(&Place::Name(name)).next();
                 holder.map_or(GroupReply::Free, GroupReply::Taken)
             }
-            GroupCall::Processes(group) => GroupReply::Processes(self.processes(&group)),
+            GroupCall::Processes(group) => {
+                GroupReply::Processes(self.records.processes(me.node, group))
+            }
             GroupCall::Groups => GroupReply::Groups(self.groups()),
             GroupCall::Watch(group, process)
                 if self.watchers.len() >= MAX_JOINED
@@ -115,7 +119,7 @@ impl GroupServer {
             }
             GroupCall::Watch(group, process) => {
                 self.watch(cx, &group, process);
-                GroupReply::Processes(self.processes(&group))
+                GroupReply::Processes(self.records.processes(me.node, group))
             }
             GroupCall::Unwatch(group, process) => {
                 self.unwatch(cx, group, process);
@@ -158,7 +162,7 @@ impl GroupServer {
                 }
                 MemberReply::Done
             }
-            question => self.read(&question).unwrap_or(MemberReply::Done),
+            question => self.answer(&question).unwrap_or(MemberReply::Done),
         }
     }
 
@@ -235,7 +239,7 @@ impl GroupServer {
         let (me, place) = (cx.me().node, Place::Group(group.clone()));
         self.sizes.on_change(me, group, process.node, joined);
         self.followers.on_change(&(group.clone(), process), !joined, joined);
-        self.notify(cx, &GroupChange { group: group.clone(), process, joined });
+        self.notify(cx, group, process, joined);
         if process.node == me {
             let members = self.records.on_node(&place, me);
             if let Some(ended) = self.couriers.on_change(cx, (group, process, joined), members) {
@@ -244,11 +248,19 @@ impl GroupServer {
         }
     }
 
-    fn notify(&self, cx: &mut ActorContext<'_>, change: &GroupChange) {
-        let first = (change.group.clone(), Serial(0));
+    fn notify(
+        &self,
+        cx: &mut ActorContext<'_>,
+        group: &ProcessName,
+        process: ProcessId,
+        joined: bool,
+    ) {
+        let first = (group.clone(), Serial(0));
         let watchers = self.watchers.range(first..);
-        let mut watchers = watchers.take_while(|(group, _)| *group == change.group).peekable();
-        let payload = watchers.peek().and_then(|_| postcard::to_allocvec(change).ok());
+        let mut watchers = watchers.take_while(|(watched, _)| watched == group).peekable();
+        let change =
+            || GroupChange { group: Namespace::Groups.to_application(group), process, joined };
+        let payload = watchers.peek().and_then(|_| postcard::to_allocvec(&change()).ok());
         let Some(payload) = payload.map(Bytes::from) else { return };
         for (_, serial) in watchers {
             let watcher = ProcessId { serial: *serial, ..cx.me() };
@@ -424,6 +436,7 @@ impl GenServer for GroupServer {
         caller: Caller<GroupReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
+        let call = call.into_wire();
         let waits = match &call {
             GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
                 self.catch_up.is_some()
@@ -447,8 +460,13 @@ impl GenServer for GroupServer {
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        if let Some(call) = read_library_call::<Self>(call) {
+            let reply = self.serve(cx, call);
+            Caller::new(from).reply(cx, &reply);
+            return true;
+        }
         let Some(request) = MemberCall::read(call) else { return false };
-        let reply = self.serve_members(cx, request);
+        let reply = self.serve_members(cx, request.into_wire());
         self.followers.tell(cx, &self.records, &self.values);
         Caller::new(from).reply(cx, &reply);
         true
@@ -461,7 +479,15 @@ impl GenServer for GroupServer {
     }
 
     fn inspect(&self, _: Instant, overview: &mut Overview) {
-        overview.groups = Some(Groups::new(self.counts(), self.sizes.all()));
+        let mut groups = Groups::new(self.counts(), self.sizes.all());
+        for group in &mut groups.largest {
+            let name = ProcessName::new(&group.name).ok();
+            if let Some(text) = name.and_then(|it| Namespace::Groups.to_application(&it).unescape())
+            {
+                group.name = text;
+            }
+        }
+        overview.groups = Some(groups);
     }
 
     /// Says that the processes of this node are in no group any more.

@@ -1,7 +1,7 @@
 //! The process that passes the publications of one topic on to its subscribers on one node.
 
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 use core::iter;
@@ -18,6 +18,8 @@ use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial, r
 
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
+/// A courier keeps the feeds of this many servers that are gone.
+pub(super) const MAX_GONE: usize = 1 << 10;
 /// How long a courier collects losses before it reports them to its server.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
@@ -31,6 +33,8 @@ pub(super) struct Courier {
     subscribers: BTreeMap<Serial, Subscriber>,
     /// For each way of each publishing node: its feed, and the number that comes next.
     feeds: BTreeMap<(Run, Way), (u64, u64)>,
+    /// The servers that are gone and have a feed, the oldest first.
+    gone: VecDeque<Run>,
     /// The copies of the last publication that wait for room.
     blocked: Vec<Offer>,
     /// The publications that came in the same message behind that one.
@@ -63,6 +67,7 @@ impl Courier {
             topic,
             subscribers: BTreeMap::new(),
             feeds: BTreeMap::new(),
+            gone: VecDeque::new(),
             blocked: Vec::new(),
             rest: None,
             retry: Retry::default(),
@@ -108,7 +113,20 @@ impl Courier {
             }
             CourierNews::Remove(process) => _ = self.subscribers.remove(&process),
             CourierNews::Gap => self.on_loss(cx, None),
-            CourierNews::Forget(run) => self.feeds.retain(|(other, _), _| *other != run),
+            CourierNews::Gone(run) => self.on_gone(run),
+        }
+    }
+
+    /// Keeps the feeds of a server that is gone, so that its late publications are dropped. No time is
+    /// long enough for that: a node that relays them may stand still.
+    fn on_gone(&mut self, run: Run) {
+        if self.feeds.keys().any(|(other, _)| *other == run) {
+            self.gone.retain(|other| *other != run);
+            self.gone.push_back(run);
+        }
+        if self.gone.len() > MAX_GONE {
+            let oldest = self.gone.pop_front();
+            self.feeds.retain(|(other, _), _| Some(*other) != oldest);
         }
     }
 

@@ -3,6 +3,10 @@
 //! It asks each connected node, since a subscription must wait for exactly those that have topics. A
 //! node without a server, of whatever release, answers that there is no such process. For all other
 //! nodes, and for their ends, the servers join a group.
+//!
+//! Neither way may let a process of the application hold up subscriptions. On a node before 0.1.3 any
+//! process can join the group, so a connected node is asked which is its server. On any node a process
+//! can take the server's name, so a node that is not in the group has only [`PATIENCE`] to answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -13,6 +17,7 @@ use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
 use crate::processes::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
+use crate::processes::names::call_as_library;
 use crate::types::{
     CallError, CommandError, Duration, Failure, Incarnation, Instance, NodeId, ProcessId,
     ProcessName, read_flat,
@@ -74,8 +79,7 @@ impl Directory {
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         let Instance { node, incarnation } = instance;
         self.connected.insert(node, incarnation);
-        self.doubt(TopicServer::on(node));
-        self.ask(cx);
+        self.identify(cx, node);
     }
 
     pub(super) fn on_node_down(&mut self, node: NodeId) {
@@ -83,13 +87,22 @@ impl Directory {
         self.unidentified.remove(&node);
     }
 
-    /// Notes that a server must be asked whether it runs, if its node is connected. One that is known
-    /// is asked by its identifier: output for a name waits behind that for any courier of its node.
+    /// Notes that a server must be asked whether it runs, if its node is connected. Refer to a known
+    /// server by its identifier. A call to a name may wait behind the publications for that node.
     pub(super) fn doubt(&mut self, server: ServerRef<TopicServer>) {
         let node = server.target().node();
         if self.is_connected(node) {
             self.unidentified.entry(node).or_insert((server, None));
         }
+    }
+
+    /// Asks a node which process is its server, if it is connected.
+    pub(super) fn identify(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.unidentified.get(&node).is_some_and(|(asked, _)| asked.process().is_some()) {
+            self.unidentified.remove(&node);
+        }
+        self.doubt(TopicServer::on(node));
+        self.ask(cx);
     }
 
     /// Notes a message of a server, which answers the question whether it runs.
@@ -114,7 +127,8 @@ impl Directory {
             let (me, server) = (cx.me(), GroupServer::on(cx.me().node));
             self.monitor = Some(cx.monitor(server.target().clone()));
             let calls = [GroupCall::Join(group.clone(), me), GroupCall::Watch(group, me)];
-            self.calls = calls.iter().filter_map(|call| server.call(cx, call, None).ok()).collect();
+            let ask = |call| call_as_library(cx, &server, call, None).ok();
+            self.calls = calls.into_iter().filter_map(ask).collect();
         }
     }
 
@@ -158,6 +172,11 @@ impl Directory {
             Ok(TopicReply::Server(server)) if server.node == node => {
                 Some(Found::OnNode(node, Some(server)))
             }
+            Err(AnswerError::Call(CallError::Timeout))
+                if self.listed.iter().all(|server| server.node != node) =>
+            {
+                None
+            }
             Err(AnswerError::Call(error)) if may_pass(&error) => {
                 *call = None;
                 return None;
@@ -172,7 +191,7 @@ impl Directory {
 }
 
 /// Whether the same call may succeed a moment later.
-const fn may_pass(error: &CallError) -> bool {
+pub(super) const fn may_pass(error: &CallError) -> bool {
     matches!(
         error,
         CallError::Timeout

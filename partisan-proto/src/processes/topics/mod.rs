@@ -27,6 +27,8 @@
 //! - A subscriber misses nothing untold. It gets [`TopicEvent::Missed`] where the number is known,
 //!   and [`TopicEvent::Gap`] where it is not. A node that is cut off leaves a gap when it is given up,
 //!   and another one when it is back or is no member any more. Until then it may publish unnoticed.
+//!   A node that has stopped in order leaves a gap when it is back, unless its stored state shows that
+//!   it did not run in between.
 //! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
 //!   chose [`WhenFull::Wait`].
 //!
@@ -60,12 +62,14 @@ mod interests;
 mod news;
 mod peer;
 mod record;
+mod restarts;
 mod server;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
 
 pub use draft::Draft;
+pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
 
 use alloc::string::String;
@@ -179,7 +183,7 @@ pub enum TopicEvent<T> {
     /// their way.
     Missed(u64),
     /// The subscriber may have missed publications, and their number is not known: a node with topics
-    /// has crashed, is out of touch, or is back.
+    /// has crashed, is out of touch, or is back and may have run unnoticed.
     Gap,
     /// A publication that does not decode as `T`.
     Unreadable,

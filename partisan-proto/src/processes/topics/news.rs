@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{TopicName, WhenFull};
 use crate::processes::marked::Mark;
-use crate::types::{ChannelId, ProcessId, Serial};
+use crate::types::{ChannelId, Incarnation, ProcessId, Serial};
 use crate::wire::StableHasher;
 
 const MARK: Mark = Mark::new(*b"tn");
@@ -32,6 +32,11 @@ pub(super) enum ServerNews {
     /// From a courier of the same node, for operators: its subscribers together have missed this many
     /// publications and had this many gaps.
     Lost { topic: TopicName, missed: u64, gaps: u64 },
+    /// The sender wants to know the [previous run](super::restarts) of the receiver's node. A server of
+    /// 0.1.2 ignores this.
+    AskPreviousRun,
+    /// The answer.
+    PreviousRun(Incarnation),
 }
 
 impl ServerNews {
@@ -81,8 +86,8 @@ pub(super) enum CourierNews {
     Remove(Serial),
     /// From its own server: publications may have been lost.
     Gap,
-    /// From its own server: a server is gone, and so are its feeds.
-    Forget(Run),
+    /// From its own server: a server is gone.
+    Gone(Run),
 }
 
 impl CourierNews {

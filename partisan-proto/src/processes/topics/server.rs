@@ -11,11 +11,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::absent::Absent;
+use super::absent::{Absence, Absent, Loss};
 use super::audiences::Audiences;
 use super::directory::{Directory, Found};
 use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp};
 use super::peer::Peer;
+use super::restarts::Restarts;
 use super::subscriptions::Subscriptions;
 use super::{
     Draft, MAX_TOPICS, MAX_WAITING, MAX_WAITING_BYTES, Publication, TOPIC_SERVER, TopicCall,
@@ -28,8 +29,8 @@ use crate::processes::behaviour::{
 };
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::types::{
-    ChannelId, Duration, ExitReason, Incarnation, Instant, Member, NodeId, ProcessId, ProcessName,
-    Serial,
+    ChannelId, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, ProcessId,
+    ProcessName, Serial,
 };
 
 /// How long publications wait for the interests of connected nodes: after the start of the server,
@@ -55,6 +56,7 @@ pub struct TopicServer {
     /// The servers that are gone, by the number of their link.
     departed: BTreeMap<u64, Departed>,
     absent: Absent,
+    restarts: Restarts,
     /// The end of the time in which publications wait for connected nodes. `None` until the server
     /// knows those that were connected at its start.
     catch_up: Option<Instant>,
@@ -209,30 +211,32 @@ impl TopicServer {
         }
     }
 
-    /// Begins a link to a server, unless there is one.
+    /// Begins a link to a server, unless there is one or the server has said goodbye.
     fn meet(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        if !self.peers.contains_key(&server) {
+        if !self.peers.contains_key(&server) && !self.absent.has_stopped(server) {
             self.links += 1;
             self.peers.insert(server, Peer::new(self.links));
-            let run = self.directory.run_of(server.node).unwrap_or(server.birth);
-            self.on_back(cx, server.node, run);
+            self.on_back(cx, server.node, Some(server));
         }
     }
 
-    fn on_back(&mut self, cx: &mut ActorContext<'_>, node: NodeId, run: Incarnation) {
-        if self.absent.on_back(node, run) {
-            self.subscriptions.tell_all(cx, &CourierNews::Gap);
-        }
+    fn on_back(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
+        let Some(run) = self.directory.run_of(node).or(server.map(|it| it.birth)) else { return };
+        let has_gap = match self.absent.on_back(node, run, server) {
+            Loss::UnlessItFollows(last) => self.restarts.doubt(cx.now(), node, last),
+            loss => loss == Loss::Gap,
+        };
+        self.subscriptions.tell_gap_if(cx, has_gap);
     }
 
     fn on_members(&mut self, cx: &mut ActorContext<'_>, members: &[Member]) {
         let members = members.iter().map(|it| (it.spec.id(), it.incarnation)).collect();
         let is_in_touch = |node| {
-            node == cx.me().node || self.directory.is_connected(node) || has_peer(&self.peers, node)
+            node == cx.me().node
+                || self.directory.is_connected(node)
+                || peer_on(&self.peers, node).is_some()
         };
-        if self.absent.on_members(&members, is_in_touch) {
-            self.subscriptions.tell_all(cx, &CourierNews::Gap);
-        }
+        self.subscriptions.tell_gap_if(cx, self.absent.on_members(&members, is_in_touch));
     }
 
     /// Gives up the servers that are gone.
@@ -258,8 +262,8 @@ impl TopicServer {
             if cx.now() < *due {
                 return true;
             }
-            if tallies.is_none() && !has_peer(&self.peers, server.node) {
-                self.absent.on_lost(server.node);
+            if tallies.is_none() && peer_on(&self.peers, server.node).is_none() {
+                self.subscriptions.tell_gap_if(cx, self.absent.add(server.node, Absence::Lost));
             }
             let (couriers, tallies) = (self.subscriptions.couriers(), tallies.iter().flatten());
             for (serial, stamp) in tallies.filter(|(serial, _)| couriers.contains(serial)) {
@@ -267,7 +271,7 @@ impl TopicServer {
                 cx.send(&courier.into(), CourierNews::Tally(*stamp).write());
             }
             self.subscriptions.tell(cx, *gaps, &CourierNews::Gap);
-            self.subscriptions.tell_all(cx, &CourierNews::Forget(Run::of(*server)));
+            self.subscriptions.tell_all(cx, &CourierNews::Gone(Run::of(*server)));
             false
         });
     }
@@ -314,13 +318,24 @@ impl TopicServer {
         }
     }
 
-    fn on_goodbye(&mut self, now: Instant, link: &Link, tallies: Vec<(Serial, Stamp)>) {
-        self.part(now, |server, _| server == link.from);
+    fn on_goodbye(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        link: &Link,
+        tallies: Vec<(Serial, Stamp)>,
+    ) {
+        self.part(cx.now(), |server, _| server == link.from);
         if let Some(departed) = self.departed.get_mut(&link.peer_number)
             && (departed.server, departed.peer_number) == (link.from, link.number)
         {
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.tallies = Some(tallies);
+            let ProcessId { node, birth, .. } = link.from;
+            let run = self.directory.run_of(node).unwrap_or(birth);
+            let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
+            self.subscriptions.tell_gap_if(cx, has_gap);
+            // A relayed goodbye may come after the next run of its node.
+            self.on_back(cx, node, peer_on(&self.peers, node));
         }
     }
 
@@ -331,7 +346,11 @@ impl TopicServer {
                 self.on_sync(cx, &link, batch);
             }
             Some(ServerNews::Goodbye(link, tallies)) if link.from.node == from => {
-                self.on_goodbye(cx.now(), &link, tallies);
+                self.on_goodbye(cx, &link, tallies);
+            }
+            Some(ServerNews::AskPreviousRun) => self.restarts.on_question(cx, from),
+            Some(ServerNews::PreviousRun(run)) => {
+                self.subscriptions.tell_gap_if(cx, self.restarts.on_previous(from, Some(run)));
             }
             Some(ServerNews::Confirmed(topic, stamp)) => {
                 self.audiences.on_confirmed(&topic, stamp);
@@ -357,15 +376,16 @@ impl TopicServer {
             Found::OnNode(node, present) => {
                 self.part(cx.now(), |server, _| server.node == node && Some(server) != present);
                 present.into_iter().for_each(|server| self.meet(cx, server));
-                if let Some(run) = self.directory.run_of(node) {
-                    self.on_back(cx, node, run);
-                }
+                self.on_back(cx, node, None);
             }
             Found::Listed(joined, left) => {
                 self.part(cx.now(), |server, _| left.contains(&server));
-                let me = cx.me().node;
-                let others = joined.into_iter().filter(|server| server.node != me);
-                others.for_each(|server| self.meet(cx, server));
+                for server in joined {
+                    if server.node != cx.me().node && !self.peers.contains_key(&server) {
+                        self.directory.identify(cx, server.node);
+                        self.meet(cx, server);
+                    }
+                }
             }
         }
         self.sync_all(cx);
@@ -381,6 +401,8 @@ impl TopicServer {
                 self.sync_all(cx);
                 self.directory.ask(cx);
                 self.audiences.sweep(cx);
+                let has_gap = self.restarts.ask(cx, &self.directory);
+                self.subscriptions.tell_gap_if(cx, has_gap);
             }
             Signal::Down { number, .. } => {
                 self.directory.on_down(*number);
@@ -388,6 +410,7 @@ impl TopicServer {
                 self.sync_all(cx);
             }
             Signal::Answer { .. } => {
+                self.subscriptions.tell_gap_if(cx, self.restarts.on_answer(signal));
                 if let Some(found) = self.directory.on_answer(cx, signal) {
                     self.on_found(cx, found);
                 }
@@ -404,17 +427,22 @@ impl TopicServer {
                 }
                 self.directory.on_node_up(cx, *instance);
             }
-            Signal::NodeDown { instance, .. } => {
-                self.directory.on_node_down(instance.node);
-                self.part(now, |it, directory| {
-                    it.node == instance.node && !directory.is_listed(it)
-                });
-                let peers = self.peers.iter_mut().filter(|(it, _)| it.node == instance.node);
-                peers.for_each(|(_, peer)| peer.is_silent = true);
-                self.publish_all_queued(cx);
-            }
+            Signal::NodeDown { instance, .. } => self.on_node_down(cx, *instance),
             _ => {}
         }
+    }
+
+    fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
+        let Instance { node, incarnation } = instance;
+        if peer_on(&self.peers, node).is_none() {
+            let has_gap = self.absent.add(node, Absence::WithoutTopics(incarnation));
+            self.subscriptions.tell_gap_if(cx, has_gap);
+        }
+        self.directory.on_node_down(node);
+        self.part(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
+        let peers = self.peers.iter_mut().filter(|(it, _)| it.node == node);
+        peers.for_each(|(_, peer)| peer.is_silent = true);
+        self.publish_all_queued(cx);
     }
 
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
@@ -465,6 +493,7 @@ impl TopicServer {
             && (!self.is_ready
                 || !self.directory.is_complete()
                 || self.audiences.is_sweeping()
+                || self.restarts.has_questions()
                 || self.peers.values().any(Peer::is_awaited))
         {
             self.repeat = Some(cx.send_after(REPEAT, cx.me(), Bytes::new()));
@@ -545,7 +574,7 @@ impl GenServer for TopicServer {
     }
 }
 
-fn has_peer(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> bool {
+fn peer_on(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> Option<ProcessId> {
     let first = ProcessId { node, birth: Incarnation(0), serial: Serial(0) };
-    peers.range(first..).next().is_some_and(|(server, _)| server.node == node)
+    peers.range(first..).next().map(|(server, _)| *server).filter(|server| server.node == node)
 }

@@ -213,7 +213,8 @@ impl Subscriptions {
         }
     }
 
-    /// Tells the couriers of the topics that were added after one change, up to another.
+    /// Sends news to the couriers of some topics: those that the changes `after + 1..=last` of the
+    /// interests have added.
     pub(super) fn tell(
         &self,
         cx: &mut ActorContext<'_>,
@@ -229,6 +230,12 @@ impl Subscriptions {
 
     pub(super) fn tell_all(&self, cx: &mut ActorContext<'_>, news: &CourierNews) {
         self.tell(cx, (0, self.interests.version), news);
+    }
+
+    pub(super) fn tell_gap_if(&self, cx: &mut ActorContext<'_>, has_gap: bool) {
+        if has_gap {
+            self.tell_all(cx, &CourierNews::Gap);
+        }
     }
 
     /// The couriers of all topics.

@@ -4,9 +4,9 @@ use alloc::string::ToString;
 use alloc::vec;
 
 use super::TopicEvent::{Ended, Gap, Message, Missed};
-use super::absent::{Absent, MAX_ABSENT};
+use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
 use super::audiences::{Audiences, SWEEP_STEP};
-use super::courier::{Courier, MAX_FEEDS};
+use super::courier::{Courier, MAX_FEEDS, MAX_GONE};
 use super::interests::Interests;
 use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp, Way};
 use super::peer::Peer;
@@ -138,9 +138,23 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
         delivery.tell(2, &CourierNews::Tally(stamp(2, 6)));
     }
     assert_eq!(delivery.events(7), [Missed(4)]);
-    delivery.tell(1, &CourierNews::Forget(Run::default()));
-    delivery.publish(2, 6);
-    assert_eq!(delivery.events(7), [Gap, Message(6)]);
+}
+
+#[test]
+fn late_publications_of_a_server_that_is_gone_are_dropped_until_many_more_are_gone() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss]);
+    [0, 4].into_iter().for_each(|number| delivery.publish(1, number));
+    delivery.tell(1, &CourierNews::Gone(Run::default()));
+    assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
+    for run in (1..=MAX_GONE as u64).map(Run) {
+        delivery.tell(1, &CourierNews::Gone(Run(!run.0)));
+        delivery.publish(1, 2);
+        assert_eq!(delivery.events(7), [], "a server without a feed does not count");
+        delivery.tell(2, &CourierNews::Tally(Stamp { run, ..stamp(1, 0) }));
+        delivery.tell(1, &CourierNews::Gone(run));
+    }
+    delivery.publish(1, 5);
+    assert_eq!(delivery.events(7), [Gap, Message(5)]);
 }
 
 #[test]
@@ -315,16 +329,32 @@ fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
     let (mut absent, node, run) = (Absent::default(), NodeId::from_u64, Incarnation);
     let members = |nodes: &[u64]| nodes.iter().map(|it| (node(*it), run(1))).collect();
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5, 6]), |it| it <= node(3)));
-    assert!(!absent.on_back(node(1), run(2)), "it was in touch");
-    assert!(!absent.on_back(node(4), run(1)), "the same run");
-    assert!(absent.on_back(node(5), run(2)));
+    let back = |absent: &mut Absent, it, number| absent.on_back(node(it), run(number), None);
+    assert_eq!(back(&mut absent, 1, 2), Loss::None, "it was in touch");
+    assert_eq!(back(&mut absent, 4, 1), Loss::None, "the same run");
+    assert_eq!(back(&mut absent, 5, 2), Loss::Gap);
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5]), |_| false), "it was never in touch");
-    assert!(!absent.on_back(node(5), run(3)), "a member is absent only from its start");
-    [2, 3].into_iter().for_each(|it| absent.on_lost(node(it)));
-    assert_eq!([(); 2].map(|()| absent.on_back(node(2), run(1))), [true, false]);
+    assert_eq!(back(&mut absent, 5, 3), Loss::None, "a member is absent only from its start");
+    assert_eq!([2, 3].map(|it| absent.add(node(it), Absence::Lost)), [false; 2]);
+    assert_eq!([(); 2].map(|()| back(&mut absent, 2, 1)), [Loss::Gap, Loss::None]);
     assert!(absent.on_members(&members(&[1, 2]), |_| true), "a lost node has left");
-    (0..=MAX_ABSENT as u64).for_each(|it| absent.on_lost(node(it)));
-    assert!(!absent.on_back(node(0), run(1)) && absent.on_back(node(MAX_ABSENT as u64), run(1)));
+    let gaps = (0..=MAX_ABSENT as u64).filter(|it| absent.add(node(*it), Absence::Lost));
+    assert_eq!(gaps.count(), 1);
+    assert_eq!([0, MAX_ABSENT as u64].map(|it| back(&mut absent, it, 1)), [Loss::None, Loss::Gap]);
+}
+
+#[test]
+fn a_node_that_has_said_goodbye_is_absent_also_while_it_is_no_member() {
+    let (mut absent, server, run) = (Absent::default(), process(2, 1), Incarnation);
+    let node = server.node;
+    absent.on_members(&[(node, run(1))].into(), |_| true);
+    absent.add(node, Absence::Stopped(server, run(1)));
+    assert_eq!(absent.on_back(node, run(1), None), Loss::None, "it has not ended yet");
+    absent.add(node, Absence::WithoutTopics(run(1)));
+    assert!(!absent.on_members(&[].into(), |_| true) && absent.has_stopped(server));
+    assert_eq!(absent.on_back(node, run(2), None), Loss::UnlessItFollows(run(1)));
+    absent.add(node, Absence::Stopped(server, run(1)));
+    assert_eq!(absent.on_back(node, run(1), Some(process(2, 5))), Loss::Gap);
 }
 
 type Server = Solo<ServerProcess<TopicServer>>;
@@ -478,6 +508,14 @@ fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
         }
     }
     assert_eq!(sent, [(0, false), (100, false), (300, true), (700, true)]);
+}
+
+#[test]
+fn the_questions_about_a_previous_run_never_change() {
+    let news = [ServerNews::AskPreviousRun, ServerNews::PreviousRun(Incarnation(300))];
+    let payloads = [("ask", news[0].write()), ("answer", news[1].write())];
+    assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
+    assert_eq!(PREVIOUS_RUN, "partisan.previous_run");
 }
 
 /// Nodes of different releases exchange these.

@@ -89,6 +89,48 @@ impl Side {
 }
 
 #[test]
+fn the_names_of_an_application_do_not_reach_those_of_the_library() {
+    let mut server = server();
+    server.advance(crate::types::Duration::from_secs(1));
+    let (user, topics, node) = (server.other(), name(TOPIC_GROUP), server.me().node);
+    tell(&mut server, 7, &[change(TOPIC_GROUP, process(7, 1), true)]);
+    let places =
+        [news::offers_name(node), values_name(node), courier_name(node, GroupDigest::of(&topics))];
+    let own = places.map(|(Place::Name(name) | Place::Group(name))| name);
+
+    assert_eq!(
+        ask(&mut server, &GroupCall::Watch(topics.clone(), user)),
+        GroupReply::Processes(vec![])
+    );
+    server.take_effects();
+    assert_eq!(
+        request(&mut server, MemberRequest::Join(topics.clone(), user, value("ann"))),
+        MemberReply::Done
+    );
+    let joined = GroupChange { group: topics.clone(), process: user, joined: true };
+    let joined = postcard::to_allocvec(&joined).unwrap();
+    assert!(
+        server
+            .take_effects()
+            .iter()
+            .any(|it| matches!(it, Effect::Send(send) if send.payload == joined))
+    );
+    assert_eq!(
+        ask(&mut server, &GroupCall::Processes(topics.clone())),
+        GroupReply::Processes(vec![user])
+    );
+    assert_eq!(request(&mut server, MemberRequest::Count(topics.clone())), MemberReply::Count(1));
+    assert_eq!(ask(&mut server, &GroupCall::Groups), GroupReply::Groups(vec![topics.clone()]));
+    for name in own {
+        assert_eq!(ask(&mut server, &GroupCall::Whereis(name.clone())), GroupReply::Free);
+        assert_eq!(ask(&mut server, &GroupCall::Register(name.clone(), user)), GroupReply::Done);
+        assert_eq!(ask(&mut server, &GroupCall::Whereis(name)), GroupReply::Taken(user));
+    }
+    let passer = |reply| matches!(reply, MemberReply::Recipients(all) if all[0].is_member);
+    assert!(passer(request(&mut server, MemberRequest::Recipients(topics))), "it is no courier");
+}
+
+#[test]
 fn a_value_is_fetched_once_and_only_for_a_known_member() {
     let (mut owner, mut other) = (Side::new(1), Side::new(2));
     owner.set(7, "old");
