@@ -32,6 +32,13 @@ impl EventLoop {
                     Err(failure) => Err(failure),
                 }
             }
+            // The driver has functions of its own under reserved names.
+            Err(Failure::NoFunction) => {
+                match self.driver.functions.run(&name, payload, reply_to, &self.driver) {
+                    Ok(()) => return,
+                    Err(failure) => Err(failure),
+                }
+            }
             Err(failure) => Err(failure),
         };
         self.feedback.push(built_in::reply(reply_to, result));

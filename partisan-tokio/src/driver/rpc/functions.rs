@@ -63,6 +63,16 @@ impl Functions {
         self.offer(&self.functions, name, function)
     }
 
+    /// Adds a function of the library under a reserved name, which the application can neither take
+    /// nor remove. A function that has the name already stays.
+    #[cfg_attr(not(test), expect(dead_code))]
+    pub(crate) fn add_reserved(&self, name: ProcessName, function: Function) {
+        let mut functions = self.functions.lock();
+        if !self.permits.is_closed() {
+            functions.entry(name).or_insert(function);
+        }
+    }
+
     pub(crate) fn add_factory(&self, name: &str, factory: Factory) -> Result<(), NodeError> {
         self.offer(&self.factories, name, factory)
     }
@@ -151,7 +161,8 @@ impl Functions {
 }
 
 fn remove<T>(from: &Mutex<ByName<T>>, name: &str) -> bool {
-    let removed = ProcessName::new(name).ok().and_then(|key| from.lock().remove(&key));
+    let key = ProcessName::new(name).ok().filter(|key| !key.is_reserved());
+    let removed = key.and_then(|key| from.lock().remove(&key));
     removed.is_some()
 }
 
@@ -195,6 +206,16 @@ fn not_serialized(error: postcard::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_application_neither_takes_nor_removes_a_function_of_the_library() {
+        let (functions, name) = (Functions::new(1), "partisan.store");
+        let function = typed(|()| async { Ok::<_, ()>(()) });
+        functions.add_reserved(name.parse().unwrap(), Arc::clone(&function));
+        assert_eq!(functions.add(name, function), Err(NodeError::ReservedName(name.into())));
+        assert!(!functions.remove(name));
+        assert!(functions.functions.lock().contains_key(name));
+    }
 
     #[tokio::test]
     async fn a_panic_over_the_argument_of_a_spawn_reaches_only_the_caller() {
