@@ -74,6 +74,32 @@ fn second(world: &mut World) {
     world.run_for(Duration::from_secs(1));
 }
 
+/// One process has both names, so it sees the order of the connection.
+#[test]
+fn messages_that_wait_for_a_connection_keep_their_order_across_destinations() {
+    let mut world = cluster();
+    let names = ["one", "two"].map(|name| ProcessName::new(name).unwrap());
+    let own = names.clone();
+    let (receiver, told) = probe(|cx| own.into_iter().for_each(|name| cx.register(name)));
+    let node = world.spawn(1, receiver).unwrap().node;
+    world.clog(0, 1, true);
+    let (sender, _) = probe(move |cx| {
+        for (number, name) in (0..).zip([0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1]) {
+            cx.send(&(node, names[name].clone()).into(), vec![number; 1 << 20].into());
+        }
+    });
+    world.spawn(0, sender);
+    second(&mut world);
+    world.clog(0, 1, false);
+    second(&mut world);
+    let number = |input: &Input| match input {
+        Input::Message { payload, .. } => payload[0],
+        other => panic!("{other:?}"),
+    };
+    let numbers: Vec<_> = told.lock().unwrap().iter().map(number).collect();
+    assert_eq!(numbers, Vec::from_iter(0..11));
+}
+
 fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
     let destination = Destination::of(&Target::Process(to));
     let (to, channel, payload) = (to.node, ChannelId::DEFAULT, Bytes::from_static(payload));

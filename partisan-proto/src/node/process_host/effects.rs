@@ -1,6 +1,7 @@
 //! Turns the effects of processes into events for the node, as soon as their receivers have room.
 
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::life::Spawner;
 use super::mailboxes::Key;
@@ -27,6 +28,18 @@ pub(super) enum Awaited {
     First(Serial, Effect),
     /// The same for one that has waited.
     Again(Head),
+}
+
+/// The effects to try again.
+///
+/// Processes take turns, and each tries its oldest effect first. So the effects that have waited for one
+/// connection leave in their order, also those for different destinations.
+#[derive(Debug, Default)]
+pub(super) struct Woken {
+    /// One turn for each effect.
+    turns: VecDeque<Serial>,
+    /// The effects of each process, by their position in its output.
+    places: BTreeMap<Serial, BTreeSet<(u64, Place)>>,
 }
 
 /// Why an effect must wait.
@@ -59,7 +72,7 @@ impl ProcessHost {
     pub(super) fn perform_next(&mut self, now: Instant, node: &Node) -> bool {
         if let Some((process, effect)) = self.effects.pop_front() {
             self.admit(now, node, process, effect);
-        } else if let Some(head) = self.mailboxes.woken.pop_front() {
+        } else if let Some(head) = self.mailboxes.woken.pop() {
             self.retry(now, node, head);
         } else if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_blocked();
@@ -198,7 +211,7 @@ impl ProcessHost {
     pub(super) fn poll_output(&mut self, now: Instant, process: Serial) {
         while let Some(due) = self.output(process).and_then(|output| output.poll(now)) {
             match due {
-                Due::Head(place) => self.mailboxes.woken.push_back((process, place)),
+                Due::Head(place) => self.mailboxes.woken.extend([(process, place)]),
                 Due::Signal(signal) => self.signal(process, signal),
                 Due::Report(report) => self.report(process, Box::new(report)),
                 Due::End(reason) => self.end(process, reason),
@@ -238,6 +251,28 @@ impl ProcessHost {
         }
         let key = self.mailboxes.find(destination)?;
         (!self.mailboxes.get(key)?.admission.admits_local()).then_some(Obstacle::Mailbox(key))
+    }
+}
+
+impl Woken {
+    fn pop(&mut self) -> Option<Head> {
+        let process = self.turns.pop_front()?;
+        let places = self.places.get_mut(&process)?;
+        let (_, oldest) = places.pop_first()?;
+        if places.is_empty() {
+            self.places.remove(&process);
+        }
+        Some((process, oldest))
+    }
+}
+
+impl Extend<Head> for Woken {
+    fn extend<I: IntoIterator<Item = Head>>(&mut self, heads: I) {
+        for (process, place) in heads {
+            if self.places.entry(process).or_default().insert((place.position, place)) {
+                self.turns.push_back(process);
+            }
+        }
     }
 }
 

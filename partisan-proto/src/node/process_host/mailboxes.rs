@@ -4,6 +4,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use super::effects::Woken;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers};
 use crate::node::Node;
@@ -19,8 +20,7 @@ pub(super) struct Mailboxes {
     pub(super) all: BTreeMap<Key, Mailbox>,
     last_named: u64,
     pub(super) flow: FlowControl,
-    /// The effects to try again.
-    pub(super) woken: VecDeque<Head>,
+    pub(super) woken: Woken,
     /// Until then senders wait for an inbox that the application has not opened.
     pub(super) grace_until: Option<Instant>,
 }
@@ -231,7 +231,7 @@ impl Mailboxes {
             all: has_inbox.then(|| (Key::Inbox, inbox())).into_iter().collect(),
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
-            woken: VecDeque::new(),
+            woken: Woken::default(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
         }
     }
@@ -257,7 +257,7 @@ impl Mailboxes {
     fn remove(&mut self, key: Key) {
         if let Some(mut mailbox) = self.all.remove(&key) {
             mailbox.admission.close(&mut self.flow);
-            self.woken.append(&mut mailbox.senders);
+            self.woken.extend(mailbox.senders.drain(..));
         }
     }
 
@@ -290,7 +290,7 @@ impl Mailboxes {
         }
         // A sender that is woken may have ended. So the last message wakes all senders.
         if mailbox.admission.load().messages == 0 {
-            self.woken.append(&mut mailbox.senders);
+            self.woken.extend(mailbox.senders.drain(..));
         } else if mailbox.admission.has_room() {
             self.woken.extend(mailbox.senders.pop_front());
         }
@@ -347,7 +347,7 @@ impl Mailboxes {
         inbox.admission.on_promises_kept(&mut self.flow);
         if is_grace_over {
             inbox.admission.abandon(&mut self.flow);
-            self.woken.append(&mut inbox.senders);
+            self.woken.extend(inbox.senders.drain(..));
         }
     }
 }

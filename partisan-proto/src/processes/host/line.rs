@@ -12,7 +12,8 @@ use crate::wire::{Destination, ReceiverId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub(super) line: Line,
-    position: u64,
+    /// Grows with each effect of the actor, whatever its line.
+    pub(crate) position: u64,
 }
 
 /// A node, and a destination there.
