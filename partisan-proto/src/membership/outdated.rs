@@ -27,6 +27,33 @@ pub(crate) struct Stay {
     pub(crate) duplicate: Option<Instant>,
 }
 
+/// A greater incarnation of this node, which it knows only from gossip.
+///
+/// A peer refuses a node only in a handshake. If all sessions began before the peers heard of the greater
+/// incarnation, no refusal comes, and the members that must dial the node keep dialing the addresses of
+/// that earlier run. So the node takes the gossip for a refusal, once its dials have had the time to find
+/// a live node with its name.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(crate) struct Rumor {
+    pub(crate) known: Incarnation,
+    pub(crate) heard: Instant,
+}
+
+impl Rumor {
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        now.since(self.heard) >= DUPLICATE_MEMORY
+    }
+
+    /// The refusal that the gossip stands for. `duplicate` is as in [`Stay`]. A live node with the same
+    /// name shows only at each dial, so its memory must outlast the longest pause between two.
+    pub(crate) fn refusal(self, cx: &Context<'_>, duplicate: Option<Instant>) -> Option<Refusal> {
+        let memory = cx.config.connections.retry_most.saturating_add(DUPLICATE_MEMORY);
+        let is_unique = duplicate.is_none_or(|heard| cx.now.since(heard) >= memory);
+        (is_unique && self.known < Incarnation::MAX)
+            .then_some(Refusal::StaleIncarnation(self.known))
+    }
+}
+
 /// What the node must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reaction {

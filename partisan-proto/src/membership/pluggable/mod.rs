@@ -30,7 +30,7 @@ use core::hash::{Hash, Hasher};
 use super::commands::MembershipCommands;
 use super::former::Former;
 use super::joining::{Joining, met_itself};
-use super::outdated::{Reaction, Stay};
+use super::outdated::{Reaction, Rumor, Stay};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
@@ -63,6 +63,7 @@ pub struct Pluggable {
     duplicate: Option<Instant>,
     /// Whether the application was told of another node with this node's name.
     told_duplicate: bool,
+    rumor: Option<Rumor>,
     /// Whether this node has left its cluster or was removed from it, and knows no member since.
     left: bool,
     /// Whether joins waited at the last round for the nodes that a contact had named.
@@ -134,6 +135,7 @@ impl Pluggable {
             unsaved: true,
             duplicate: None,
             told_duplicate: false,
+            rumor: None,
             left,
             was_referred: false,
             former,
@@ -191,6 +193,10 @@ impl Pluggable {
                 // one ends.
                 Outcome::Removed { upto } => removed = removed.max(Some(upto)),
                 Outcome::DuplicateName { spec } => self.notify_duplicate(cx, Some(&spec)),
+                Outcome::Outdated { known } => {
+                    let rumor = self.rumor.get_or_insert(Rumor { known, heard: cx.now });
+                    rumor.known = rumor.known.max(known);
+                }
                 Outcome::Changed => self.unsaved = true,
             }
         }
@@ -269,7 +275,7 @@ impl Pluggable {
         cx.change(Change::Reborn { reason });
         (self.duplicate, self.told_duplicate, self.left) = (None, false, true);
         self.former.forget();
-        self.moved = None;
+        (self.moved, self.rumor) = (None, None);
         let mut outcomes = Outcomes::new();
         self.strategy.begin_anew(cx, &mut outcomes, ended);
         for outcome in &outcomes {
@@ -300,6 +306,13 @@ impl Pluggable {
             Some(Reaction::Removed(upto)) => self.on_removed(cx, upto),
             Some(Reaction::Duplicate) => self.notify_duplicate(cx, None),
             None => {}
+        }
+    }
+
+    fn check_rumor(&mut self, cx: &mut Context<'_>) {
+        let due = self.rumor.take_if(|rumor| rumor.is_due(cx.now));
+        if let Some(refusal) = due.and_then(|rumor| rumor.refusal(cx, self.duplicate)) {
+            self.on_outdated(cx, refusal);
         }
     }
 
@@ -467,6 +480,7 @@ impl Manager for Pluggable {
         match timer {
             Timer::Gossip => {
                 self.step(cx, |strategy, cx, out| strategy.round(cx, out));
+                self.check_rumor(cx);
                 self.ask_contacts_again(cx);
                 self.look_for_moved(cx);
                 cx.change(Change::Verify);
@@ -512,7 +526,7 @@ impl Manager for Pluggable {
         hasher.write_usize(self.joining.len());
         hasher.write_usize(self.joining.waiting());
         self.unsaved.hash(&mut hasher);
-        (self.duplicate, self.told_duplicate, self.was_referred).hash(&mut hasher);
+        (self.duplicate, self.told_duplicate, self.rumor, self.was_referred).hash(&mut hasher);
         (&self.former, self.moved, &self.asked).hash(&mut hasher);
         hasher.finish()
     }

@@ -83,6 +83,12 @@ pub enum Outcome {
         /// The spec of the other node.
         spec: Arc<NodeSpec>,
     },
+    /// A peer has reported an incarnation of this node that is not its present one, and not a smaller one.
+    /// Members that know it dial the addresses of that run.
+    Outdated {
+        /// That incarnation.
+        known: Incarnation,
+    },
     /// Something changed that [`Strategy::saved`] returns.
     Changed,
 }

@@ -167,6 +167,17 @@ fn agreed(world: &World) -> bool {
     live.is_subset(&first) && sets.all(|set| set == first)
 }
 
+/// Whether all live nodes know the same incarnations of the dead members.
+fn agreed_on_the_dead(world: &World) -> bool {
+    let live: BTreeSet<_> = world.live().map(|node| world.hosts()[node].name().id()).collect();
+    let mut known = world.hosts().iter().filter_map(|host| host.node()).map(|node| {
+        let members = node.members().into_iter().map(|it| (it.spec.id(), it.incarnation));
+        members.filter(|(node, _)| !live.contains(node)).collect::<Vec<_>>()
+    });
+    let first = known.next();
+    known.all(|dead| Some(dead) == first)
+}
+
 /// Waits for the joins in progress. They survive a removal, and would bring removed nodes back.
 /// Joins that are left after [`JOINING`] go to addresses at which no node listens. Returns whether
 /// none is left.
@@ -196,6 +207,10 @@ fn remove_the_dead(world: &mut World) {
 /// exactly each other after that.
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
     end_joins(world);
+    // A removal ends only the stay that the remover knows. A dead node may have begun a later one.
+    if !agreed_on_the_dead(world) {
+        remove_the_dead(world);
+    }
     // In a client-server cluster the first live node is a server.
     let mut together: Vec<_> = world.live().collect();
     let contact = together[0];

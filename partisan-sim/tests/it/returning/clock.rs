@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use partisan_proto::{Duration, Notification};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
-use partisan_sim::{Scenario, World, tier};
+use partisan_sim::{Restart, Scenario, World, tier};
 
 use super::{SECOND, WITH_STATE, WITHOUT_STATE, cluster, managers, part};
 
@@ -38,6 +38,46 @@ fn a_removal_covers_the_incarnations_from_before_the_clock_went_back() {
             assert_eq!(remembering(&world, 8), [0; 0], "{name}, seed {seed}");
             assert_eq!(world.members(8), [8].into(), "{name}, seed {seed}");
         }
+    }
+}
+
+/// Node 2 has no address, and is the only one that remembers the greater incarnation of node 1. So no
+/// handshake of node 1 is refused. Node 2 passes that incarnation on, unless it has only stored it.
+#[test]
+fn a_node_that_no_peer_refuses_is_dialed_at_its_new_address() {
+    for is_stored in [false, true] {
+        let [(_, mesh), ..] = managers();
+        let mut world = cluster(&mesh, 0, (2, 0), |_| false);
+        world.tell_addresses(2, None);
+        world.add_nodes(1);
+        world.join(2, 0);
+        world.run_for(5 * SECOND);
+        assert!(world.is_connected(1, 2));
+        world.partition(&[&[0, 1], &[2]]);
+        [0, 1].into_iter().for_each(|node| world.crash(node));
+        if is_stored {
+            world.crash(2);
+            world.restart(2, WITH_STATE);
+        }
+        world.turn_clock(1, false, Duration::from_secs(3_600));
+        world.restart(0, WITHOUT_STATE);
+        world.restart(1, Restart { new_address: true, ..WITHOUT_STATE });
+        world.join(1, 0);
+        world.run_for(20 * SECOND);
+        assert!(world.is_connected(0, 1) && !world.is_connected(1, 2));
+        world.heal();
+        assert!(world.run_until(|world| world.is_connected(1, 2), 90 * SECOND), "{is_stored}");
+        assert_eq!(world.violations(), []);
+    }
+}
+
+/// In these runs a dead node had begun a later stay, of which the node that removes it knows nothing at first.
+#[test]
+fn the_operator_removes_the_last_stay_of_a_dead_node() {
+    for (seed, nodes) in [(8_000_982, 5), (8_001_664, 3)] {
+        let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+        let run = Scenario { seed, nodes, load, faults, bootstrap: None, ..Scenario::default() };
+        assert_eq!(run.run().violations, []);
     }
 }
 

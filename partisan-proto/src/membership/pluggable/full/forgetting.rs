@@ -21,7 +21,7 @@ use super::{Full, Session};
 use crate::interface::{Change, Context};
 use crate::membership::pluggable::member_set::{Merged, Rejected, is_sound};
 use crate::membership::pluggable::strategy::{Outcome, Outcomes};
-use crate::types::{Bounded, Incarnation, Instance, NodeId, NodeSpec, Tag};
+use crate::types::{Bounded, CloseReason, Incarnation, Instance, NodeId, NodeSpec, Tag};
 use crate::wire::{ControlMessage, Entry, Gossip, MAX_SUMMARY, Request};
 
 impl Full {
@@ -159,13 +159,20 @@ impl Full {
 
     /// If a member is unconfirmed and a peer knows an earlier incarnation of it, the peer is right:
     /// the later incarnation is over, and the clock of the member has gone back since.
-    pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, told: &Entry) {
+    pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, told: &Entry) {
         let (node, removed) = (told.node, self.set.removed(told.node));
         let Some(presence) = told.presence.as_ref().filter(|told| told.joined > removed) else {
             return;
         };
-        let is_earlier = self.knows_later(node, presence.incarnation);
-        if is_earlier && self.set.forget_member(node).is_some() && removed != Incarnation::NONE {
+        if !self.knows_later(node, presence.incarnation) || self.set.forget_member(node).is_none() {
+            return;
+        }
+        // The dials must forget the later incarnation too, since they take no addresses from an earlier
+        // one. A node that follows others chooses itself which node to dial.
+        if !self.follows && cx.routes.peer(node).is_none() {
+            out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
+        }
+        if removed != Incarnation::NONE {
             // There is room, since the member was just taken out.
             let _ = self.set.merge(&Entry { removed, ..empty_entry(node) }, cx.now);
         }

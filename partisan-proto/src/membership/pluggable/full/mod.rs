@@ -192,7 +192,7 @@ impl Full {
             self.on_forgotten(cx, from, &[entry.node]);
             return false;
         }
-        self.drop_outdated(cx, entry);
+        self.drop_outdated(cx, out, entry);
         let merged = match self.merge(cx, out, entry) {
             Ok(merged) => merged,
             Err(Rejected::Full) if from == entry.node => {
@@ -238,6 +238,7 @@ impl Full {
             if newer || other {
                 let spec = theirs.spec.clone();
                 out.push(Outcome::DuplicateName { spec });
+                out.push(Outcome::Outdated { known: theirs.incarnation });
                 return false;
             }
         }

@@ -230,6 +230,25 @@ fn a_live_duplicate_name_is_notified_once_and_not_outbid() {
 }
 
 #[test]
+fn gossip_of_a_greater_incarnation_is_outbid_unless_that_node_lives() {
+    for lives in [false, true] {
+        let mut machine = started();
+        let a = instance(&member(&mut machine, "a", 2), 1);
+        for second in 0..100 {
+            machine.receive(a, delta(&[entry_of(&spec_at("m", 99), 50, 50)]));
+            if lives && second % 30 == 5 {
+                machine.change(Change::Outdated { refusal: Refusal::DuplicateName });
+            }
+            let has_outbid = machine.me.instance.incarnation > Incarnation(50);
+            assert!(
+                has_outbid != (lives || second < 10) || (!lives && (10..=20).contains(&second))
+            );
+            machine.pass(Duration::from_secs(1));
+        }
+    }
+}
+
+#[test]
 fn a_duplicate_name_found_in_a_handshake_is_notified_once() {
     let mut machine = started();
     let refusal = Refusal::DuplicateName;
