@@ -32,7 +32,7 @@ const PATH_MAX: usize = 4096;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SettingsFile {
-    /// The settings of the node.
+    /// The settings of the node, with the secrets of `secret_file` and `previous_secret_file`.
     pub settings: Settings,
     /// The addresses of the nodes to join.
     pub join: Vec<Address>,
@@ -42,10 +42,9 @@ pub struct SettingsFile {
     pub http: Option<Address>,
     /// Host names under which it answers them, besides `localhost` and IP addresses.
     pub http_hosts: Vec<String>,
-    /// The file that contains the secret of the cluster. [`Settings::secret_file`] reads it.
+    /// The file from which the secret in `settings` was read.
     pub secret_file: Option<PathBuf>,
-    /// The file that contains the secret before that one. [`Settings::previous_secret_file`] reads
-    /// it.
+    /// The file from which the secret before that one was read.
     pub previous_secret_file: Option<PathBuf>,
     /// The environment variables that begin with `PARTISAN_` and are no settings, after
     /// [`SettingsFile::read_with_variables`].
@@ -96,25 +95,36 @@ impl Keys {
         let of_secret =
             |path: Option<PathBuf>| path.as_deref().map(full_path_of_secret).transpose();
         let state_dir = full(state_dir)?;
+        let control = full(self.control)?;
+        let secret_file = of_secret(self.secret_file)?;
+        let previous_secret_file = of_secret(self.previous_secret_file)?;
+        let mut settings = Settings { name, listen, advertise, tags, state_dir, config, driver };
+        if let Some(path) = &secret_file {
+            settings = settings.secret_file(path)?;
+        }
+        if let Some(path) = &previous_secret_file {
+            settings = settings.previous_secret_file(path)?;
+        }
         Ok(SettingsFile {
-            settings: Settings { name, listen, advertise, tags, state_dir, config, driver },
+            settings,
             join: self.join,
-            control: full(self.control)?,
+            control,
             http: self.http,
             http_hosts: self.http_hosts,
-            secret_file: of_secret(self.secret_file)?,
-            previous_secret_file: of_secret(self.previous_secret_file)?,
+            secret_file,
+            previous_secret_file,
             unknown_variables,
         })
     }
 }
 
 impl SettingsFile {
-    /// Reads a settings file. A `name` given here takes precedence over the one in the file.
+    /// Reads a settings file, and the files with secrets that it names. A `name` given here takes
+    /// precedence over the one in the file.
     ///
     /// # Errors
-    /// [`StartError::SettingsFile`] when the file cannot be read, [`StartError::Settings`] for a
-    /// mistake in it, [`StartError::NoName`], [`StartError::NoHome`].
+    /// [`StartError::SettingsFile`] when one of the files cannot be read, [`StartError::Settings`]
+    /// for a mistake in the settings, [`StartError::NoName`], [`StartError::NoHome`].
     pub fn read(path: impl AsRef<Path>, name: Option<NodeName>) -> Result<Self, StartError> {
         Self::read_with_variables(Some(path.as_ref()), name, [])
     }
@@ -355,15 +365,49 @@ mod tests {
     #[test]
     fn a_tilde_is_the_home_directory() {
         let home = std::env::home_dir().unwrap();
-        let file = read("name='a'\nstate_dir='~/state'\ncontrol='~/a.sock'\nsecret_file='s'\n");
+        let file = read("name='a'\nstate_dir='~/state'\ncontrol='~/a.sock'\n");
         let file = file.unwrap();
         assert_eq!(file.settings.state_dir, Some(home.join("state")));
         assert_eq!(file.control, Some(home.join("a.sock")));
-        assert_eq!(file.secret_file, Some("s".into()));
+        let error = read("name='a'\nsecret_file='~/no.such'\n").unwrap_err().to_string();
+        assert!(error.contains(home.join("no.such").to_str().unwrap()), "{error}");
         let error = read("name='a'\nstate_dir='~nobody/state'\n").unwrap_err().to_string();
         assert!(error.contains("~nobody/state"), "{error}");
         assert_eq!(SettingsFile::full_path(Path::new("./~")).unwrap(), Path::new("./~"));
         assert_eq!(SettingsFile::full_path(Path::new("")).unwrap(), Path::new(""));
+    }
+
+    #[test]
+    fn a_secret_file_is_used_or_fails_however_the_settings_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, path] = ["p.toml", "secret"].map(|name| directory.path().join(name));
+        let secret = Some(Secret("0123456789abcdef".into()));
+        for key in ["secret_file", "previous_secret_file"] {
+            let text = format!("name = 'a'\n{key} = '{}'\n", path.display());
+            fs::write(&file, &text).unwrap();
+            let variable = [(format!("PARTISAN_{}", key.to_uppercase()).into(), (&path).into())];
+            let both = || {
+                let name = NodeName::new("a").ok();
+                let of_variable = SettingsFile::read_with_variables(None, name, variable.clone());
+                [SettingsFile::read(&file, None), of_variable]
+            };
+            assert!(both().iter().all(|it| matches!(it, Err(StartError::SettingsFile { .. }))));
+            fs::write(&path, "0123456789abcdef\n").unwrap();
+            for read in both().map(Result::unwrap) {
+                let config = read.settings.config;
+                let used =
+                    if key == "secret_file" { config.secret } else { config.previous_secret };
+                assert_eq!(used, secret);
+                assert_eq!(read.secret_file.or(read.previous_secret_file).as_ref(), Some(&path));
+            }
+            for refused in [Settings::from_file(&file), Settings::from_toml(&text)] {
+                assert!(refused.unwrap_err().to_string().contains(key));
+            }
+            fs::write(&path, "\n").unwrap();
+            let is_valid = both().map(|read| read.unwrap().settings.validate().is_ok());
+            assert_eq!(is_valid, [key != "secret_file"; 2]);
+            fs::remove_file(&path).unwrap();
+        }
     }
 
     #[test]

@@ -103,16 +103,25 @@ impl Settings {
         self
     }
 
-    /// Uses this configuration of the protocol.
+    /// Uses this configuration of the protocol. If it has no secret, the secrets that were set before
+    /// stay. To remove them, write to the field `config`.
     #[must_use]
-    pub fn config(mut self, config: Config) -> Self {
+    pub fn config(mut self, mut config: Config) -> Self {
+        if config.secret.is_none() {
+            config.secret = self.config.secret;
+            config.previous_secret = config.previous_secret.or(self.config.previous_secret);
+        }
         self.config = config;
         self
     }
 
-    /// Uses these limits of the driver.
+    /// Uses these limits of the driver. If their `tls` is the default, the one that was set before
+    /// stays. To remove it, call [`Settings::tls`].
     #[must_use]
-    pub fn driver(mut self, driver: DriverConfig) -> Self {
+    pub fn driver(mut self, mut driver: DriverConfig) -> Self {
+        if driver.tls == TlsConfig::default() {
+            driver.tls = self.driver.tls;
+        }
         self.driver = driver;
         self
     }
@@ -258,6 +267,19 @@ mod tests {
             .state_dir("/tmp/x");
         let text = toml::to_string(&settings).unwrap();
         assert_eq!(Settings::from_toml(&text).unwrap(), settings);
+    }
+
+    #[test]
+    fn a_later_call_does_not_drop_secrets_or_certificates() {
+        let text = "name = 'a'\nconfig.secret = 'the present secret'\n\
+                    config.previous_secret = 'the previous secret'\n\
+                    tls = { certificate = 'c', key = 'k', authority = 'a' }";
+        let protected = Settings::from_toml(text).unwrap();
+        let later = protected.clone().config(Config::default()).driver(DriverConfig::default());
+        assert_eq!(later, protected);
+        let text = "name = 'a'\nconfig.secret = 'another long secret'\ntls.encryption = 'required'";
+        let other = Settings::from_toml(text).unwrap();
+        assert_eq!(protected.config(other.config.clone()).driver(other.driver.clone()), other);
     }
 
     #[test]

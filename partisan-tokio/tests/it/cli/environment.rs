@@ -80,7 +80,8 @@ fn variables_take_precedence_over_the_file_and_keep_its_other_settings() {
     assert_eq!(read_file.http_hosts, ["a.example", "b.example"]);
     assert_eq!(read_file.unknown_variables, ["PARTISAN_HTTP_PORT", "PARTISAN_LISTN"]);
     // Another manager replaces the one of the file.
-    let other = read(file, &[("PARTISAN_MANAGER_CLIENT_SERVER_SERVERS", "3")]).unwrap();
+    let file = file.replace("secret_file = 's'", "");
+    let other = read(&file, &[("PARTISAN_MANAGER_CLIENT_SERVER_SERVERS", "3")]).unwrap();
     let same = "name = 'a'\n[config.manager.client-server]\nservers = 3\n\
                 [config.channels.bulk_data]\nparallelism = 3\n";
     assert_eq!(other.settings, Settings::from_toml(same).unwrap());

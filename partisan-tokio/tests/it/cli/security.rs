@@ -71,6 +71,23 @@ fn a_secret_in_the_wrong_place_is_not_repeated() {
 }
 
 #[test]
+fn a_secret_file_of_the_settings_is_needed_unless_a_flag_replaces_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |file: &str| directory.path().join(file).to_str().unwrap().to_owned();
+    fs::write(at("a.toml"), format!("secret_file = '{}'\n", at("missing"))).unwrap();
+    fs::write(at("b.toml"), format!("secret_file = '{}'\n", at("secret"))).unwrap();
+    fs::write(at("secret"), SECRET).unwrap();
+    let output = partisan(&["node", "--name", "a", "--config", &at("a.toml")]).output().unwrap();
+    let expected = format!("the secret file {} cannot be read", at("missing"));
+    assert!(errors(&output).contains(&expected), "{}", errors(&output));
+    let flags = ["--config", &at("a.toml"), "--secret-file", &at("secret")];
+    let a = Process::start(directory.path(), "a", &flags);
+    let flags = ["--config", &at("b.toml"), "--join", &a.address()];
+    let mut b = Process::start(directory.path(), "b", &flags);
+    b.await_answer(&["peers", "--json"], "\"encrypted\":true");
+}
+
+#[test]
 fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
     let (authority, port) = (Authority::new(), free_port());
     authority.issue_until("a", host(), SystemTime::now() + Duration::from_secs(3 * 3600 + 1800));

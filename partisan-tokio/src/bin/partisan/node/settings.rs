@@ -33,9 +33,7 @@ pub(crate) struct Plan {
 pub(crate) fn load(arguments: &NodeArguments) -> Result<Plan, Failure> {
     let (arguments, variables) = with_environment(arguments, std::env::vars_os())?;
     let path = arguments.config.as_deref().map(full).transpose()?;
-    let file =
-        SettingsFile::read_with_variables(path.as_deref(), arguments.name.clone(), variables);
-    let file = file.map_err(wrong)?;
+    let file = read(path.as_deref(), &arguments, variables)?;
     let mut warnings: Vec<String> = file.unknown_variables.iter().map(|name| stray(name)).collect();
     let http = http(&arguments, file.http, file.http_hosts);
     let (log_format, log_level) = (arguments.log_format.unwrap_or_default(), arguments.log_level);
@@ -69,21 +67,44 @@ pub(crate) fn load(arguments: &NodeArguments) -> Result<Plan, Failure> {
     if !arguments.tags.is_empty() {
         settings.tags.clone_from(&arguments.tags);
     }
-    let mut secrets = Vec::new();
-    if let Some(path) = arguments.secret_file.or(file.secret_file) {
-        settings = settings.secret_file(&path).map_err(unreadable_secret)?;
-        secrets.push(full(&path)?);
+    if let Some(path) = &arguments.secret_file {
+        settings = settings.secret_file(path).map_err(unreadable_secret)?;
     }
-    if let Some(path) = arguments.previous_secret_file.or(file.previous_secret_file) {
-        settings = settings.previous_secret_file(&path).map_err(unreadable_secret)?;
-        secrets.push(full(&path)?);
+    if let Some(path) = &arguments.previous_secret_file {
+        settings = settings.previous_secret_file(path).map_err(unreadable_secret)?;
     }
+    let secrets = [
+        arguments.secret_file.or(file.secret_file),
+        arguments.previous_secret_file.or(file.previous_secret_file),
+    ];
+    let secrets: Vec<_> =
+        secrets.iter().flatten().map(|path| full(path)).collect::<Result<_, _>>()?;
     warnings.extend(secrets.iter().filter_map(|path| SettingsFile::secret_warning(path)));
     settings.validate().map_err(|error| out_of_range(&error.to_string()))?;
     has_role(&settings)?;
     warnings.extend(settings.warnings());
     let files = path.into_iter().chain(secrets).collect();
     Ok(Plan { files, settings, join, control, http, log_format, log_level, warnings })
+}
+
+/// Reads the settings, and the secret files that no flag replaces.
+fn read(
+    path: Option<&Path>,
+    arguments: &NodeArguments,
+    mut variables: Vec<(OsString, OsString)>,
+) -> Result<SettingsFile, Failure> {
+    // A secret in a variable replaces the file. This one is too short to use, until the flag is read.
+    for (flag, variable) in [
+        (&arguments.secret_file, "PARTISAN_SECRET"),
+        (&arguments.previous_secret_file, "PARTISAN_PREVIOUS_SECRET"),
+    ] {
+        variables.extend(flag.as_ref().map(|_| (variable.into(), "flag".into())));
+    }
+    let read = SettingsFile::read_with_variables(path, arguments.name.clone(), variables);
+    read.map_err(|error| match &error {
+        StartError::SettingsFile { path: failed, .. } if Some(&**failed) == path => wrong(error),
+        _ => unreadable_secret(error),
+    })
 }
 
 /// Takes the flags that are not given from the variables that are named after them. Returns the other
