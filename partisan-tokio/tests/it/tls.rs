@@ -2,6 +2,7 @@
 //! certificates.
 
 mod certificates;
+mod files;
 
 use partisan_proto::config::Secret;
 use partisan_proto::wire::{FEATURE_TLS, Frame, Hello};

@@ -20,22 +20,22 @@ pub struct TlsConfig {
     /// Whether connections are encrypted.
     pub encryption: EncryptionMode,
     /// A file with the certificate of this node, and then those of intermediate authorities, in
-    /// PEM. Needs `key`.
+    /// PEM or DER. Needs `key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<PathBuf>,
     /// A file with the private key of the certificate, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
-    /// A file with the certificates of the authorities of the cluster, in PEM. If it is set, each
-    /// peer must show a certificate that one of them has signed, and that names the peer. Needs
+    /// A file with the certificates of the authorities of the cluster, in PEM or DER. If it is set,
+    /// each peer must show a certificate that one of them has signed, and that names the peer. Needs
     /// `certificate`.
     ///
     /// A certificate names a node by its host, the part of the node's name behind the `@`, as a DNS
     /// name or an IP address, or by its whole name, as the URI `partisan:NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<PathBuf>,
-    /// A file with revocation lists (CRLs) of the authorities: any number in PEM, or one in DER. The
-    /// node refuses the certificates in them, and closes their connections. Needs `authority`.
+    /// A file with revocation lists (CRLs) of the authorities: any number, in PEM or DER. The node
+    /// refuses the certificates in them, and closes their connections. Needs `authority`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_list: Option<PathBuf>,
     /// How often the files are read again. Default 5 s.
@@ -62,7 +62,7 @@ impl Default for TlsConfig {
 pub enum EncryptionMode {
     /// The node refuses peers that do not encrypt.
     Required,
-    /// The node encrypts where the peer can do so, too. Nodes of the first release cannot. With an
+    /// The node encrypts where the peer can do so, too. Nodes of 0.1.0 cannot. With an
     /// authority and without a secret, this means the same as `Required`.
     #[default]
     Preferred,

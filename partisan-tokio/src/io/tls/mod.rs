@@ -7,7 +7,9 @@
 mod config;
 mod files;
 mod identity;
+mod parts;
 mod renewal;
+mod revocation;
 pub(crate) mod secret;
 mod session;
 mod status;

@@ -60,7 +60,7 @@ impl Tls {
     /// no revocation, and a broken revocation list delays no renewal.
     fn replace(&self, old: &Files, new: &Files) -> Result<(), StartError> {
         let adopt = |files: Files| {
-            let identity = Identity::new(&files, self.name.as_ref(), &self.provider)?;
+            let identity = Identity::new(&files, Some(old), self.name.as_ref(), &self.provider)?;
             self.identities.send_replace(Arc::new(identity));
             *self.files.lock() = Some(files);
             tracing::info!("new certificates are in use");

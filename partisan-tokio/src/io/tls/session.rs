@@ -51,7 +51,7 @@ impl Tls {
         let provider = tls::provider();
         let files = Files::read(config);
         let identity = match &files {
-            Some(files) => Identity::new(files, name.as_ref(), &provider)?,
+            Some(files) => Identity::new(files, None, name.as_ref(), &provider)?,
             None => Identity::anonymous(&provider)?,
         };
         if let Some(files) = files.as_ref().filter(|_| identity.is_revoked) {

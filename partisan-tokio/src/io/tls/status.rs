@@ -35,6 +35,7 @@ pub(super) enum Concern {
     Revoked,
     NotRenewed(String),
     StaleList,
+    Unused(String),
 }
 
 impl Tls {
@@ -68,6 +69,9 @@ impl Tls {
                         get the present one from the authority";
             all.push((Concern::StaleList, text.into()));
         }
+        all.extend(
+            identity.unused.iter().map(|text| (Concern::Unused(text.clone()), text.clone())),
+        );
         all
     }
 }

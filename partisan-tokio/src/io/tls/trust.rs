@@ -5,10 +5,8 @@ use partisan_proto::connections::tls::CertificateCheck;
 use partisan_proto::types::TlsError;
 use partisan_proto::wire::Role;
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::{
-    CertificateDer, ServerName, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
-};
-use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, VerifiedPath, spki_for_anchor};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, Error, KeyUsage, VerifiedPath, spki_for_anchor};
 
 use super::x509::{Certificate, RevocationList};
 
@@ -20,6 +18,8 @@ const SCHEME: &str = "partisan:";
 pub(super) struct Trust {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) authorities: Vec<TrustAnchor<'static>>,
+    /// Those of them that are revoked. They stay in `authorities`, so that a refusal names this cause.
+    pub(super) revoked: Vec<TrustAnchor<'static>>,
     pub(super) lists: Vec<RevocationList>,
 }
 
@@ -41,6 +41,14 @@ impl CertificateCheck for Trust {
 }
 
 impl Trust {
+    /// Trusts these authorities, without revocation lists.
+    pub(super) fn new(
+        authorities: Vec<TrustAnchor<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        Self { algorithms, authorities, revoked: Vec::new(), lists: Vec::new() }
+    }
+
     /// Checks a certificate, which must name `node` if that is given. Returns the last second in which
     /// it and its intermediates are valid.
     pub(super) fn check(
@@ -69,34 +77,17 @@ impl Trust {
         ends.min().flatten().ok_or(TlsError::BadCertificate)
     }
 
-    /// Whether an authority, or one of these intermediates, has signed a list.
-    pub(super) fn knows_signer(
-        &self,
-        list: &RevocationList,
-        intermediates: &[CertificateDer<'_>],
-    ) -> bool {
-        let intermediates = intermediates.iter().map(webpki::anchor_from_trusted_cert);
-        let mut signers = intermediates.flatten().chain(self.authorities.iter().cloned());
-        signers.any(|it| *it.subject == list.issuer && self.is_signed(list, &spki_for_anchor(&it)))
-    }
-
-    /// Whether the issuer of a certificate on the path lists it. The signature tells apart an old and a
-    /// new authority of the same name.
+    /// Whether the authority of a path is revoked, or the issuer of a certificate on it lists that.
     fn revokes(&self, path: &VerifiedPath<'_>) -> bool {
         let certificates = [&**path.end_entity()].into_iter();
         let keys = path.intermediate_certificates().map(|it| it.subject_public_key_info());
         let keys = keys.chain([spki_for_anchor(path.anchor())]);
-        certificates.chain(path.intermediate_certificates()).zip(keys).any(|(certificate, key)| {
-            let mut of_issuer = self.lists.iter().filter(|it| it.issuer == certificate.issuer());
-            of_issuer.any(|list| list.contains(certificate.serial()) && self.is_signed(list, &key))
-        })
-    }
-
-    fn is_signed(&self, list: &RevocationList, key: &SubjectPublicKeyInfoDer<'_>) -> bool {
-        RawPublicKeyEntity::try_from(key).is_ok_and(|key| {
-            let mut all = self.algorithms.all.iter();
-            all.any(|with| key.verify_signature(*with, &list.signed, &list.signature).is_ok())
-        })
+        let mut signed = certificates.chain(path.intermediate_certificates()).zip(keys);
+        self.revoked.contains(path.anchor())
+            || signed.any(|(certificate, key)| {
+                let (issuer, serial) = (certificate.issuer(), certificate.serial());
+                self.lists.iter().any(|list| list.revokes(issuer, serial, &key, self.algorithms))
+            })
     }
 }
 

@@ -175,7 +175,7 @@ mod tests {
             Session { binding, role, peer: None, takes_renewals: true, identities, own, chain }
         };
         let algorithms = provider.signature_verification_algorithms;
-        let trust = Trust { algorithms, authorities: Vec::new(), lists: Vec::new() };
+        let trust = Trust::new(Vec::new(), algorithms);
         let (sender, receiver) = (session(Role::Connector, 1), session(Role::Acceptor, 1));
         let renewal = sender.sign().unwrap();
         assert_eq!(receiver.proven_chain(&trust, &renewal), Some(sender.own.cert.clone()));

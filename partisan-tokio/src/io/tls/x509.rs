@@ -3,6 +3,10 @@
 
 use std::ops::RangeInclusive;
 
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use webpki::RawPublicKeyEntity;
+
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
 const IDENTIFIER: u8 = 0x06;
@@ -10,31 +14,117 @@ const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa0;
+/// The identifier of the extension that gives an entry of a list another issuer, in DER.
+const CERTIFICATE_ISSUER: &[u8] = b"\x06\x03\x55\x1d\x1d";
 
-/// Some fields of a certificate. Algorithms are the content of an `AlgorithmIdentifier`.
+/// The outer form of certificates and of revocation lists. Algorithms are the content of an
+/// `AlgorithmIdentifier`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Signed<'a> {
+    /// The bytes that the signature covers.
+    covered: &'a [u8],
+    algorithm: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Signed<'a> {
+    /// Whether bytes begin as such a value does, and as no text does. It may be cut off.
+    pub(super) fn may_begin(bytes: &[u8]) -> bool {
+        match bytes {
+            [SEQUENCE, long @ 0x81..=0x84, rest @ ..] => {
+                rest.get(usize::from(long & 0x7f)).is_none_or(|tag| *tag == SEQUENCE)
+            }
+            _ => Signed::read(bytes).is_some(),
+        }
+    }
+
+    /// Reads the first value, and returns what follows it.
+    pub(super) fn read(der: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let mut rest = Der(der);
+        let mut parts = Der(rest.take(SEQUENCE)?);
+        let (covered, algorithm) = (parts.take_whole(SEQUENCE)?, parts.take(SEQUENCE)?);
+        let signature = parts.take(BIT_STRING)?.strip_prefix(&[0])?;
+        Some((Self { covered, algorithm, signature }, rest.0))
+    }
+
+    /// Whether the key in this `SubjectPublicKeyInfo` has made the signature.
+    pub(super) fn is_by(&self, key: &[u8], algorithms: WebPkiSupportedAlgorithms) -> bool {
+        RawPublicKeyEntity::try_from(&SubjectPublicKeyInfoDer::from(key)).is_ok_and(|key| {
+            let mut all = algorithms.all.iter();
+            all.any(|with| key.verify_signature(*with, self.covered, self.signature).is_ok())
+        })
+    }
+
+    pub(super) fn is_supported(&self, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        algorithms.all.iter().any(|known| *known.signature_alg_id() == *self.algorithm)
+    }
+
+    /// The name of the algorithm, if it is a well-known one that nodes cannot check.
+    pub(super) fn unsupported_algorithm(&self) -> Option<&'static str> {
+        Some(match Der(self.algorithm).take(IDENTIFIER)? {
+            b"\x2a\x86\x48\xce\x3d\x04\x03\x04" => "ECDSA with SHA-512",
+            b"\x2a\x86\x48\xce\x3d\x04\x03\x01" | b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0e" => {
+                "SHA-224"
+            }
+            b"\x2a\x86\x48\xce\x3d\x04\x01" | b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x05" => "SHA-1",
+            b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x04" => "MD5",
+            _ => return None,
+        })
+    }
+
+    fn fields(&self) -> Option<Der<'a>> {
+        Der(self.covered).take(SEQUENCE).map(Der)
+    }
+}
+
+/// Some fields of a certificate.
 #[derive(Debug)]
 pub(super) struct Certificate<'a> {
+    pub(super) signed: Signed<'a>,
+    pub(super) serial: &'a [u8],
     pub(super) issuer: &'a [u8],
     pub(super) subject: &'a [u8],
     /// In seconds since 1970.
     pub(super) validity: RangeInclusive<u64>,
-    signature_algorithm: &'a [u8],
+    /// The whole `SubjectPublicKeyInfo`, of which the next two are parts.
+    pub(super) public_key: &'a [u8],
     key_algorithm: &'a [u8],
     key: &'a [u8],
 }
 
 impl<'a> Certificate<'a> {
     pub(super) fn read(der: &'a [u8]) -> Option<Self> {
-        let mut fields = Der(Der(Der(der).take(SEQUENCE)?).take(SEQUENCE)?);
+        let (signed, _) = Signed::read(der)?;
+        let mut fields = signed.fields()?;
         fields.take(VERSION);
-        fields.take(INTEGER)?;
-        let (signature_algorithm, issuer) = (fields.take(SEQUENCE)?, fields.take(SEQUENCE)?);
+        let serial = fields.take(INTEGER)?;
+        fields.take(SEQUENCE)?;
+        let issuer = fields.take(SEQUENCE)?;
         let mut times = Der(fields.take(SEQUENCE)?);
         let validity = times.time()?..=times.time()?;
-        let subject = fields.take(SEQUENCE)?;
-        let mut key = Der(fields.take(SEQUENCE)?);
+        let (subject, public_key) = (fields.take(SEQUENCE)?, fields.take_whole(SEQUENCE)?);
+        let mut key = Der(Der(public_key).take(SEQUENCE)?);
         let (key_algorithm, key) = (key.take(SEQUENCE)?, key.take(BIT_STRING)?);
-        Some(Self { issuer, subject, validity, signature_algorithm, key_algorithm, key })
+        Some(Self { signed, serial, issuer, subject, validity, public_key, key_algorithm, key })
+    }
+
+    pub(super) fn is_root(&self) -> bool {
+        self.issuer == self.subject
+    }
+
+    /// Whether this one's key has signed a certificate for another key. The name decides where the
+    /// signature cannot be checked.
+    pub(super) fn has_issued(&self, other: &Self, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        let is_by_name = !other.is_root() && !other.signed.is_supported(algorithms);
+        self.subject == other.issuer
+            && self.public_key != other.public_key
+            && (is_by_name || other.signed.is_by(self.public_key, algorithms))
+    }
+
+    /// Whether nodes can check signatures of this kind of key.
+    pub(super) fn can_sign(&self, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        algorithms.all.iter().any(|known| *known.public_key_alg_id() == *self.key_algorithm)
     }
 
     /// The name of the certificate's kind of key, if nodes cannot sign with it.
@@ -56,20 +146,6 @@ impl<'a> Certificate<'a> {
             _ => "an unknown algorithm",
         })
     }
-
-    /// The name of the algorithm with which the certificate is signed, if it is a well-known one that
-    /// nodes cannot check.
-    pub(super) fn unsupported_signature(&self) -> Option<&'static str> {
-        Some(match Der(self.signature_algorithm).take(IDENTIFIER)? {
-            b"\x2a\x86\x48\xce\x3d\x04\x03\x04" => "ECDSA with SHA-512",
-            b"\x2a\x86\x48\xce\x3d\x04\x03\x01" | b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0e" => {
-                "SHA-224"
-            }
-            b"\x2a\x86\x48\xce\x3d\x04\x01" | b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x05" => "SHA-1",
-            b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x04" => "MD5",
-            _ => return None,
-        })
-    }
 }
 
 /// A revocation list of version 1 or 2. `openssl ca` writes version 1 by default, which `webpki`
@@ -79,35 +155,56 @@ pub(super) struct RevocationList {
     pub(super) issuer: Vec<u8>,
     /// When the authority publishes the next list at the latest, in seconds since 1970.
     pub(super) next_update: Option<u64>,
+    /// Whether some entries are for certificates of another issuer.
+    pub(super) is_indirect: bool,
     /// The serial numbers, sorted.
     serials: Vec<Vec<u8>>,
-    /// The bytes that the signature covers.
-    pub(super) signed: Vec<u8>,
-    pub(super) signature: Vec<u8>,
+    /// The fields of [`Signed`].
+    signed: [Vec<u8>; 3],
 }
 
 impl RevocationList {
     pub(super) fn read(der: &[u8]) -> Option<Self> {
-        let whole = Der(der).take(SEQUENCE)?;
-        let mut parts = Der(whole);
-        let mut fields = Der(parts.take(SEQUENCE)?);
-        let signed = whole[..whole.len() - parts.0.len()].to_vec();
-        parts.take(SEQUENCE)?;
-        let signature = parts.take(BIT_STRING)?.strip_prefix(&[0])?.to_vec();
+        let (signed, _) = Signed::read(der)?;
+        let mut fields = signed.fields()?;
         fields.take(INTEGER);
         fields.take(SEQUENCE)?;
         let issuer = fields.take(SEQUENCE)?.to_vec();
         fields.time()?;
         let next_update = fields.time();
         let (mut entries, mut serials) = (Der(fields.take(SEQUENCE).unwrap_or(&[])), Vec::new());
+        // Only extensions may follow. Anything else could be entries that were not understood.
+        fields.take(EXTENSIONS);
+        let mut is_indirect = false;
         while !entries.0.is_empty() {
-            serials.push(Der(entries.take(SEQUENCE)?).take(INTEGER)?.to_vec());
+            let mut entry = Der(entries.take(SEQUENCE)?);
+            serials.push(entry.take(INTEGER)?.to_vec());
+            let mut rest = entry.0.windows(CERTIFICATE_ISSUER.len());
+            is_indirect |= rest.any(|part| part == CERTIFICATE_ISSUER);
         }
         serials.sort_unstable();
-        Some(Self { issuer, next_update, serials, signed, signature })
+        let signed = [signed.covered, signed.algorithm, signed.signature].map(<[u8]>::to_vec);
+        fields.0.is_empty().then_some(Self { issuer, next_update, is_indirect, serials, signed })
     }
 
-    pub(super) fn contains(&self, serial: &[u8]) -> bool {
+    pub(super) fn signed(&self) -> Signed<'_> {
+        let [covered, algorithm, signature] = &self.signed;
+        Signed { covered, algorithm, signature }
+    }
+
+    /// Whether this is a list of the issuer with this name and key, and has the serial number. The
+    /// key tells apart an old and a new authority of the same name.
+    pub(super) fn revokes(
+        &self,
+        issuer: &[u8],
+        serial: &[u8],
+        key: &[u8],
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> bool {
+        self.issuer == issuer && self.contains(serial) && self.signed().is_by(key, algorithms)
+    }
+
+    fn contains(&self, serial: &[u8]) -> bool {
         self.serials.binary_search_by(|other| other[..].cmp(serial)).is_ok()
     }
 }
@@ -130,6 +227,13 @@ impl<'a> Der<'a> {
         let (content, rest) = rest.split_at_checked(length)?;
         self.0 = rest;
         Some(content)
+    }
+
+    /// As [`Der::take`], and returns the value with its tag and length.
+    fn take_whole(&mut self, tag: u8) -> Option<&'a [u8]> {
+        let start = self.0;
+        self.take(tag)?;
+        Some(&start[..start.len() - self.0.len()])
     }
 
     /// Takes the next value if it is a time, in seconds since 1970. Earlier times become 0.
@@ -204,9 +308,15 @@ mod tests {
         let der = value(SEQUENCE, &[&signed, &empty, &value(BIT_STRING, &[&[0, 7]])]);
         let list = RevocationList::read(&der).unwrap();
         assert_eq!([3, 4, 9].map(|serial| list.contains(&[serial])), [true, false, true]);
-        assert_eq!(
-            (list.next_update, list.signed, list.signature),
-            (Some(86_400), signed, vec![7])
-        );
+        assert_eq!((list.next_update, list.is_indirect), (Some(86_400), false));
+        assert_eq!(list.signed, [signed, vec![], vec![7]]);
+        let with = |entries: &[u8]| {
+            let signed = value(SEQUENCE, &[&empty, &empty, &time, entries]);
+            RevocationList::read(&value(SEQUENCE, &[&signed, &empty, &[BIT_STRING, 1, 0]]))
+        };
+        let extensions = value(SEQUENCE, &[&value(SEQUENCE, &[CERTIFICATE_ISSUER])]);
+        let foreign = value(SEQUENCE, &[&[INTEGER, 1, 3], &time, &extensions]);
+        assert!(with(&value(SEQUENCE, &[&foreign])).unwrap().is_indirect);
+        assert!(with(&[&[INTEGER, 1, 0][..], &entries].concat()).is_none());
     }
 }

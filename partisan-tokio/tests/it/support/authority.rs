@@ -40,6 +40,11 @@ impl Authority {
         below
     }
 
+    /// The authority's own certificate, in PEM.
+    pub fn certificate(&self) -> String {
+        self.issuer.pem()
+    }
+
     pub fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }

@@ -19,11 +19,11 @@ use crate::support::{
     DEADLINE, contact, eventually, fully_connected, notified, pair_of, settings, soon,
 };
 
-fn certified(name: &str, tls: TlsConfig) -> Settings {
+pub(super) fn certified(name: &str, tls: TlsConfig) -> Settings {
     settings(&format!("{name}@127.0.0.1")).tls(tls)
 }
 
-fn failed(wanted: TlsError) -> impl Fn(&Notification) -> bool {
+pub(super) fn failed(wanted: TlsError) -> impl Fn(&Notification) -> bool {
     move |event| matches!(event, Notification::EncryptionFailed { error, .. } if *error == wanted)
 }
 
@@ -34,7 +34,7 @@ async fn warned(events: &mut EventStream, wanted: &str) {
 }
 
 /// Waits until a node refuses the dial of another one for this cause.
-async fn is_shut_out(node: &Node, other: &Node, cause: TlsError) {
+pub(super) async fn is_shut_out(node: &Node, other: &Node, cause: TlsError) {
     node.wait_until(DEADLINE, |view| !view.is_connected(other.id())).await.unwrap();
     let mut events = node.events();
     let is_dial =
@@ -175,7 +175,8 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
         (curve, "its key is P-521"),
         (with_key("locked", &key.replace("PRIVATE", "ENCRYPTED PRIVATE")), "has a password"),
         (with_key("pair", &key), "does not fit the certificate"),
-        (with_key("flat", &key.replace('\n', " ")), "no private key in PEM"),
+        (with_key("cut", &key[..key.len() - 10]), "line 1 is damaged or cut off"),
+        (with_key("bare", &key.replace("-----", "")), "no private key in PEM"),
         (inline, "not shown"),
     ];
     for (tls, expected) in cases {
@@ -244,7 +245,9 @@ async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails()
     warned(&mut on_b, "is revoked").await;
     is_shut_out(&a, &b, TlsError::Revoked).await;
     root.issue("a", host());
-    eventually(|| a.certificate().unwrap().warnings.is_empty()).await;
+    // Only the list of the earlier authority still needs attention.
+    let is_unused = |text: &String| text.contains("line 1: this revocation list is not used");
+    eventually(|| matches!(&a.certificate().unwrap().warnings[..], [one] if is_unused(one))).await;
 }
 
 #[tokio::test]

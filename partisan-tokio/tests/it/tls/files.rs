@@ -1,0 +1,197 @@
+//! The files of certificates and revocation lists: every part counts, or a warning names it.
+
+use std::time::SystemTime;
+
+use partisan_proto::types::TlsError;
+use partisan_tokio::{Node, TlsConfig};
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::PemObject;
+
+use super::certificates::{certified, failed, is_shut_out};
+use crate::support::authority::{Authority, DAY, host};
+use crate::support::{contact, eventually, notified, pair_of};
+
+const MARK: &str = "\u{feff}";
+
+/// A list of the authority, in PEM.
+fn list(authority: &Authority, revoked: &[&str]) -> String {
+    std::fs::read_to_string(authority.revoke(revoked, 4000)).unwrap()
+}
+
+fn der(list: &str) -> Vec<u8> {
+    CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap().to_vec()
+}
+
+/// The list in DER, which says that it is signed with ECDSA and SHA-512.
+fn with_sha_512(list: &str) -> Vec<u8> {
+    let mut der = der(list);
+    while let Some(at) = der.windows(5).position(|part| part == b"\xce\x3d\x04\x03\x03") {
+        der[at + 4] = 4;
+    }
+    der
+}
+
+/// The files of the node `a`, with these lists.
+fn with_lists(authority: &Authority, lists: impl AsRef<[u8]>) -> TlsConfig {
+    authority.write("lists", lists);
+    authority.issue("a", host()).with_revocation_list(authority.path("lists"))
+}
+
+async fn start(name: &str, tls: TlsConfig) -> Node {
+    Node::start(certified(name, tls)).await.unwrap()
+}
+
+async fn refuses_as_revoked(node: &Node, peer: TlsConfig) {
+    let (mut events, peer) = (node.events(), start("b", peer).await);
+    peer.join(contact(node)).await.unwrap();
+    notified(&mut events, failed(TlsError::Revoked)).await;
+    assert_eq!(node.members().len(), 1);
+    peer.shutdown().await;
+}
+
+fn warnings(node: &Node) -> Vec<String> {
+    node.certificate().unwrap().warnings
+}
+
+#[tokio::test]
+async fn both_lists_of_a_file_count_however_it_is_saved() {
+    let ours = Authority::new();
+    let (one, other) = (list(&ours, &["one"]), list(&ours, &["other"]));
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let files: [Vec<u8>; 5] = [
+        format!("{MARK}{one}{MARK}{other}").into(),
+        format!("{}{}", one.trim(), other.trim()).into(),
+        [der(&one), der(&other)].concat(),
+        [one.clone().into(), der(&other)].concat(),
+        utf16(&format!("{MARK}{one}{other}")),
+    ];
+    for file in files {
+        let a = start("a", with_lists(&ours, file)).await;
+        assert_eq!(warnings(&a), [""; 0]);
+        for name in ["one", "other"] {
+            refuses_as_revoked(&a, ours.issue(name, host())).await;
+        }
+        a.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn one_file_with_byte_order_marks_serves_all_settings() {
+    let (ours, theirs) = (Authority::new(), Authority::new());
+    let below = ours.intermediate();
+    below.issue("a", host());
+    let texts =
+        [below.read("a.pem"), below.read("a.key"), ours.read("authority"), list(&ours, &[])];
+    ours.write("all", texts.map(|text| format!("{MARK}{}", text.trim())).concat());
+    let both = format!("{MARK}{}{}", theirs.read("authority").trim(), ours.read("authority"));
+    theirs.write("authority", both);
+    let all = || ours.path("all");
+    let tls = TlsConfig::default().with_files(all(), all(), theirs.path("authority"));
+    let a = certified("a", tls.with_revocation_list(all()));
+    let (a, _b) = pair_of(a, certified("b", theirs.issue("b", host()))).await;
+    assert_eq!(warnings(&a), [""; 0]);
+}
+
+#[tokio::test]
+async fn each_part_that_does_not_count_is_named_with_its_place() {
+    let (ours, foreign) = (Authority::new(), Authority::new());
+    let (good, root, revoking) = (list(&ours, &[]), ours.read("authority"), list(&ours, &["b"]));
+    ours.issue("next", host());
+    let cases: [(_, Vec<u8>, _); 9] = [
+        ("lists", with_sha_512(&revoking), "is not used: it is signed with ECDSA with SHA-512"),
+        ("lists", list(&foreign, &[]).into(), "is not used: the authority of its name"),
+        ("lists", list(&ours.intermediate(), &[]).into(), "counts only for peers that show"),
+        ("lists", revoking.replacen("-----", "----", 1).into(), "this part is not used"),
+        ("lists", foreign.read("authority").into(), "this certificate is not used"),
+        ("authority", revoking.clone().into(), "move it to `tls.revocation_list`"),
+        ("authority", root.replace("CERT", "TRUSTED CERT").into(), "this part is not used"),
+        ("a.pem", ours.read("next.pem").into(), "the first one is the node's"),
+        ("a.key", ours.read("next.key").into(), "this private key is not used"),
+    ];
+    for (file, part, expected) in cases {
+        ours.write("authority", &root);
+        let (tls, before) = (with_lists(&ours, &good), ours.read(file));
+        ours.write(file, [before.as_bytes(), &part].concat());
+        let place = match part[0] {
+            b'-' => format!("{file}, line {}: ", before.lines().count() + 1),
+            _ => format!("{file}, byte {}: ", before.len() + 1),
+        };
+        let a = start("a", tls).await;
+        let [warning] = &warnings(&a)[..] else { panic!("{expected}: {:?}", warnings(&a)) };
+        assert!(warning.contains(&place) && warning.contains(expected), "{warning}");
+        a.shutdown().await;
+    }
+    let a = start("a", with_lists(&ours, good + &list(&foreign, &[]).repeat(20))).await;
+    assert_eq!(warnings(&a)[8..], ["12 more parts of the files of `[tls]` are not used"]);
+}
+
+#[tokio::test]
+async fn lists_that_are_cut_off_or_cannot_count_do_not_replace_those_in_use() {
+    let ours = Authority::new();
+    let (empty, revoking) = (list(&ours, &[]), list(&ours, &["b"]));
+    let a = start("a", with_lists(&ours, &revoking)).await;
+    for (file, expected) in [
+        ([der(&empty), der(&revoking)[..50].to_vec()].concat(), "damaged or cut off"),
+        (with_sha_512(&empty), "signed with ECDSA with SHA-512"),
+    ] {
+        ours.write("lists", file);
+        eventually(|| warnings(&a).concat().contains(expected)).await;
+        refuses_as_revoked(&a, ours.issue("b", host())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_revoked_intermediate_is_not_trusted_although_it_is_an_authority() {
+    let root = Authority::new();
+    let middle = root.intermediate();
+    let lowest = middle.intermediate();
+    let chain = [lowest.certificate(), middle.certificate(), root.certificate()].concat();
+    root.write("authority", &chain);
+    lowest.write("authority", &chain);
+    let a = certified("a", with_lists(&root, list(&root, &[])));
+    let (a, c) = pair_of(a, certified("c", lowest.issue("c", host()))).await;
+    root.write("lists", list(&root, &["intermediate"]));
+    is_shut_out(&a, &c, TlsError::Revoked).await;
+    a.shutdown().await;
+    c.shutdown().await;
+    let a = start("a", with_lists(&root, list(&root, &["intermediate"]))).await;
+    refuses_as_revoked(&a, middle.issue("b", host())).await;
+    assert_eq!(warnings(&a).iter().filter(|it| it.contains("authority is revoked")).count(), 2);
+}
+
+#[tokio::test]
+async fn an_old_list_blocks_no_renewal_by_the_next_intermediate() {
+    let root = Authority::new();
+    let (old, next) = (root.intermediate(), root.intermediate());
+    let tls = with_lists(&old, list(&old, &["b"]));
+    let (a, end) = (start("a", tls.clone()).await, SystemTime::now() + DAY * 3 / 2);
+    next.issue_until("a", host(), end);
+    _ = ["a.pem", "a.key"].map(|file| old.write(file, next.read(file)));
+    eventually(|| a.certificate().unwrap().expires > end - DAY / 4).await;
+    refuses_as_revoked(&a, old.issue("b", host())).await;
+    a.shutdown().await;
+    refuses_as_revoked(&start("a", tls).await, old.issue("b", host())).await;
+}
+
+#[tokio::test]
+async fn the_list_of_a_peer_s_intermediate_counts_alone() {
+    let root = Authority::new();
+    let (ours, theirs) = (root.intermediate(), root.intermediate());
+    let a = certified("a", with_lists(&ours, list(&ours, &[])));
+    let (a, b) = pair_of(a, certified("b", theirs.issue("b", host()))).await;
+    ours.write("lists", list(&theirs, &["b"]));
+    is_shut_out(&a, &b, TlsError::Revoked).await;
+}
+
+#[tokio::test]
+async fn an_old_list_does_not_keep_its_authority() {
+    let (old, new) = (Authority::new(), Authority::new());
+    for authority in [&old, &new] {
+        authority.write("authority", old.certificate() + &new.certificate());
+    }
+    let a = certified("a", with_lists(&new, list(&old, &[])));
+    let (a, b) = pair_of(a, certified("b", old.issue("b", host()))).await;
+    new.write("authority", new.certificate());
+    is_shut_out(&a, &b, TlsError::UnknownAuthority).await;
+    assert!(warnings(&a).concat().contains("this revocation list is not used"));
+}
