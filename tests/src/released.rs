@@ -2,7 +2,7 @@
 //!
 //! The files never change. An example that fails here means that a user's program breaks.
 
-/// The examples of the README of 99b6adc.
+/// The examples of the README of 0.1.0.
 #[doc = include_str!("../released/README.md")]
 pub struct Readme;
 
@@ -14,6 +14,10 @@ pub struct Newcomers;
 #[doc = include_str!("../released/reference.md")]
 pub struct Reference;
 
-/// The examples in all documentation of 6578cbd, if they differ from those above.
+/// The examples in all documentation of 0.1.1, if they differ from those above.
 #[doc = include_str!("../released/6578cbd/snippets.md")]
 pub struct Second;
+
+/// The examples in all documentation of 0.1.2, if they differ from those above.
+#[doc = include_str!("../released/3029a68/snippets.md")]
+pub struct Third;

@@ -37,7 +37,7 @@ impl Source {
         Self { path: path.to_owned(), text: text.to_owned(), code, tests_at }
     }
 
-    /// All source files, except the programs of the first release, which never change. They are
+    /// All source files, except the programs of the releases, which never change. They are
     /// read once for all rules.
     pub(crate) fn all() -> &'static [Self] {
         static ALL: LazyLock<Vec<Source>> = LazyLock::new(read_all);

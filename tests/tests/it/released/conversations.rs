@@ -25,7 +25,7 @@ use partisan_proto::{
 };
 use sha2::Sha256;
 
-use super::{first, second};
+use super::{first, second, third};
 use crate::vectors::unhex;
 
 /// One connection of the recording.
@@ -162,7 +162,7 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
 
 #[test]
 fn a_released_node_joins_a_present_one() {
-    for release in [first(), second()] {
+    for release in [first(), second(), third()] {
         replay(&release, "pluggable", ManagerConfig::default(), false);
         replay(&release, "hyparview", HyParViewConfig::default().into(), false);
     }
@@ -170,13 +170,13 @@ fn a_released_node_joins_a_present_one() {
 
 #[test]
 fn a_present_node_joins_a_released_one() {
-    for release in [first(), second()] {
+    for release in [first(), second(), third()] {
         replay(&release, "pluggable", ManagerConfig::default(), true);
         replay(&release, "hyparview", HyParViewConfig::default().into(), true);
     }
 }
 
-/// Both nodes vote, and the present one runs keyed servers.
+/// Both nodes vote, and the present one runs keyed servers, which these releases lack.
 #[test]
 fn a_released_node_gets_one_empty_request_for_keyed_servers_and_no_question_about_numbers() {
     for release in [first(), second()] {
@@ -251,9 +251,9 @@ fn proof(secret: &str, role: u8, hellos: [&Hello; 2]) -> Option<[u8; 32]> {
 }
 
 /// The proofs depend on both hellos, and the present node's hello may change. So the proofs are not
-/// recorded. This test computes them as the first release does.
+/// recorded. This test computes them as 0.1.0 does.
 #[test]
-fn both_releases_prove_the_secret_in_the_same_way() {
+fn all_releases_prove_the_secret_in_the_same_way() {
     let secret = "correct horse battery staple";
     let secret_config = Some(Secret(secret.to_owned()));
     let mut present = Present::start(Config { secret: secret_config, ..Config::default() });

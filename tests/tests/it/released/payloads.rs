@@ -1,7 +1,8 @@
-//! The payloads that the library's own processes of 6578cbd send each other: leases, groups,
+//! The payloads that the library's own processes of 0.1.1 send each other: leases, groups,
 //! streams, supervisors and system requests. The golden vectors pin only the frames around them.
 //!
-//! Each line of `payloads.txt` has a name and the bytes that 6578cbd wrote.
+//! Each line of `payloads.txt` has a name and the bytes that 0.1.1 wrote. The payloads that 0.1.2
+//! added have golden vectors, whose lines of that release must stay.
 
 use std::fmt::Debug;
 use std::fs;
@@ -42,6 +43,20 @@ fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
         assert_eq!(present, released);
     }
     assert_eq!(present.len(), released.lines().count());
+}
+
+/// Other tests compare the files in `tests/vectors` with the code, and may add lines to them.
+#[test]
+fn the_vectors_of_topics_presence_keys_and_fences_keep_the_lines_of_the_release() {
+    for file in ["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"] {
+        let released = super::third().join("tests/vectors").join(file);
+        let present = super::first().with_file_name("vectors").join(file);
+        let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());
+        let mut present = present.lines();
+        for line in released.lines() {
+            assert!(present.any(|it| it == line), "{file} has lost what 0.1.2 writes: {line}");
+        }
+    }
 }
 
 /// The lines of the file, as the present code writes them.

@@ -1,6 +1,6 @@
 //! The examples and the settings files of the releases.
 //!
-//! Examples of 99b6adc without a `run` function contain a test.
+//! Examples of 0.1.0 without a `run` function contain a test.
 
 #[path = "../../../released/partisan-tokio/examples/actors.rs"]
 mod actors;
@@ -25,7 +25,7 @@ mod std_net;
 #[path = "../../../released/partisan-tokio/examples/supervised.rs"]
 mod supervised;
 
-/// The examples of 6578cbd that differ from those of 99b6adc. Only `cache` runs. The others do the
+/// The examples of 0.1.1 that differ from those of 0.1.0. Only `cache` runs. The others do the
 /// same as those above under newer names, so the compiler checks them and generates no code.
 #[path = "../../../released/6578cbd"]
 mod second {
@@ -53,6 +53,37 @@ mod second {
     mod supervised;
 }
 
+/// The examples of 0.1.2 whose code no earlier release has. Those with keyed servers run.
+#[path = "../../../released/3029a68"]
+mod third {
+    #[path = "partisan-sim/examples/actors.rs"]
+    pub(super) mod actors;
+    #[path = "partisan-tokio/examples/calls.rs"]
+    mod calls;
+    #[path = "partisan-proto/examples/mio.rs"]
+    mod mio;
+    #[path = "partisan-sim/examples/ring/main.rs"]
+    mod ring;
+    #[path = "partisan-tokio/examples/rooms/main.rs"]
+    mod rooms;
+    #[path = "partisan-proto/examples/std_net.rs"]
+    mod std_net;
+
+    /// The backend of the guide for newcomers, and its test.
+    #[allow(unreachable_pub, reason = "the backend is written as a library")]
+    #[path = "."]
+    pub(super) mod guide {
+        #[path = "partisan-tokio/examples/rooms/chat.rs"]
+        mod chat;
+        #[path = "tests/tests/it/guide/faults.rs"]
+        pub(in super::super) mod faults;
+        #[path = "partisan-tokio/examples/rooms/memory.rs"]
+        mod memory;
+    }
+}
+
+use partisan_sim::services::Sweep;
+use partisan_sim::tier;
 use partisan_tokio::Settings;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,9 +110,19 @@ async fn the_caches_run() {
     second::cache::run(&|text| println!("{text}")).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keyed_servers_run() {
+    third::actors::run(&|text| println!("{text}")).await.unwrap();
+}
+
+#[test]
+fn the_chat_of_the_guide_passes_its_test() {
+    Sweep::new(0..tier::pick(1, 4)).once().run(third::guide::faults::all_users_see_the_same_chat);
+}
+
 #[test]
 fn the_settings_files_are_read() {
-    for release in [super::first(), super::second()] {
+    for release in [super::first(), super::second(), super::third()] {
         let settings = release.join("partisan-tokio/examples/partisan.toml");
         Settings::from_file(settings).unwrap().validate().unwrap();
     }

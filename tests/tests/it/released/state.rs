@@ -1,9 +1,11 @@
-//! State files from nodes of the releases: for every manager, the files of a cluster of three.
+//! State files from nodes of the releases: for every manager, the files of a cluster of three,
+//! and those of a voter.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
@@ -12,9 +14,9 @@ use partisan_proto::config::{
 use partisan_proto::{
     Config, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox, Snapshot, Tag,
 };
-use partisan_tokio::{NodeName, Settings};
+use partisan_tokio::{LeaseOptions, NodeName, Settings};
 
-use super::{first, second};
+use super::{first, second, third};
 
 /// The managers and, for each of the nodes n1 to n3, the nodes that it knew.
 fn clusters() -> Vec<(&'static str, ManagerConfig, [&'static [usize]; 3])> {
@@ -85,10 +87,7 @@ fn a_node_of_every_manager_finds_its_cluster_again() {
 #[tokio::test]
 async fn the_driver_reads_files_with_the_names_of_the_releases() {
     for release in [first(), second()] {
-        let directory = tempfile::tempdir().unwrap();
-        for entry in fs::read_dir(release.join("state/static")).unwrap().map(Result::unwrap) {
-            fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
-        }
+        let directory = copy(&release.join("state/static"));
         let file = directory.path().join(format!("membership-{}.state", name(1).id()));
         let before = read(&file);
         start_and_stop(ManagerConfig::Static(StaticConfig::default()), directory.path()).await;
@@ -100,7 +99,7 @@ async fn the_driver_reads_files_with_the_names_of_the_releases() {
 
 /// With another name for its manager, a node would set its stored state aside.
 #[tokio::test]
-async fn the_driver_names_every_manager_as_the_second_release_does() {
+async fn the_driver_names_every_manager_as_0_1_1_does() {
     for (kind, manager, _) in clusters() {
         let directory = tempfile::tempdir().unwrap();
         start_and_stop(manager, directory.path()).await;
@@ -111,6 +110,41 @@ async fn the_driver_names_every_manager_as_the_second_release_does() {
         };
         assert_eq!(named(directory.path()), named(&second().join("state").join(kind)));
     }
+}
+
+/// The stored number is ahead of the time of day, from which a voter without a file would count.
+#[tokio::test]
+async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
+    const STORED: u64 = 6_000_000_000_256;
+    let directory = copy(&third().join("state/voter"));
+    let settings = Settings::new(name(1)).state_dir(directory.path());
+    let node = partisan_tokio::Node::start(settings).await.unwrap();
+    assert_eq!(node.recovered(), None);
+    let options = LeaseOptions::new(&[name(1)]).length(Duration::from_secs(1));
+    let leases = node.leases(options).await.unwrap();
+    let fence = async {
+        let mut attempts = tokio::time::interval(Duration::from_millis(50));
+        loop {
+            attempts.tick().await;
+            let holder = node.spawn(async |mut process| _ = process.receive().await).await.unwrap();
+            let Ok(lease) = leases.hold("orders", holder).await else { continue };
+            match lease.fence().await {
+                Ok(fence) => return fence,
+                Err(_) => _ = lease.release().await,
+            }
+        }
+    };
+    let fence = tokio::time::timeout(Duration::from_secs(30), fence).await.unwrap();
+    assert!(fence > STORED, "{fence}");
+    node.shutdown().await;
+}
+
+fn copy(folder: &Path) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
+    }
+    directory
 }
 
 async fn start_and_stop(manager: ManagerConfig, directory: &Path) {

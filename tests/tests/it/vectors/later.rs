@@ -1,6 +1,6 @@
-//! Vectors of messages that the first release does not know.
+//! Vectors of messages that 0.1.0 does not know.
 //!
-//! All other vectors contain messages as the first release writes them.
+//! All other vectors contain messages as 0.1.0 writes them.
 
 use partisan_proto::wire::{
     Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,

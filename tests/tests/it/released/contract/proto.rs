@@ -1,4 +1,4 @@
-//! The exhaustive types of the protocol in release 6578cbd.
+//! The exhaustive types of the protocol in 0.1.1 and 0.1.2.
 
 frozen! {
     partisan_proto {
@@ -286,5 +286,66 @@ frozen! {
         enum ScampMessage { Holds Subscribe Subscribed Forward Remove Replace Gone Heartbeat }
         enum StarMessage { Attach Servers Refer News Clients }
         struct StarPiece { entries last }
+    }
+}
+
+// Since 0.1.2.
+frozen! {
+    partisan_proto::built_in {
+        struct Description { process names trap_exit links monitors watched_by timers waiting }
+        enum Release { Start End }
+        enum Served { Answer Spawn Overview }
+        struct SpawnRequest { spawnable argument name trap_exit mailbox held }
+        struct TreePart { eager lazy }
+    }
+    partisan_proto::connections::tls {
+        struct Credentials { provider own check }
+    }
+    partisan_proto::endpoint {
+        enum EncryptionMode { Required Preferred Off }
+        enum Io { Connect Read Write Shutdown Close Store }
+    }
+    partisan_proto::membership::discovery {
+        struct NodeState<'_> { spec incarnation members is_connected }
+    }
+    partisan_proto::messaging::fast_path {
+        enum Fence { Sender Node }
+        struct Progress { handled channel }
+        enum ReceivePath { Fast Loop Wait }
+        enum SendPath { Local Lane Monotonic }
+    }
+    partisan_proto::processes::call {
+        struct CallRoute { peer connection }
+        struct Calls<()> { 0 }
+        enum Deadline { After At }
+    }
+    partisan_proto::processes::groups {
+        enum MemberChange { Joined Changed Left }
+        enum MemberProtocol {}
+    }
+    partisan_proto::processes::host {
+        enum Due { Head Signal Report End }
+        enum Intake { All Urgent Nothing }
+        struct Step<'_> { now serials effects mailboxes catch }
+        enum StopStep { Ask Kill Goodbye }
+    }
+    partisan_proto::processes::keyed {
+        struct KeyedCall<()> { key timeout call }
+    }
+    partisan_proto::processes::leases {
+        struct FenceRequest { name holder reply_to }
+    }
+    partisan_proto::processes::mailbox {
+        enum Arrival<'_> { Plain Indirect Broadcast }
+        struct Load { messages bytes }
+        enum Next { Message Missed }
+        struct Sender { node session }
+    }
+    partisan_proto::processes::topics {
+        enum WhenFull { Miss Wait }
+    }
+    partisan_proto::wire {
+        struct LeaseMessage { round is_answer content }
+        struct RenewedCertificate { chain scheme signature }
     }
 }

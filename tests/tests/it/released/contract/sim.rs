@@ -1,4 +1,4 @@
-//! The exhaustive types of the simulator in release 6578cbd.
+//! The exhaustive types of the simulator in 0.1.1 and 0.1.2.
 
 frozen! {
     partisan_sim::applications::actors {

@@ -1,4 +1,4 @@
-//! The exhaustive types of the driver in release 6578cbd.
+//! The exhaustive types of the driver in 0.1.1 and 0.1.2.
 
 frozen! {
     partisan_tokio {
