@@ -342,13 +342,13 @@ impl Node {
     /// as not ready before it. `None` if no node counts its votes, or if it runs no lease server.
     #[must_use]
     pub fn votes_from(&self) -> Option<Instant> {
-        self.services.get()?.processes.lease_standing()?.votes_from
+        self.services.get()?.processes.lease_condition()?.votes_from
     }
 
     /// Whether this node can hold [leases](crate::processes::leases). `None` if it runs no lease server.
     #[must_use]
     pub fn lease_status(&self) -> Option<&crate::interface::LeaseStatus> {
-        Some(&self.services.get()?.processes.lease_standing()?.status)
+        Some(&self.services.get()?.processes.lease_condition()?.status)
     }
 
     /// The links of this node in the tree that broadcasts of `root` take at present

@@ -22,7 +22,6 @@ const CALL_MARK: u8 = 0x41;
 pub(super) enum Namespace {
     Groups,
     ClusterNames,
-    #[cfg_attr(not(test), expect(dead_code))]
     Leases,
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol, ServerRef};
 use partisan_proto::processes::keyed::{
@@ -191,15 +191,11 @@ impl<P> fmt::Debug for Keyed<P> {
 
 /// Gives the servers the clocks of their machine, if it can be suspended.
 fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
-    let Some((origin, _)) = node.driver.machine.read_clocks() else { return options };
     let machine = AssertUnwindSafe(node.driver.machine.clone());
-    options.clocks(move || {
-        let (steady, of_day) = machine.read_clocks().unwrap_or((origin, UNIX_EPOCH));
-        (
-            steady.saturating_duration_since(origin),
-            of_day.duration_since(UNIX_EPOCH).unwrap_or_default(),
-        )
-    })
+    match machine.read_clocks() {
+        Some(first) => options.clocks(move || machine.read_clocks().unwrap_or(first)),
+        None => options,
+    }
 }
 
 /// Returns the error of the core, or the outcome for an error that only the driver has.

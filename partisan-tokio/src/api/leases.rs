@@ -1,13 +1,14 @@
 //! Names that never belong to two processes of the cluster.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures_util::TryFutureExt;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::leases::{
-    FenceRequest, LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer, MAX_LEASES,
+    Clocks, FenceRequest, LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
+    MAX_LEASES,
 };
 use partisan_proto::types::{CallError, Failure, NameError};
 use partisan_proto::{NodeId, ProcessId, ProcessName};
@@ -18,16 +19,15 @@ use tokio::time::timeout;
 use super::behaviour::{ServerHandle, ServerStartError, StartOptions};
 use super::calls::RequestError;
 use crate::api::Node;
+use crate::driver::rpc::functions::typed;
 use crate::io::files::fence::FenceFile;
 use crate::types::sync::Mutex;
 use crate::{Input, Process, SendOptions};
 
 /// The function with which the lease server of a voter stores its highest fencing number.
-const STORE: &str = "partisan-leases-store";
+const STORE: &str = "partisan.leases.store";
 /// How long a request may take besides the time for its votes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time of day may move this far against the clock of the node before that counts as a suspend.
-const CLOCK_TOLERANCE: Duration = Duration::from_millis(20);
 
 /// The leases of the cluster, for the processes of one node: see [`Node::leases`].
 #[derive(Clone, Debug)]
@@ -51,16 +51,6 @@ pub struct Lease {
     holder: ProcessId,
     /// When the node asked for the votes that the lease rests on, by the clock of the node.
     renewed: partisan_proto::Instant,
-}
-
-/// Notices suspends of the machine: the clock of the node stands still, and the time of day does not. A
-/// time of day that is set looks the same, and makes holders wait for their next renewal.
-#[derive(Debug)]
-struct Clocks {
-    /// Both clocks, read together.
-    reading: (Instant, SystemTime),
-    /// When they were last found apart, by the clock of the node. Votes from before may have expired.
-    trusted_from: partisan_proto::Instant,
 }
 
 /// Why a request about a lease failed.
@@ -139,9 +129,8 @@ impl Node {
             Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        let clocks = self.driver.machine.read_clocks().map(|reading| {
-            Arc::new(Mutex::new(Clocks { reading, trusted_from: self.driver.clock() }))
-        });
+        let reading = self.driver.machine.read_clocks();
+        let clocks = reading.map(|it| Arc::new(Mutex::new(Clocks::new(it, self.driver.clock()))));
         let (server, working_time) = (self.server((self.id(), name)), options.working_time());
         let leases = Leases { server, working_time, clocks };
         match leases.call(&LeaseCall::Compare(options)).await? {
@@ -160,9 +149,9 @@ impl Node {
         let file = FenceFile::new(self.driver.machine.disk(), directory, self.id());
         let stored = file.load().await;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
-        // This fails if an earlier call has registered the function, or if the node has stopped.
-        _ = self.register_function(STORE, store);
-        Ok(server.with_store(Server::Function(self.id(), ProcessName::new(STORE)?), stored))
+        let name = ProcessName::new(STORE)?;
+        self.driver.functions.add_reserved(name.clone(), typed(store));
+        Ok(server.with_store(Server::Function(self.id(), name), stored))
     }
 }
 
@@ -335,22 +324,6 @@ impl Lease {
     }
 }
 
-impl Clocks {
-    /// Takes a reading at the time `now` of the node. Returns the time from which votes can be trusted.
-    fn compare(
-        &mut self,
-        (steady, of_day): (Instant, SystemTime),
-        now: partisan_proto::Instant,
-    ) -> partisan_proto::Instant {
-        let expected = self.reading.1 + steady.saturating_duration_since(self.reading.0);
-        let apart = of_day.duration_since(expected).unwrap_or_else(|behind| behind.duration());
-        if apart > CLOCK_TOLERANCE {
-            *self = Self { reading: (steady, of_day), trusted_from: now };
-        }
-        self.trusted_from
-    }
-}
-
 fn refused(reply: LeaseReply, process: Option<ProcessId>) -> LeaseError {
     match (reply, process) {
         (LeaseReply::Taken(holder), _) => LeaseError::Taken(holder),
@@ -371,19 +344,15 @@ mod tests {
     async fn after_a_suspend_a_lease_is_valid_only_when_it_was_renewed() {
         let cluster = LocalCluster::builder(1).start().await.unwrap();
         let node = cluster.node(0);
-        let options = LeaseOptions::new(&[node.name()]).length(Duration::from_secs(2));
+        let options = LeaseOptions::single_node(&node.name()).length(Duration::from_secs(2));
         let leases = node.leases(options).await.unwrap();
         let holder = node.spawn(|mut process| async move { _ = process.receive().await });
-        let holder = holder.await.unwrap();
-        let mut lease = loop {
-            match leases.hold("writer", holder).await {
-                Err(LeaseError::Unavailable) => tokio::task::yield_now().await,
-                lease => break lease.unwrap(),
-            }
-        };
+        let mut lease = leases.hold("writer", holder.await.unwrap()).await.unwrap();
         assert!(lease.is_valid());
         // The time of day has gone on for a minute more than the clock of the node.
-        leases.clocks.as_ref().unwrap().lock().reading.1 -= Duration::from_secs(60);
+        let (steady, of_day) = node.driver.machine.read_clocks().unwrap();
+        let earlier = (steady, of_day - Duration::from_secs(60));
+        *leases.clocks.as_ref().unwrap().lock() = Clocks::new(earlier, lease.renewed);
         let resumed = node.driver.clock();
         assert!(!lease.is_valid());
         lease.check().await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -91,10 +91,12 @@ impl Machine {
 
     /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
     /// is suspended. `None` for a machine whose steady clock never stands still, as virtual time.
-    pub(crate) fn read_clocks(&self) -> Option<(Instant, SystemTime)> {
-        let read = || (Instant::now(), SystemTime::now());
+    pub(crate) fn read_clocks(&self) -> Option<(Duration, Duration)> {
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let read =
+            || (ORIGIN.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         // The thread may be interrupted between the two.
-        let is_close = |(steady, _): &(Instant, SystemTime)| steady.elapsed() < READING_MAX;
+        let is_close = |(steady, _): &(Duration, _)| ORIGIN.elapsed() < *steady + READING_MAX;
         let together = || std::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read);
         self.0.is_none().then(together)
     }

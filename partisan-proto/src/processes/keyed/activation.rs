@@ -7,7 +7,6 @@ use alloc::format;
 use alloc::sync::Arc;
 use core::task::Context;
 
-use super::clocks::Offset;
 use super::local::{LOOK, RENEW, as_nested, is_look, nested_request};
 use super::messages::{STARTED, STOP, unserved};
 use super::shared::{Activity, Gate, Hosted, Kind, Permit};
@@ -17,6 +16,7 @@ use crate::interface::{ProcessAct, Send, Server, Signal};
 use crate::processes::behaviour::{Report, SystemRequest};
 use crate::processes::call::{ask_which_ended, read_ended};
 use crate::processes::description::Description;
+use crate::processes::leases::Offset;
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo, RequestId, Serial,

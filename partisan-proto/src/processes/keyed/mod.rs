@@ -90,7 +90,6 @@
 
 mod activation;
 mod agenda;
-mod clocks;
 mod error;
 mod local;
 mod locations;
@@ -109,7 +108,6 @@ mod standing;
 mod tests;
 mod work;
 
-pub use clocks::Clocks;
 pub use error::KeyedError;
 pub(crate) use local::is_look;
 pub use local::nested_request;
@@ -246,7 +244,8 @@ impl KeyedOptions {
         self
     }
 
-    /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for [`Clocks`].
+    /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for
+    /// [`Clocks`](super::leases::Clocks).
     /// After a suspend, a server takes no step until the lease of its shard is renewed.
     #[must_use]
     pub fn clocks(

@@ -17,13 +17,13 @@ use super::moving::Move;
 use super::shared::{Activity, Gate, Kind, Permit, Tenure};
 use super::slot::{Asking, Slot, State};
 use super::{
-    Activation, Clocks, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, ShardId, StopCause,
-    check_key,
+    Activation, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, ShardId, StopCause, check_key,
 };
 use crate::interface::Signal;
 use crate::processes::behaviour::{Pending, Report};
 use crate::processes::description::Description;
-use crate::processes::leases::{FenceRequest, LeaseCall, LeaseReply, LeaseServer};
+use crate::processes::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer};
+use crate::processes::names::call_as_library;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
@@ -141,7 +141,7 @@ impl Shard {
     /// Gets the lease, or learns until when it lasts.
     fn ask_for_lease(&mut self, cx: &mut ActorContext<'_>) {
         let call = LeaseCall::Acquire(self.lease.clone(), cx.me());
-        self.lease_call = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();
+        self.lease_call = call_as_library(cx, &LeaseServer::on(cx.me().node), call, None).ok();
     }
 
     fn look_at_lease_at(&mut self, at: Instant) {

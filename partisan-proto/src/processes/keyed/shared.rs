@@ -11,11 +11,11 @@ use core::fmt;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 
-use super::clocks::Offset;
 use super::error::undecodable;
 use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
+use crate::processes::leases::Offset;
 use crate::processes::{Actor, ActorContext};
 use crate::types::{Duration, Instant, NodeId, ReplyTo};
 

@@ -41,7 +41,7 @@
 //! - A process that does not return to its driver, or a machine that stops for a while, can go on
 //!   with what it was doing after its lease has ended. So compare the time with that of
 //!   [`LeaseReply::Held`] in each step that must not happen twice. The clock of a node may stand
-//!   still while its machine is suspended, so a driver must also compare it with the time of day.
+//!   still while its machine is suspended, so a driver must also compare it with the time of day ([`Clocks`]).
 //! - Voters keep their votes in memory, so they give none for the length of a lease after their
 //!   start. Only a [single node](LeaseOptions::single_node) does not wait.
 //! - Votes are not relayed. In overlays in which not all nodes are connected, choose voters to which
@@ -98,6 +98,7 @@
 //! [`LeaseStatus`] tells of it. Nodes that are not connected cannot notice each other.
 
 mod backoff;
+mod clocks;
 mod dissent;
 mod fences;
 mod highest;
@@ -111,6 +112,8 @@ mod tally;
 mod tests;
 mod votes;
 
+pub use clocks::Clocks;
+pub(crate) use clocks::Offset;
 pub use fences::FenceRequest;
 pub use options::LeaseOptions;
 pub use server::LeaseServer;

@@ -18,10 +18,14 @@ use crate::interface::{Server, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
+use crate::processes::host::Notice;
+use crate::processes::names::{Namespace, read_library_call};
 use crate::processes::overview::Overview;
-use crate::processes::{ActorContext, Order, Standing};
+use crate::processes::{ActorContext, Condition, Order};
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial};
+use crate::types::{
+    Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
+};
 
 /// Votes for processes of all nodes, and holds the leases of those of its own. See the
 /// [module](super).
@@ -43,7 +47,9 @@ pub struct LeaseServer {
     /// The times of the timers that are set.
     timers: OrderedSet<Instant>,
     /// What the node was told last.
-    told: Option<Standing>,
+    told: Option<Condition>,
+    /// Whether the node hands over before it leaves. A new lease would stay blocked for its length.
+    is_leaving: bool,
 }
 
 /// A lease that a process of this node holds or wants.
@@ -93,6 +99,7 @@ impl LeaseServer {
             callers: 0,
             timers: OrderedSet::new(),
             told: None,
+            is_leaving: false,
         }
     }
 
@@ -110,6 +117,44 @@ impl LeaseServer {
     #[must_use]
     pub fn on(node: NodeId) -> ServerRef<Self> {
         ServerRef::named(node, ProcessName::new(LEASE_SERVER).expect("the constant name is valid"))
+    }
+
+    /// Serves a call whose name is as servers keep it.
+    fn serve(&mut self, cx: &mut ActorContext<'_>, call: LeaseCall, caller: Caller<LeaseReply>) {
+        let reply = match call {
+            LeaseCall::Acquire(name, process) => self.acquire(cx, (name, process), caller),
+            LeaseCall::Release(name, process) => {
+                self.release(cx, name, process);
+                Some(LeaseReply::Done)
+            }
+            LeaseCall::Holder(name) => self.find(cx.now(), name, caller),
+            LeaseCall::Compare(it) if it == *self.rounds.options() => Some(LeaseReply::Done),
+            LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
+            LeaseCall::Vote(request) => Some(self.rounds.answer_call(cx.now(), &request)),
+            LeaseCall::Voted(name) => {
+                let owner = self.rounds.votes.owner(cx.now(), &name);
+                Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
+            }
+        };
+        self.run(cx);
+        if let Some(reply) = reply {
+            caller.reply(cx, &reply);
+        }
+    }
+
+    fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
+        if let Some(notice) = Notice::read(cx, from, payload) {
+            self.is_leaving = notice != Notice::Left;
+        } else if let Some(mut request) = FenceRequest::read(payload) {
+            // Shards and applications ask in the same way, and only the holder tells their names apart.
+            if !self.is_from_holder(cx.now(), &request) {
+                request.name = Namespace::Leases.to_wire(&request.name);
+            }
+            match self.is_from_holder(cx.now(), &request) {
+                true => self.fences.request(cx.now(), request),
+                false => request.reply(cx, None),
+            }
+        }
     }
 
     /// Returns the reply, unless the caller has to wait for it.
@@ -134,6 +179,7 @@ impl LeaseServer {
             Some(Claim { state: State::Candidate { callers, .. }, .. }) => {
                 callers.push((process, caller));
             }
+            None if self.is_leaving => return Some(LeaseReply::Unavailable),
             None if is_full => return Some(LeaseReply::Full),
             None => {
                 let (monitor, after) = (cx.monitor(process), self.rounds.last());
@@ -355,23 +401,21 @@ impl GenServer for LeaseServer {
         caller: Caller<LeaseReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
-        let reply = match call {
-            LeaseCall::Acquire(name, process) => self.acquire(cx, (name, process), caller),
-            LeaseCall::Release(name, process) => {
-                self.release(cx, name, process);
-                Some(LeaseReply::Done)
-            }
-            LeaseCall::Holder(name) => self.find(cx.now(), name, caller),
-            LeaseCall::Compare(it) if it == *self.rounds.options() => Some(LeaseReply::Done),
-            LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
-            LeaseCall::Vote(request) => Some(self.rounds.answer_call(cx.now(), &request)),
-            LeaseCall::Voted(name) => {
-                let owner = self.rounds.votes.owner(cx.now(), &name);
-                Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
-            }
+        let to_wire = |name| Namespace::Leases.to_wire(&name);
+        let call = match call {
+            LeaseCall::Acquire(name, process) => LeaseCall::Acquire(to_wire(name), process),
+            LeaseCall::Release(name, process) => LeaseCall::Release(to_wire(name), process),
+            LeaseCall::Holder(name) => LeaseCall::Holder(to_wire(name)),
+            of_server => of_server,
         };
-        self.run(cx);
-        reply.map_or_else(CallResult::later, CallResult::reply)
+        self.serve(cx, call, caller);
+        CallResult::later()
+    }
+
+    fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        read_library_call::<Self>(call)
+            .map(|call| self.serve(cx, call, Caller::new(from)))
+            .is_some()
     }
 
     fn handle_cast(&mut self, cast: LeaseCast, _: &mut ActorContext<'_>) -> Next<Self> {
@@ -388,13 +432,7 @@ impl GenServer for LeaseServer {
                 }
             }
             Info::Signal(signal) => self.on_signal(cx, &signal),
-            Info::Message { payload, .. } => match FenceRequest::read(&payload) {
-                Some(request) if self.is_from_holder(cx.now(), &request) => {
-                    self.fences.request(cx.now(), request);
-                }
-                Some(request) => request.reply(cx, None),
-                None => {}
-            },
+            Info::Message { from, payload, .. } => self.on_message(cx, from, &payload),
         }
         self.run(cx);
         Next::Wait

@@ -21,6 +21,7 @@ use crate::interface::{
     Action, Context, LeaseLoss, LeaseStatus, Notification, Signal, Timer, Transport,
 };
 use crate::processes::leases::LEASE_SERVER;
+use crate::processes::names::Namespace;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     Bounded, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName, ProcessName, Serial,
@@ -46,13 +47,13 @@ pub(crate) enum Order {
     Release(Serial, ProcessName),
     /// Kill the holder of this lease now.
     Kill(Serial, ProcessName, LeaseLoss),
-    /// The standing of the server has changed.
-    Stand(Standing),
+    /// The condition of the server has changed.
+    Condition(Condition),
 }
 
 /// What the readiness and the health of a node depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct Condition {
     /// The time from which this node votes, if its votes may count.
     pub(crate) votes_from: Option<Instant>,
     pub(crate) status: LeaseStatus,
@@ -95,7 +96,7 @@ pub(super) struct Leasing {
 #[derive(Debug, Hash)]
 struct Server {
     process: Serial,
-    standing: Standing,
+    condition: Condition,
     /// The sessions that the server knows of. `None` before its first mail.
     sessions: Option<Vec<(Instance, Epoch)>>,
     /// The number of the [`Order::Receive`] that waits for mail.
@@ -167,12 +168,12 @@ impl Leasing {
         }
     }
 
-    fn on_standing(&mut self, cx: &mut Context<'_>, owner: Serial, standing: Standing) {
+    fn on_condition(&mut self, cx: &mut Context<'_>, owner: Serial, condition: Condition) {
         let Some(server) = self.server.as_mut().filter(|it| it.process == owner) else { return };
-        if server.standing.status != standing.status {
-            cx.notify(Notification::Leases { status: standing.status.clone() });
+        if server.condition.status != condition.status {
+            cx.notify(Notification::Leases { status: condition.status.clone() });
         }
-        server.standing = standing;
+        server.condition = condition;
     }
 
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
@@ -256,7 +257,9 @@ impl Processes {
             Ok(Order::Kill(holder, name, loss)) => {
                 self.kill_holder(cx, transport, holder, name, loss)
             }
-            Ok(Order::Stand(standing)) => self.leasing.on_standing(cx, timer.owner, standing),
+            Ok(Order::Condition(condition)) => {
+                self.leasing.on_condition(cx, timer.owner, condition)
+            }
             Err(_) => {}
         }
         if self.lives(timer.owner) {
@@ -271,7 +274,7 @@ impl Processes {
         }
         let server = self.leasing.server.get_or_insert_with(|| Server {
             process: owner,
-            standing: Standing::default(),
+            condition: Condition::default(),
             sessions: None,
             receiving: None,
             has_new_routes: true,
@@ -320,6 +323,7 @@ impl Processes {
     ) {
         if holder != Serial::NODE && self.lives(holder) {
             self.leasing.lost += 1;
+            let name = Namespace::Leases.to_application(&name);
             cx.notify(Notification::LeaseLost { name, holder: self.id(cx, holder), reason });
             self.kill(cx, transport, holder, ExitReason::Killed);
         }
@@ -331,8 +335,8 @@ impl Processes {
     }
 
     /// `None` if the node runs no lease server.
-    pub(crate) fn lease_standing(&self) -> Option<&Standing> {
-        Some(&self.leasing.server.as_ref()?.standing)
+    pub(crate) fn lease_condition(&self) -> Option<&Condition> {
+        Some(&self.leasing.server.as_ref()?.condition)
     }
 }
 

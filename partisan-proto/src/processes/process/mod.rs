@@ -24,7 +24,7 @@ pub use solo::Solo;
 use core::hash::Hash;
 
 use self::leasing::Leasing;
-pub(crate) use self::leasing::{Mail, Order, Standing, VoterRoute};
+pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
 use self::links::Links;
 use self::listeners::Listeners;
 use self::membership::Membership;

@@ -11,12 +11,12 @@ use tokio::time::{Instant, timeout};
 
 use super::ledger::{Ledger, Phase};
 use super::member::{Member, idle};
-use super::{Outcome, SECOND};
+use super::{Outcome, SECOND, keys};
 use crate::pass;
 
 const NAMES: [&str; 2] = ["writer", "janitor"];
 /// The first nodes have candidates.
-const CANDIDATES: usize = 6;
+pub(super) const CANDIDATES: usize = 6;
 /// The time between two steps of a holder.
 const STEP: Duration = Duration::from_millis(100);
 
@@ -37,7 +37,10 @@ impl Record {
 
 pub(super) async fn begin(member: &Member) -> Outcome {
     if member.number < CANDIDATES {
-        let leases = member.node.leases(member.ledger.plan.lease_options()).await?;
+        let leases = member.node.leases(member.ledger.lease_options(member.number)).await?;
+        if member.ledger.plan.is_mesh {
+            keys::begin(member, &leases).await?;
+        }
         for name in NAMES {
             let leases = leases.clone();
             member.spawn(move |member| nominate(member, leases, name)).await?;
@@ -116,7 +119,7 @@ async fn work(
             Ok(None) => return false,
             Ok(Some(Input::Signal(Signal::Exit { .. }))) => {
                 until = until.min(Instant::now() + grace);
-                let is_ready = member.node.ready().await.is_ok();
+                let is_ready = !member.is_absent() && member.node.ready().await.is_ok();
                 ledger.check("stop: the node is not ready", !is_ready, || {
                     member.node.name().to_string()
                 });
@@ -164,7 +167,10 @@ impl Drop for Tenure {
         ledger.records().leases.ends.insert(self.me, Instant::now());
         let promise = match ledger.phase() {
             _ if !ledger.plan.is_mesh => return,
-            Phase::Upgrade if !self.member.is_running() => "stop: a holder gets its grace",
+            Phase::Upgrade | Phase::Change if !self.member.is_running() => {
+                "stop: a holder gets its grace"
+            }
+            Phase::Change => "leases: a change kills no holder",
             Phase::Upgrade => "leases: an upgrade kills no holder",
             Phase::Load => "leases: load kills no holder",
             Phase::Healed => "leases: a holder lives while nothing fails",
@@ -189,11 +195,7 @@ pub(super) fn check_in_use(ledger: &Ledger, since: Instant) {
 pub(super) async fn race(ledger: &Ledger) -> Outcome {
     let mut candidates = Vec::new();
     for node in ledger.nodes().into_iter().take(CANDIDATES) {
-        candidates.push((
-            node.leases(ledger.plan.lease_options()).await?,
-            idle(&node).await?,
-            node,
-        ));
+        candidates.push((node.leases(ledger.lease_options(0)).await?, idle(&node).await?, node));
     }
     for round in 0..3 {
         let name = format!("race-{round}");

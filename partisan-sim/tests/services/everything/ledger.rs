@@ -1,14 +1,15 @@
 //! What the nodes of a run did and saw, and which promises were broken.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::{Node, NodeId, ProcessId};
+use partisan_tokio::{LeaseOptions, Node, NodeId, ProcessId};
 use tokio::time::Instant;
 
 use super::plan::Plan;
-use super::{leases, messages, names, servers, streams};
+use super::{changes, keys, leases, messages, names, servers, streams};
 
 /// What happens to the cluster. Promises of safety hold in every phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub(super) enum Phase {
     Unsettled,
     /// The nodes restart in turn, as in a rolling upgrade. Nothing else fails.
     Upgrade,
+    /// Hosts are drained or leave, and voters change as the manual says. Nothing fails.
+    Change,
     /// Links are full and receivers do not read. Nothing fails.
     Load,
     /// All nodes run and reach each other.
@@ -39,6 +42,7 @@ pub(super) struct Ledger {
     pub(super) simulation: Simulation,
     pub(super) plan: Plan,
     phase: Mutex<(Phase, Instant)>,
+    has_faults_begun: AtomicBool,
     promises: Mutex<BTreeMap<&'static str, Tally>>,
     records: Mutex<Records>,
 }
@@ -48,6 +52,8 @@ pub(super) struct Ledger {
 pub(super) struct Records {
     /// How many programs have started.
     pub(super) starts: u32,
+    pub(super) changes: changes::Record,
+    pub(super) keys: keys::Record,
     pub(super) leases: leases::Record,
     pub(super) messages: messages::Record,
     pub(super) names: names::Record,
@@ -58,7 +64,8 @@ pub(super) struct Records {
 impl Ledger {
     pub(super) fn new(simulation: Simulation, plan: Plan) -> Self {
         let phase = Mutex::new((Phase::Unsettled, Instant::now()));
-        Self { simulation, plan, phase, promises: Mutex::default(), records: Mutex::default() }
+        let (has_faults_begun, promises, records) = Default::default();
+        Self { simulation, plan, phase, has_faults_begun, promises, records }
     }
 
     pub(super) fn records(&self) -> MutexGuard<'_, Records> {
@@ -67,6 +74,22 @@ impl Ledger {
 
     pub(super) fn enter(&self, phase: Phase) {
         *self.phase.lock().unwrap() = (phase, Instant::now());
+    }
+
+    pub(super) fn begin_faults(&self) {
+        self.enter(Phase::Unsettled);
+        self.has_faults_begun.store(true, Relaxed);
+    }
+
+    /// Whether fencing numbers must grow. Voters without disks rely on their clocks, which faults set back.
+    pub(super) fn keeps_numbers(&self) -> bool {
+        self.plan.keeps_state || !self.has_faults_begun.load(Relaxed)
+    }
+
+    /// The options with which a machine starts next.
+    pub(super) fn lease_options(&self, number: usize) -> LeaseOptions {
+        let changed = self.records().changes.options.get(&number).cloned();
+        changed.unwrap_or_else(|| self.plan.lease_options())
     }
 
     pub(super) fn phase(&self) -> Phase {

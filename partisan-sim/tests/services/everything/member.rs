@@ -65,7 +65,6 @@ impl Member {
         servers::begin(self).await?;
         streams::begin(self).await?;
         messages::begin(self).await?;
-        let contact = |number| Contact::at(format!("h{number}:9000").parse().unwrap());
         self.node.discover((0..3).map(contact).collect::<Vec<_>>()).detach();
         names::begin_singleton(self).await
     }
@@ -73,6 +72,16 @@ impl Member {
     /// Whether the machine is up, and its node is not stopping.
     pub(super) fn is_running(&self) -> bool {
         self.ledger.simulation.is_running(self.node.id())
+    }
+
+    /// Whether the operator has let the node leave.
+    pub(super) fn is_absent(&self) -> bool {
+        self.ledger.records().changes.absent == Some(self.node.id())
+    }
+
+    /// Whether the node is ready, and in its cluster.
+    pub(super) async fn is_serving(&self) -> bool {
+        self.node.ready().await.is_ok() && self.is_running() && !self.is_absent()
     }
 
     /// Runs a part of the program as a process, so that it pauses and ends with its node.
@@ -124,6 +133,10 @@ impl Member {
             false => peers[random.below(peers.len())],
         }
     }
+}
+
+pub(super) fn contact(number: usize) -> Contact {
+    Contact::at(format!("h{number}:9000").parse().unwrap())
 }
 
 /// A process that does nothing until it is ended.

@@ -1,9 +1,11 @@
 //! One workload on real nodes that uses everything at once, and checks the promises of the manual.
 //!
-//! A run passes through a rolling upgrade, load, all faults together and recovery. Each promise is a
+//! A run passes through a rolling upgrade or other changes, load, all faults together and recovery. Each promise is a
 //! named check, so one sweep counts the violations of all. `docs/testing-services.md` lists the
 //! variables of the environment that select seeds and sizes.
 
+mod changes;
+mod keys;
 mod leases;
 mod ledger;
 mod member;
@@ -28,6 +30,7 @@ use partisan_sim::tier;
 use partisan_tokio::{Node, View};
 use tokio::time::Instant;
 
+use self::changes::Operator;
 use self::ledger::{Ledger, Phase, Tally};
 use self::plan::{EXPIRY, Plan};
 use crate::{MINUTE, pass};
@@ -69,8 +72,9 @@ async fn run(simulation: Simulation, plan: Plan) -> BTreeMap<&'static str, Tally
 async fn story(ledger: &Ledger) -> Outcome {
     let (simulation, plan) = (&ledger.simulation, &ledger.plan);
     let mut random = Stream::new(simulation.seed(), Label::Story, 0);
+    let mut operator = Operator::draw(ledger, Stream::new(simulation.seed(), Label::Story, 1));
     settle(ledger, plan.lease_length + 3 * SECOND).await?;
-    if random.one_in(2) {
+    if random.one_in(2) && !operator.restarts_all() {
         ledger.enter(Phase::Upgrade);
         match random.one_in(2) {
             true => simulation.restart_in_turn().await,
@@ -86,11 +90,14 @@ async fn story(ledger: &Ledger) -> Outcome {
                 .trouble_with(10 * SECOND, &[], &[ServiceFault::Bulk, ServiceFault::Receiver])
                 .await;
         }
-        pass(2 * SECOND).await;
+        // Keyed calls that have waited behind bulk data end.
+        pass(6 * SECOND).await;
     }
-    ledger.enter(Phase::Unsettled);
+    operator.before_faults().await?;
+    ledger.begin_faults();
     let faults = simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL);
-    tokio::join!(faults, isolate_holder(ledger, &mut random));
+    tokio::join!(faults, isolate_holder(ledger, &mut random), operator.during_faults());
+    operator.after_faults().await?;
     // Causal messages wait for expired ones for twice their expiry.
     settle(ledger, 2 * EXPIRY + 2 * SECOND).await?;
 

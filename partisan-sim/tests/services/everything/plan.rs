@@ -22,7 +22,7 @@ pub(super) struct Plan {
     pub(super) lease_length: Duration,
     /// Whether the singleton is a supervisor.
     pub(super) has_supervised_singleton: bool,
-    keeps_state: bool,
+    pub(super) keeps_state: bool,
     lane_queue_bytes: usize,
     config: Config,
 }

@@ -65,7 +65,6 @@ impl Functions {
 
     /// Adds a function of the library under a reserved name, which the application can neither take
     /// nor remove. A function that has the name already stays.
-    #[cfg_attr(not(test), expect(dead_code))]
     pub(crate) fn add_reserved(&self, name: ProcessName, function: Function) {
         let mut functions = self.functions.lock();
         if !self.permits.is_closed() {

@@ -122,7 +122,10 @@ fn hosting(lines: &mut Lines) {
     let mut cx =
         ActorContext::new(router.now(), process(1, 2), &mut numbers, serials, &mut effects);
     shard.unwrap().start(&mut cx);
-    lines.add("a shard asks for its lease", &only_call(effects).2);
+    // The call stays within the node. Its second byte says that the name is one of the library.
+    let mut call = only_call(effects).2.to_vec();
+    assert_eq!(call.remove(1), 0x41);
+    lines.add("a shard asks for its lease", &call);
 
     let unserved = b"keyed\x02\x01\x07";
     let error = CallError::Failed(Failure::Exited(ExitReason::shutdown_with(unserved).unwrap()));

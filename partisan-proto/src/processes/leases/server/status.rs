@@ -1,14 +1,13 @@
 //! Whether a lease server can do its work, and what it tells its node and the operator about that.
 
 use alloc::string::ToString;
-use alloc::vec::Vec;
 use core::mem;
 
 use super::{LeaseServer, State};
 use crate::interface::{LeaseLoss, LeaseStatus};
 use crate::processes::leases::dissent::Dissent;
 use crate::processes::overview::{self, Overview, Voter};
-use crate::processes::{ActorContext, Order, Standing, VoterRoute};
+use crate::processes::{ActorContext, Condition, Order, VoterRoute};
 use crate::types::{Instant, NodeId};
 
 impl LeaseServer {
@@ -35,16 +34,16 @@ impl LeaseServer {
         self.rounds.dissent.contradiction.as_ref().map(|it| it.node)
     }
 
-    /// Tells the node of a new standing. Returns when time alone may change it.
+    /// Tells the node of a new condition. Returns when time alone may change it.
     pub(super) fn tell_node(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         let (now, peers, begin) = (cx.now(), &self.rounds.peers, self.rounds.votes.begin());
         // Until a voter has told otherwise, a change of the voters may count on this node.
         let is_counted = now < begin && peers.is_counted != Some(false);
         let votes_from = (peers.options.is_voter(peers.me) || is_counted).then_some(begin);
-        let standing = Standing { votes_from, status: self.status(now) };
-        if self.told.as_ref() != Some(&standing) {
-            Order::Stand(standing.clone()).give(cx);
-            self.told = Some(standing);
+        let condition = Condition { votes_from, status: self.status(now) };
+        if self.told.as_ref() != Some(&condition) {
+            Order::Condition(condition.clone()).give(cx);
+            self.told = Some(condition);
         }
         let overdue = self.fences.overdue_at(&peers.options);
         let times = [Some(begin), self.rounds.dissent.ends_at, peers.compare.at, overdue];
@@ -86,13 +85,12 @@ impl LeaseServer {
         let is_ready = now >= self.rounds.votes.begin() && self.fences.highest.get().is_some();
         let holders = self.claims.values().filter(|it| matches!(it.state, State::Holder { .. }));
         overview.leases = Some(overview::Leases {
-            voters: peers.options.voters().iter().map(describe).collect::<Vec<_>>(),
+            voters: peers.options.voters().iter().map(describe).collect(),
             is_starting: peers.options.is_voter(peers.me) && !is_ready,
             held: holders.count(),
             waiting: self.callers,
         });
         let status = self.status(now);
-        //PROBLEMS overview.problems.extend((status != LeaseStatus::Working).then(|| status.to_string()));
-        _ = status.to_string();
+        overview.problems.extend((status != LeaseStatus::Working).then(|| status.to_string()));
     }
 }

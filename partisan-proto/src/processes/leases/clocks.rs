@@ -21,7 +21,7 @@ pub struct Clocks {
 /// How far the time of day is ahead of the steady clock, in milliseconds. It wraps, so that it fits into an
 /// atomic number on each target.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Offset(pub(super) usize);
+pub(crate) struct Offset(pub(crate) usize);
 
 impl Clocks {
     /// Takes the first reading at the time `now` of the node.
@@ -38,14 +38,14 @@ impl Clocks {
         self.trusted_from
     }
 
-    pub(super) const fn offset(&self) -> Offset {
+    pub(crate) const fn offset(&self) -> Offset {
         self.offset
     }
 }
 
 impl Offset {
     #[inline]
-    pub(super) fn of((steady, of_day): (Duration, Duration)) -> Self {
+    pub(crate) fn of((steady, of_day): (Duration, Duration)) -> Self {
         let millis = |span: Duration| span.as_millis() as usize;
         Self(match of_day.checked_sub(steady) {
             Some(ahead) => millis(ahead),
@@ -54,7 +54,7 @@ impl Offset {
     }
 
     #[inline]
-    pub(super) fn is_near(self, other: Self) -> bool {
+    pub(crate) fn is_near(self, other: Self) -> bool {
         self.0.wrapping_sub(other.0).min(other.0.wrapping_sub(self.0)) <= TOLERANCE
     }
 }

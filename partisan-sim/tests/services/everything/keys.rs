@@ -1,0 +1,198 @@
+//! Keyed servers that save only at their end, and keyed servers that reply later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_tokio::behaviour::{
+    ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
+    Info, Next, Protocol, ServerProcess,
+};
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Leases};
+use tokio::time::Instant;
+
+use super::ledger::{Ledger, Phase};
+use super::member::Member;
+use super::{Outcome, SECOND};
+
+pub(super) const KINDS: [&str; 2] = ["accounts", "tickets"];
+const KEYS: usize = 4;
+/// How long a last write takes, and the longest wait for a reply that comes later.
+const SLOW: Duration = Duration::from_millis(300);
+/// The phases in which no call may fail, and no server may be killed.
+const CALM: [Phase; 3] = [Phase::Upgrade, Phase::Change, Phase::Healed];
+
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    /// The newest server of each kind and key.
+    servers: BTreeMap<(&'static str, String), Run>,
+    starts: u64,
+    requests: u64,
+    executed: BTreeSet<u64>,
+    /// The requests whose errors say that they have not run.
+    refused: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    number: u64,
+    fence: u64,
+    /// When the server last confirmed an update that it has not saved.
+    unsaved: Option<Instant>,
+}
+
+/// What both kinds of servers share.
+#[derive(Debug)]
+struct Witness {
+    ledger: Arc<Ledger>,
+    key: (&'static str, String),
+    fence: u64,
+    number: u64,
+}
+
+impl Witness {
+    fn new(member: &Member, kind: &'static str, Activation { key, fence, .. }: Activation) -> Self {
+        Self { ledger: member.ledger.clone(), key: (kind, key), fence, number: 0 }
+    }
+
+    fn start(&mut self) {
+        let Self { ledger, key, fence, .. } = self;
+        let record = &mut ledger.records().keys;
+        record.starts += 1;
+        self.number = record.starts;
+        let run = Run { number: self.number, fence: *fence, unsaved: None };
+        let Some(before) = record.servers.insert(key.clone(), run) else { return };
+        if ledger.keeps_numbers() {
+            ledger.check("keys: fencing numbers grow", before.fence < *fence, || {
+                format!("{key:?} starts with {fence} after {}", before.fence)
+            });
+        }
+        let is_lost = before.unsaved.is_some_and(|at| ledger.has_lasted(&CALM, at));
+        ledger.check("keys: a hand-over loses no update", !is_lost, || format!("{key:?}"));
+    }
+
+    fn step(&self, unsaved: Option<Instant>) {
+        let record = &mut self.ledger.records().keys;
+        let run = record.servers.get_mut(&self.key).filter(|run| run.number == self.number);
+        let is_newest = run.map(|run| run.unsaved = unsaved).is_some();
+        self.ledger.check("keys: one server", is_newest, || format!("{:?}", self.key));
+    }
+
+    fn execute(&self, request: u64) {
+        let record = &mut self.ledger.records().keys;
+        let (is_first, is_refused) =
+            (record.executed.insert(request), record.refused.contains(&request));
+        self.ledger.check("keys: a request runs at most once", is_first, || request.to_string());
+        self.ledger.check("keys: `may_have_run` is right", !is_refused, || request.to_string());
+    }
+}
+
+/// Confirms updates from memory, and saves them when it ends.
+#[derive(Debug)]
+struct Account(Witness);
+
+impl Protocol for Account {
+    type Call = u64;
+    type Reply = u64;
+    type Cast = ();
+}
+
+impl AsyncServer for Account {
+    async fn started(&mut self, _: &AsyncContext) {
+        self.0.start();
+    }
+
+    async fn handle_call(&mut self, request: u64, cx: &AsyncContext) -> u64 {
+        self.0.execute(request);
+        if request.is_multiple_of(4) {
+            cx.sleep(SLOW).await;
+        }
+        self.0.step(Some(Instant::now()));
+        request
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.sleep(SLOW).await;
+        self.0.step(None);
+    }
+}
+
+/// Replies to its oldest request whenever a timer fires.
+#[derive(Debug)]
+struct Ticket(Witness, Vec<(u64, Caller<u64>)>);
+
+impl Protocol for Ticket {
+    type Call = u64;
+    type Reply = u64;
+    type Cast = ();
+}
+
+impl GenServer for Ticket {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        request: u64,
+        caller: Caller<u64>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        if self.0.number == 0 {
+            self.0.start();
+        }
+        self.0.execute(request);
+        self.1.push((request, caller));
+        cx.send_after(SLOW / (1 + request % 3) as u32, cx.me(), "".into());
+        CallResult::later()
+    }
+
+    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
+        Next::Wait
+    }
+
+    fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
+        if matches!(info, Info::Message { .. }) {
+            self.0.step(None);
+            let (request, caller) = self.1.remove(0);
+            caller.reply(cx, &request);
+        }
+        Next::Wait
+    }
+}
+
+pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
+    let options = |kind| KeyedOptions::new(kind).map(|options| options.idle(3 * SECOND));
+    let (first, second) = (member.clone(), member.clone());
+    let account =
+        move |it| AsyncServerProcess::of_async(Account(Witness::new(&first, KINDS[0], it)));
+    let ticket = move |it| ServerProcess::new(Ticket(Witness::new(&second, KINDS[1], it), vec![]));
+    let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
+    let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
+    member.spawn(|member| call(member, accounts, KINDS[0])).await?;
+    member.spawn(|member| call(member, tickets, KINDS[1])).await?;
+    Ok(())
+}
+
+async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
+    let (ledger, mut random) = (&member.ledger, member.random(kind));
+    while member.rest(&mut random, 700).await {
+        let request = {
+            let record = &mut ledger.records().keys;
+            record.requests += 1;
+            record.requests
+        };
+        // A load balancer would send a request to no other node.
+        let (began, was_served) = (Instant::now(), member.is_serving().await);
+        let outcome = keyed.call(&format!("key {}", random.below(KEYS)), &request).await;
+        if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
+            let record = &mut ledger.records().keys;
+            record.refused.insert(request);
+            let has_run = record.executed.contains(&request);
+            ledger.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
+        }
+        if was_served && member.is_serving().await && ledger.has_lasted(&CALM, began) {
+            ledger.check("keys: no call fails while nothing fails", outcome == Ok(request), || {
+                format!("{kind} on {}: {outcome:?}", member.node.name())
+            });
+        }
+    }
+}
