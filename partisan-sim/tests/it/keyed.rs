@@ -8,6 +8,7 @@ use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
 };
+use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{
     Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
 };
@@ -56,6 +57,51 @@ fn call(world: &mut World, node: usize) -> Result<(u64, NodeId), KeyedError> {
     world.ask(node, &router, &call, None, move |_, reply| *note.borrow_mut() = reply.ok());
     assert!(world.run_until(|_| outcome.borrow().is_some(), Duration::from_secs(21)));
     outcome.take().unwrap()
+}
+
+/// Never answers.
+#[derive(Debug)]
+struct Mute;
+
+impl Protocol for Mute {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl GenServer for Mute {
+    type Continue = ();
+
+    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+        CallResult::later()
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+#[test]
+fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
+    let mut world = World::new(WorldOptions::default());
+    check::watch(&mut world);
+    world.add_nodes(1);
+    let name = world.hosts()[0].name().clone();
+    let (leases, spawn) =
+        Service::Leases(LeaseOptions::new(std::slice::from_ref(&name)).length(LEASE)).program();
+    world.spawn_with(0, leases, spawn);
+    let router =
+        KeyRouter::new(options().idle(Duration::from_millis(10)), |_| ServerProcess::new(Mute));
+    let (counts, named) = (router.counts(), Some(options().router_name().clone()));
+    world.spawn_with(0, Box::new(router), SpawnOptions { name: named, ..SpawnOptions::default() });
+    world.run_for(2 * LEASE);
+    let call = KeyedCall { key: "a".into(), timeout: 5 * LEASE, call: () };
+    world.ask(0, &options().router::<Mute>(name.id()), &call, None, |_, _| {});
+    world.run_for(4 * LEASE);
+    assert_eq!(counts.servers(), 1);
+    world.run_for(2 * LEASE);
+    assert_eq!((counts.servers(), counts.crashes()), (0, 0));
+    assert_eq!(world.violations(), []);
 }
 
 #[test]

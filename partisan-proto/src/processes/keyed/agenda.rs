@@ -31,8 +31,8 @@ impl<T: Ord> Agenda<T> {
         self.tasks.remove(&(at, task));
     }
 
-    /// Moves a task from the time `due` to another one, which may also be earlier.
-    pub(super) fn postpone(&mut self, due: &mut Instant, at: Instant, task: impl Fn() -> T) {
+    /// Moves a task from the time `due` to another one.
+    pub(super) fn reschedule(&mut self, due: &mut Instant, at: Instant, task: impl Fn() -> T) {
         self.remove(core::mem::replace(due, at), task());
         self.add(at, task());
     }

@@ -7,8 +7,12 @@
 //! A shard does not pause while some work is older than the pause could last. So a long handler delays the move,
 //! and not the other keys. The pauses grow with the time that the shard has waited, so each shard moves in the end.
 
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
 use super::shared::{Gate, Permit};
-use crate::types::{Duration, Instant};
+use super::slot::Slot;
+use crate::types::{Duration, Instant, Serial};
 
 /// The length of the first pauses.
 pub(super) const MIN_PAUSE: Duration = Duration::from_millis(500);
@@ -27,14 +31,35 @@ pub(super) struct Move {
     _permit: Option<Permit>,
 }
 
+/// What a shard does while it cannot move.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) gate: Gate,
+    /// The only server that keeps the shard, if its further requests would wait anyway. The next of them would
+    /// keep the shard again.
+    pub(super) last: Option<Serial>,
+    /// The servers that keep the shard, if no caller waits for any of them. They get the grace.
+    pub(super) to_stop: Vec<Serial>,
+}
+
 impl Move {
     pub(super) const fn new(now: Instant, permit: Option<Permit>) -> Self {
         Self { began: now, pause: None, next_pause: now, _permit: permit }
     }
 
-    /// Whether work that began at this time is unlikely to end within a pause.
-    pub(super) fn is_old(&self, now: Instant, work: Instant) -> bool {
-        now.since(work) > self.pause_length(now)
+    /// Looks at the servers. Returns `None` if the shard can move.
+    pub(super) fn plan(&mut self, now: Instant, servers: &BTreeMap<Serial, Slot>) -> Option<Plan> {
+        let since = |(serial, slot): (&Serial, &Slot)| Some((*serial, slot.activity.busy_since()?));
+        let mut busy: Vec<_> = servers.iter().filter_map(since).collect();
+        let gate = self.poll(now, busy.iter().map(|(_, since)| *since).min())?;
+        busy.retain(|(_, since)| gate != Gate::Open || self.is_old(now, *since));
+        let late: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();
+        let last = match late[..] {
+            [serial] if servers[&serial].activity.has_handler() => Some(serial),
+            _ => None,
+        };
+        let is_awaited = late.iter().any(|serial| servers[serial].is_awaited());
+        Some(Plan { gate, last, to_stop: if is_awaited { Vec::new() } else { late } })
     }
 
     /// Returns which requests the servers may begin now, or `None` if the shard can move. `oldest` is when the
@@ -58,6 +83,11 @@ impl Move {
                 Gate::Open
             }
         })
+    }
+
+    /// Whether work that began at this time is unlikely to end within a pause.
+    fn is_old(&self, now: Instant, work: Instant) -> bool {
+        now.since(work) > self.pause_length(now)
     }
 
     fn pause_length(&self, now: Instant) -> Duration {

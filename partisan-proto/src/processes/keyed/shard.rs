@@ -13,7 +13,7 @@ use super::activation::KeyedProcess;
 use super::agenda::Agenda;
 use super::local::{LOOK, MOVE, RENEW, as_nested};
 use super::messages::{Found, Question, Request, STARTED, STOP, answer, unserved};
-use super::moving::Move;
+use super::moving::{Move, Plan};
 use super::shared::{Activity, Gate, Kind, Permit, Tenure};
 use super::slot::{Asking, Slot, State};
 use super::{
@@ -145,7 +145,7 @@ impl Shard {
     }
 
     fn look_at_lease_at(&mut self, at: Instant) {
-        self.agenda.postpone(&mut self.lease_due, at, || Task::LookAtLease);
+        self.agenda.reschedule(&mut self.lease_due, at, || Task::LookAtLease);
     }
 
     fn on_lease_reply(&mut self, cx: &mut ActorContext<'_>, reply: Option<LeaseReply>) {
@@ -219,29 +219,13 @@ impl Shard {
         let (Some(moving), Phase::Serving, now) = (&mut self.moving, &self.phase, cx.now()) else {
             return;
         };
-        let busy = self.servers.iter();
-        let busy =
-            busy.filter_map(|(serial, slot)| Some((*serial, slot, slot.activity.busy_since()?)));
-        let Some(gate) = moving.poll(now, busy.clone().map(|(.., since)| since).min()) else {
+        let Some(Plan { gate, last, to_stop }) = moving.plan(now, &self.servers) else {
             return self.drain(cx);
         };
-        let late: Vec<_> =
-            busy.filter(|(.., since)| gate != Gate::Open || moving.is_old(now, *since)).collect();
-        // The next request of the last server would keep the shard again.
-        let last = match late[..] {
-            [(serial, slot, _)] if slot.activity.has_handler() => Some(serial),
-            _ => None,
-        };
-        // Work for which no caller waits gets the grace, once nothing else keeps the shard.
-        let is_unawaited =
-            |slot: &Slot| slot.state != State::Starting && slot.activity.awaited_until().is_some();
-        let must_stop = late.iter().all(|(_, slot, _)| is_unawaited(slot));
-        let to_stop: Vec<_> =
-            late.iter().filter(|_| must_stop).map(|(serial, ..)| *serial).collect();
         to_stop.into_iter().for_each(|serial| self.stop(cx, serial, StopCause::Move));
         self.set_gates(cx, gate, last);
         let pause = if gate == Gate::Open { SLOW_LOOK } else { MIN_LOOK };
-        self.agenda.postpone(&mut self.move_due, now + pause, || Task::LookAtMove);
+        self.agenda.reschedule(&mut self.move_due, now + pause, || Task::LookAtMove);
     }
 
     /// Gives all servers this gate. `last` begins only nested requests, or none.
@@ -392,7 +376,7 @@ impl Shard {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         let deadline = self.deadline.filter(|_| slot.state != State::Aborted);
         let at = deadline.map_or(at, |deadline| deadline.min(at));
-        self.agenda.postpone(&mut slot.due, at, || Task::LookAtServer(serial));
+        self.agenda.reschedule(&mut slot.due, at, || Task::LookAtServer(serial));
     }
 
     fn look_at_server(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
@@ -440,7 +424,15 @@ impl Shard {
         let Some(mut slot) = self.servers.remove(&serial) else { return };
         self.agenda.remove(slot.due, Task::LookAtServer(serial));
         self.keys.remove(&slot.key);
-        self.report_end(cx, &slot, &error);
+        if let Some(reason) = slot.crash(&error) {
+            self.kind.counts.note_crash();
+            let (kind, key) = (self.kind.options.kind().into(), slot.key.clone());
+            cx.report(Report::KeyCrashed { kind, key, reason });
+        }
+        if self.moving.is_some() {
+            // Before its callers start the next server here.
+            self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::LookAtMove);
+        }
         if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
             return slot.asking.answer(cx, &Err(KeyedError::NotRunning));
@@ -450,23 +442,6 @@ impl Shard {
             self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
             self.failures.insert(slot.key, error);
         }
-    }
-
-    /// Reports and counts the end of a server, unless it was orderly.
-    fn report_end(&self, cx: &mut ActorContext<'_>, slot: &Slot, error: &KeyedError) {
-        let reason = match error {
-            _ if slot.state == State::Aborted => ExitReason::from_text(
-                "killed, since it did not end within the grace; see `KeyedOptions::grace`",
-            ),
-            _ if slot.activity.is_aborted() => ExitReason::from_text(
-                "killed, since a handler hung; see `KeyedOptions::hang_limit`",
-            ),
-            KeyedError::Start(reason) if !reason.is_orderly() => reason.clone(),
-            _ => return,
-        };
-        self.kind.counts.note_crash();
-        let (kind, key) = (self.kind.options.kind().into(), slot.key.clone());
-        cx.report(Report::KeyCrashed { kind, key, reason });
     }
 
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) {

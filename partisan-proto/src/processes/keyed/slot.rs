@@ -9,7 +9,7 @@ use super::KeyedError;
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
 use super::shared::Activity;
 use crate::processes::ActorContext;
-use crate::types::{Instant, ProcessId, ReplyTo};
+use crate::types::{ExitReason, Instant, ProcessId, ReplyTo};
 
 /// The most questions that wait for the lease, or for one server.
 pub(super) const MAX_ASKING: usize = 4_096;
@@ -63,6 +63,24 @@ impl Slot {
     /// had for a round trip.
     pub(super) fn expects_callers(&self, now: Instant) -> bool {
         self.activity.expects_callers() && now < self.located_at + QUESTION_TIMEOUT
+    }
+
+    /// Returns the reason for the log, unless the server has ended in order. `error` tells how it has ended.
+    pub(super) fn crash(&self, error: &KeyedError) -> Option<ExitReason> {
+        let text = match error {
+            _ if self.state == State::Aborted => "killed at the end of `KeyedOptions::grace`",
+            _ if self.activity.is_aborted() => {
+                "killed, since a handler reached `KeyedOptions::hang_limit`"
+            }
+            KeyedError::Start(reason) if !reason.is_orderly() => return Some(reason.clone()),
+            _ => return None,
+        };
+        Some(ExitReason::from_text(text))
+    }
+
+    /// Whether a caller waits for the start of the server, or for a request that it has begun.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.state == State::Starting || self.activity.awaited_until().is_none()
     }
 
     /// Returns why the routers must wait.

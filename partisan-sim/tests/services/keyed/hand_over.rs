@@ -236,7 +236,7 @@ fn a_stop_holds_and_a_server_waits_for_its_caller_at_450_ms_of_delay() {
         assert_eq!((hosts.len(), lab.book().starts), (2, 8));
     });
     for delay in [0, 300, 600] {
-        with_lab(2, Plan { options: |it| it, ..plan }, async |lab| {
+        with_lab(2, Plan { options: |it| it.grace(15 * SECOND), ..plan }, async |lab| {
             _ = lab.simulation.network().clone().latency(ms(450), ms(450));
             let load = keys(12).into_iter().zip(0..).map(async |(key, number)| {
                 // Each third key is called by a handler, which must find it on the next host.

@@ -18,7 +18,7 @@ use partisan_tokio::{
 use serde::{Deserialize, Serialize};
 
 use super::rooms::name;
-use crate::pass;
+use crate::{MINUTE, pass};
 
 /// The server of this key never finishes its start.
 pub(super) const NEVER_STARTS: &str = "never starts";
@@ -196,13 +196,12 @@ impl AsyncServer for Worker {
             Job::Call(span, key) => {
                 pass(span).await;
                 let workers = self.lab.book().machines[&cx.me().node].workers.clone();
-                workers.call(&key, &quick).await.err()
+                workers.call_with(&key, &quick, MINUTE).await.err()
             }
             Job::Route(span, key) => {
                 pass(span).await;
                 let router = KeyedOptions::new("workers").unwrap().router::<Self>(cx.me().node);
-                let timeout = Duration::from_secs(5);
-                let call = KeyedCall { key, timeout, call: quick };
+                let call = KeyedCall { key, timeout: MINUTE, call: quick };
                 cx.call(&router, &call, None).await.unwrap().err()
             }
             Job::Crash => std::panic::resume_unwind(Box::new("as asked")),
