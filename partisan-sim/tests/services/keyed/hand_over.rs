@@ -204,7 +204,8 @@ fn the_grace_of_a_stop_can_be_set_and_ends_every_wait() {
         let done = Ok((1, name(1).id()));
         assert_eq!(outcomes, [done.clone(), done, Err(KILLED)]);
         assert!((8 * SECOND..9 * SECOND).contains(&span), "{span:?}");
-        assert_eq!((lab.book().causes.len(), lab.on(1).workers.counts().crashes()), (1, 2));
+        assert_eq!(lab.on(1).workers.counts().crashes(), 2);
+        assert_eq!(lab.book().causes.len(), 1);
     });
 }
 
