@@ -54,7 +54,7 @@ pub(super) struct KeyedProcess {
     question: Option<u64>,
     /// The inputs that wait for a renewal, after a suspend of the machine. They are one message or request at
     /// most, and signals. `None` while the server runs.
-    suspended: Option<Box<VecDeque<Input>>>,
+    suspended: Option<VecDeque<Input>>,
     _permit: Permit,
 }
 
@@ -139,7 +139,7 @@ impl KeyedProcess {
             self.create(cx);
         }
         while !self.is_over()
-            && let Some(input) = self.suspended.as_mut().and_then(|inputs| inputs.pop_front())
+            && let Some(input) = self.suspended.as_mut().and_then(VecDeque::pop_front)
         {
             let mark = cx.mark();
             self.take(cx, input);
