@@ -128,9 +128,11 @@ impl AsyncServer for Saver {
         (self.count, cx.me().node)
     }
 
-    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
-        cx.sleep(Duration::from_millis(50)).await;
-        *self.saved.lock().await = (self.count, self.activation.stop_cause());
+    async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
+        let (saved, last) = (self.saved.clone(), (self.count, self.activation.stop_cause()));
+        // The write takes another task, as one to a database does.
+        let write = async move { *saved.lock().await = last };
+        _ = tokio::spawn(write).await;
     }
 }
 
