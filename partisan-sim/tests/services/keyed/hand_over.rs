@@ -204,7 +204,8 @@ fn the_grace_of_a_stop_can_be_set_and_ends_every_wait() {
         let done = Ok((1, name(1).id()));
         assert_eq!(outcomes, [done.clone(), done, Err(KILLED)]);
         assert!((8 * SECOND..9 * SECOND).contains(&span), "{span:?}");
-        assert_eq!((lab.book().causes.len(), lab.on(1).workers.counts().crashes()), (1, 2));
+        assert_eq!(lab.on(1).workers.counts().crashes(), 2);
+        assert_eq!(lab.book().causes.len(), 1);
     });
 }
 
@@ -236,7 +237,7 @@ fn a_stop_holds_and_a_server_waits_for_its_caller_at_450_ms_of_delay() {
         assert_eq!((hosts.len(), lab.book().starts), (2, 8));
     });
     for delay in [0, 300, 600] {
-        with_lab(2, Plan { options: |it| it, ..plan }, async |lab| {
+        with_lab(2, Plan { options: |it| it.grace(15 * SECOND), ..plan }, async |lab| {
             _ = lab.simulation.network().clone().latency(ms(450), ms(450));
             let load = keys(12).into_iter().zip(0..).map(async |(key, number)| {
                 // Each third key is called by a handler, which must find it on the next host.
