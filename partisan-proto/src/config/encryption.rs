@@ -12,7 +12,7 @@ use crate::types::ClusterName;
 #[non_exhaustive]
 pub struct Encryption {
     /// Whether the node refuses peers that do not turn to TLS. Otherwise such peers prove the
-    /// secret as nodes of the first release do.
+    /// secret as nodes of 0.1.0 do.
     pub required: bool,
     /// The keys of the secrets, the present one first. It proves this node, and each of them proves
     /// a peer. Empty without a secret: the driver must then check the certificates of peers.

@@ -17,7 +17,7 @@
 //! **The window.** The receiver chooses it ([`StreamWindow`]), as in TCP, and it stays the same for
 //! the whole stream. A stream carries at most one window in each round trip. The price of a wide
 //! window is memory on both sides, since the sender keeps each piece until it is answered. Senders of
-//! earlier releases use at most [`WINDOW`] pieces of it.
+//! 0.1.1 use at most [`WINDOW`] pieces of it.
 //!
 //! **Order.** Each piece says at which offset it stands. A piece waits for room on its connection, as
 //! every call does. It is refused if a node has too many open calls or the mailbox is full, and the

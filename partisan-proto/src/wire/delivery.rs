@@ -237,7 +237,7 @@ pub struct Acknowledgement {
     /// For monotonic channels: the `place` of each group and the number of its newest message.
     ///
     /// The place `u64::MAX` is no group. It stands before the number of a reliable message whose
-    /// process has ended. Earlier releases ignore it, as they do every place that they do not know.
+    /// process has ended. Nodes before 0.1.2 ignore it, as they do every place that they do not know.
     pub newest: Bounded<(u64, u64), MAX_RANGES>,
 }
 

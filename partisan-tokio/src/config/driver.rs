@@ -32,7 +32,7 @@ pub struct DriverConfig {
     pub signal_queue_bytes: usize,
     /// The maximum number of messages in a mailbox, in addition to the batch that its reader has
     /// taken. When the mailbox is full, its senders wait: the node asks their nodes to pause. Nodes
-    /// of an earlier version do not understand this request, so their connections are not read
+    /// of 0.1.0 do not understand this request, so their connections are not read
     /// until there is room. Default 65,536.
     pub mailbox_messages: usize,
     /// The maximum bytes of payload in a mailbox, counted as for `mailbox_messages`. The message
