@@ -6,13 +6,13 @@ use partisan_proto::ExitReason;
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicRefusal};
 use partisan_tokio::TopicEvent::{Message, Missed};
 use partisan_tokio::{
-    ChannelId, Config, DriverConfig, LocalCluster, SimulatedNetwork, SpawnOptions, TopicError,
-    TopicEvent, WhenFull,
+    ChannelId, Config, DriverConfig, LocalCluster, Node, SimulatedNetwork, SpawnOptions,
+    TopicError, TopicEvent, WhenFull,
 };
 use tokio::time::timeout;
 
 use crate::groups::simulated;
-use crate::support::{DEADLINE, eventually, pair, pass, soon};
+use crate::support::{DEADLINE, contact, eventually, pair, pair_of, pass, settings, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -117,6 +117,42 @@ async fn nodes_without_topics_and_nodes_that_stop_leave_no_gap() {
     assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
     assert_eq!(timeout(30 * SECOND, subscriber.recv()).await.ok(), None);
     assert_eq!(cluster.node(0).topic_counts().nodes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orderly_restart_with_stored_state_leaves_no_gap() {
+    let driver = DriverConfig { network: Some(SimulatedNetwork::new(1)), ..Default::default() };
+    let cluster = LocalCluster::builder(2).driver(driver).state_dir("state");
+    let mut cluster = cluster.start().await.unwrap();
+    let mut subscriber =
+        cluster.node(0).topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    for number in 0..3 {
+        cluster.join_all(DEADLINE).await.unwrap();
+        cluster.node(1).topic("t").await.unwrap().publish(&number).await.unwrap();
+        assert_eq!(soon(subscriber.recv()).await, Some(Message(number)));
+        assert_eq!(timeout(30 * SECOND, subscriber.recv()).await.ok(), None);
+        cluster.node(1).shutdown().await;
+        cluster.restart(1).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_said_goodbye_leaves_a_gap_if_it_ran_unnoticed_since() {
+    let directory = tempfile::tempdir().unwrap();
+    let stored = settings("b@127.0.0.1").state_dir(directory.path());
+    let (a, b) = pair_of(settings("a@127.0.0.1"), stored.clone()).await;
+    let mut subscriber = a.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    b.topic("t").await.unwrap().publish(&0_u32).await.unwrap();
+    assert_eq!(soon(subscriber.recv()).await, Some(Message(0)));
+    b.shutdown().await;
+    // The other node refuses this run, since it is of another cluster.
+    let mut apart = stored.clone();
+    apart.config.cluster = "apart".parse().unwrap();
+    Node::start(apart).await.unwrap().shutdown().await;
+    let b = Node::start(stored).await.unwrap();
+    b.sync_join(contact(&a), DEADLINE).await.unwrap();
+    assert_eq!(soon(subscriber.recv()).await, Some(TopicEvent::Gap));
+    tokio::join!(a.shutdown(), b.shutdown());
 }
 
 #[tokio::test]
