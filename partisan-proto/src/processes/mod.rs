@@ -14,7 +14,7 @@
 //!
 //! **Order.** What one process does to another takes effect in the order in which it was done: messages
 //! and calls on one lane, and all signals on it. Monitors take the lane of their options; links and exit
-//! signals take the default channel. To and from nodes of version 0.1.0, signals travel on the membership
+//! signals take the default channel. To and from nodes of 0.1.0, signals travel on the membership
 //! channel, and messages may overtake them.
 //!
 //! The watcher numbers its **monitors**, so it knows a monitor before the first notice about it can

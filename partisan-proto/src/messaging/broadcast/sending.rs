@@ -11,7 +11,7 @@
 //! filled them would leave its neighbors too far apart to repair each other's losses. So neighbors
 //! confirm what they get from the origin, and a sender stays within a window of that. It waits only
 //! while it is ahead of one message in [`MIN_INTERVAL`], so a slow neighbor cannot hold it below that
-//! rate. A confirmation is the announcement of the origin's own message. Earlier versions ignore it,
+//! rate. A confirmation is the announcement of the origin's own message. Nodes before 0.1.2 ignore it,
 //! and send none.
 
 use alloc::sync::Arc;

@@ -100,7 +100,7 @@ impl Outgoing {
     }
 
     /// Skips the numbers up to `used`. While messages wait for acknowledgement, their numbers
-    /// continue without a gap, because nodes of the first release refuse numbers that are far ahead
+    /// continue without a gap, because nodes of 0.1.0 refuse numbers that are far ahead
     /// of a missing one.
     pub(super) fn skip_to(&mut self, used: u64) {
         if self.messages.is_empty() {

@@ -39,7 +39,7 @@
 //! difference as a [`MemberChange`]. These, the cheap reads, and messages for all members are
 //! [`MemberRequest`]s to [`GroupServer::members_on`].
 //!
-//! **Earlier releases** share members and names with this one. They know no values, and their members
+//! **Nodes of 0.1.1** share members and names with later ones. They know no values, and their members
 //! get one copy each of a message for the group. Nodes before 0.1.3 do not keep the library's names apart.
 //!
 //! **How it works.** Each server numbers its own changes: a process joined or left. It broadcasts

@@ -3,7 +3,7 @@
 //!
 //! An announcement is a cluster name that contains the identifier of its node, so no other node
 //! competes for it. It is a part of the same record as the members of that node: a server that
-//! knows a member also knows what its node understands. Nodes of earlier releases pass it on like
+//! knows a member also knows what its node understands. Nodes of 0.1.1 pass it on like
 //! any name, and announce nothing.
 
 use alloc::format;

@@ -1,6 +1,6 @@
 //! The values of members, and how a server fetches those of other nodes.
 //!
-//! A record cannot carry values, since nodes of earlier releases pass it on. So it only shows that
+//! A record cannot carry values, since nodes of 0.1.1 pass it on. So it only shows that
 //! a node has new ones: its server takes the name [`values_name`] anew, and the number of that
 //! change is the number of the value. A server that sees a greater number than it has asks the
 //! owner, until it gets an answer or the record is lost. A value is removed together with its

@@ -32,7 +32,7 @@
 //! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
 //!   chose [`WhenFull::Wait`].
 //!
-//! Nodes of earlier releases have no topics. They relay publications like any message.
+//! Nodes before 0.1.2 have no topics. They relay publications like any message.
 //!
 //! # How it works
 //!

@@ -8,7 +8,7 @@ use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
     Info, Next, Protocol, ServerProcess,
 };
-use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Leases};
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Leases, Signal};
 use tokio::time::Instant;
 
 use super::ledger::{Ledger, Phase};
@@ -150,7 +150,7 @@ impl GenServer for Ticket {
     }
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
-        if matches!(info, Info::Message { .. }) {
+        if matches!(info, Info::Signal(Signal::Timer { .. })) {
             self.0.step(None);
             let (request, caller) = self.1.remove(0);
             caller.reply(cx, &request);
@@ -182,7 +182,8 @@ async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed
         };
         // A load balancer would send a request to no other node.
         let (began, was_served) = (Instant::now(), member.is_serving().await);
-        let outcome = keyed.call(&format!("key {}", random.below(KEYS)), &request).await;
+        let key = format!("key {}", random.below(KEYS));
+        let outcome = keyed.call(&key, &request).await;
         if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
             let record = &mut ledger.records().keys;
             record.refused.insert(request);
@@ -191,7 +192,7 @@ async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed
         }
         if was_served && member.is_serving().await && ledger.has_lasted(&CALM, began) {
             ledger.check("keys: no call fails while nothing fails", outcome == Ok(request), || {
-                format!("{kind} on {}: {outcome:?}", member.node.name())
+                format!("{kind}/{key} from {}: {outcome:?}", member.node.name())
             });
         }
     }

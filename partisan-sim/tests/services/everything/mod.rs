@@ -219,6 +219,12 @@ fn sweep(is_mesh: bool, seeds: Range<u64>, sizes: Range<u64>) {
     Sweep::new(seeds.clone()).deadline(60 * MINUTE).once().run(async |simulation: Simulation| {
         let (seed, plan) = (simulation.seed(), Plan::draw(simulation.seed(), &sizes, is_mesh));
         for (promise, tally) in run(simulation, plan).await {
+            // A single seed fails, so that it gets a report.
+            if let Some(violation) = &tally.violation
+                && std::env::var_os("PARTISAN_SIM_SEED").is_some()
+            {
+                return Err(format!("{promise}: {violation}").into());
+            }
             let mut table = table.lock().unwrap();
             let (checks, violations) = table.entry(promise).or_default();
             *checks += tally.checks;

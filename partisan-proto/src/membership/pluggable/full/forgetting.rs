@@ -135,7 +135,7 @@ impl Full {
                 dial(cx, instance, spec);
             }
         }
-        // A node of the first release would answer with its entry, and the two would answer each
+        // A node of 0.1.0 would answer with its entry, and the two would answer each
         // other without end.
         if !nodes.is_empty() && cx.routes.controls_flow(from) {
             for delta in pieces(nodes.iter().copied().map(empty_entry)) {

@@ -137,7 +137,7 @@ fn a_fast_sender_stays_within_a_window_of_what_its_neighbors_confirm() {
     assert!(delivered(&net, 1) == ids && net.counters().grafts == 0);
 }
 
-/// Nodes of earlier versions confirm nothing either.
+/// Nodes before 0.1.2 confirm nothing either.
 #[test]
 fn a_neighbor_that_confirms_nothing_lets_the_sender_go_on_at_the_minimum_rate() {
     let mut net = triangle();

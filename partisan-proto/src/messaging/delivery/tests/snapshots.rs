@@ -114,7 +114,7 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
     }
 }
 
-/// The receiver may run the first release, which takes known numbers for duplicates even if the
+/// The receiver may run 0.1.0, which takes known numbers for duplicates even if the
 /// content is new.
 #[test]
 fn an_acknowledgement_of_unused_numbers_causes_one_retransmission() {
