@@ -83,9 +83,15 @@ fn messages_that_wait_for_a_connection_keep_their_order_across_destinations() {
     let (receiver, told) = probe(|cx| own.into_iter().for_each(|name| cx.register(name)));
     let node = world.spawn(1, receiver).unwrap().node;
     world.clog(0, 1, true);
+    let (filler, _) = probe(move |cx| {
+        let nobody = (node, ProcessName::new("nobody").unwrap()).into();
+        (0..12).for_each(|_| cx.send(&nobody, vec![0; 1 << 20].into()));
+    });
+    world.spawn(0, filler);
+    second(&mut world);
     let (sender, _) = probe(move |cx| {
-        for (number, name) in (0..).zip([0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1]) {
-            cx.send(&(node, names[name].clone()).into(), vec![number; 1 << 20].into());
+        for (number, name) in (0..).zip([0, 0, 0, 1, 0, 1]) {
+            cx.send(&(node, names[name].clone()).into(), vec![number].into());
         }
     });
     world.spawn(0, sender);
@@ -97,7 +103,7 @@ fn messages_that_wait_for_a_connection_keep_their_order_across_destinations() {
         other => panic!("{other:?}"),
     };
     let numbers: Vec<_> = told.lock().unwrap().iter().map(number).collect();
-    assert_eq!(numbers, Vec::from_iter(0..11));
+    assert_eq!(numbers, Vec::from_iter(0..6));
 }
 
 fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {

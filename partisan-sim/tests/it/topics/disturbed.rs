@@ -69,16 +69,16 @@ fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_pub
     let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
     trial.spawn(&mut world, 0, [1, 0], 4, false);
     world.run_for(SECOND / 2);
-    world.pause(2);
-    world.partition(&[&[0], &[1]]);
+    world.clog(2, 1, true);
+    [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
     world.cut(0, 1, Cut::Reset);
     world.run_for(SECOND / 2);
-    world.heal();
-    world.run_for(SECOND * 5 / 4);
+    [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, false));
+    world.run_for(2 * SECOND);
     stop(&mut world, 0);
-    world.resume(2);
+    world.clog(2, 1, false);
     world.run_for(20 * SECOND);
-    assert_eq!(events(&trial), [Message(0), Missed(1), Message(2), Message(3)]);
+    assert_eq!(events(&trial), [Message(0), Missed(3)]);
 }
 
 #[test]
