@@ -47,7 +47,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
         let (node, options) = (node.into().id(), options.into());
-        let ask = |function| self.rpc_bytes(node, function, Bytes::new(), options.clone());
+        let ask = |function| self.rpc_bytes(node, function, Bytes::new(), options);
         let answer = match ask(FULL_OVERVIEW).await {
             Err(RequestError::Call(CallError::Failed(Failure::NoFunction))) => ask(OVERVIEW).await,
             answer => answer,

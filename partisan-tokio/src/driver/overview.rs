@@ -131,6 +131,10 @@ impl Actor for Inspected {
         self.server.lock().handle(cx, input);
     }
 
+    fn is_keyed_server(&self) -> bool {
+        false
+    }
+
     fn is_waiting(&self) -> bool {
         self.server.lock().is_waiting()
     }

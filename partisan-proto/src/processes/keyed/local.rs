@@ -28,7 +28,7 @@ pub fn nested_request(request: &[u8]) -> Bytes {
 
 /// Returns the content of a nested request. `None` for any other.
 #[inline]
-pub(super) fn as_nested<'a>(me: ProcessId, from: ReplyTo, payload: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn as_nested(me: ProcessId, from: ReplyTo, payload: &[u8]) -> Option<&[u8]> {
     NESTED.split(payload).filter(|_| from.node == me.node).map(|((), request)| request)
 }
 

@@ -300,7 +300,8 @@ impl Requests {
         match placement.find(cx, shard) {
             Ok(process) => self.ask_for_shard(cx, shard, process, cx.me().node),
             Err(error) => {
-                self.wait = self.wait.or((error == KeyedError::NoMajority).then_some(shard));
+                self.wait =
+                    self.wait.or_else(|| (error == KeyedError::NoMajority).then_some(shard));
                 route.search_later(cx.now(), &mut self.agenda, shard, error);
             }
         }

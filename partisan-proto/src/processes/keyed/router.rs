@@ -142,7 +142,7 @@ impl KeyRouter {
         let Some(placement) = &mut self.placement else { return };
         if matches!(signal, Signal::Exit { .. }) {
             placement.leave(cx);
-            self.ending_since.get_or_insert(cx.now());
+            self.ending_since.get_or_insert_with(|| cx.now());
         }
         placement.on_signal(cx, &signal);
         self.requests.on_signal(cx, placement, signal);

@@ -248,7 +248,7 @@ impl Shard {
 
     /// Drains the shard within the grace, because its node stops or leaves.
     fn hurry(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
-        self.deadline.get_or_insert(cx.now() + self.kind.options.grace);
+        self.deadline.get_or_insert_with(|| cx.now() + self.kind.options.grace);
         if self.phase != Phase::Draining(ExitReason::Shutdown) {
             self.phase = Phase::Draining(reason);
         }

@@ -31,6 +31,7 @@ impl Backoff {
 
     /// Plans the next try, unless one is planned.
     pub(super) fn on_failure(&mut self, now: Instant, length: Duration) {
-        self.at.get_or_insert(now + (now.since(self.from) / 4).clamp(length / 16, length));
+        let next = now + (now.since(self.from) / 4).clamp(length / 16, length);
+        self.at.get_or_insert(next);
     }
 }

@@ -41,7 +41,7 @@ impl Dissent {
             if let Some(rival) = differing.and_then(|_| own_rival(peers)) {
                 (self.contradiction, self.ends_at) = (Some(Difference::to(peers, rival)), None);
             } else if was_contradicted {
-                self.ends_at.get_or_insert(now + peers.options.longest());
+                self.ends_at.get_or_insert_with(|| now + peers.options.longest());
             }
         }
         if self.ends_at.take_if(|at| *at <= now).is_some() {

@@ -221,7 +221,8 @@ impl TopicServer {
     }
 
     fn on_back(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
-        let Some(run) = self.directory.run_of(node).or(server.map(|it| it.birth)) else { return };
+        let started_in = server.map(|it| it.birth);
+        let Some(run) = self.directory.run_of(node).or(started_in) else { return };
         let has_gap = match self.absent.on_back(node, run, server) {
             Loss::UnlessItFollows(last) => self.restarts.doubt(cx.now(), node, last),
             loss => loss == Loss::Gap,

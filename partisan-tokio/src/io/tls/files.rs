@@ -43,8 +43,9 @@ impl Files {
 
     /// Names each part of the files that the node does not use. One file may serve several settings.
     pub(super) fn unused(&self) -> Result<Vec<String>, StartError> {
-        let is_certificate: fn(Kind) -> bool = |kind| kind == Kind::Certificate;
-        let settings: [(_, fn(Kind) -> bool, _); 4] = [
+        type IsWanted = fn(Kind) -> bool;
+        let is_certificate: IsWanted = |kind| kind == Kind::Certificate;
+        let settings: [(_, IsWanted, _); 4] = [
             (Some(&self.certificate), is_certificate, usize::MAX),
             (Some(&self.key), |kind| matches!(kind, Kind::Key(_)), 1),
             (self.authority.as_ref(), is_certificate, usize::MAX),

@@ -3,9 +3,9 @@
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 use crate::processes::keyed::activation::{KeyedProcess, SHORT_LOOK_PAUSE};
-use crate::processes::keyed::clocks::Offset;
 use crate::processes::keyed::messages::{STARTED, STOP};
 use crate::processes::keyed::shared::{Activity, Gate, Tenure};
+use crate::processes::leases::Offset;
 
 /// Takes a second for its start, and for each call. It never answers 0.
 #[derive(Debug)]

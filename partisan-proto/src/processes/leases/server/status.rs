@@ -57,7 +57,8 @@ impl LeaseServer {
         let (options, is_voter) = (&peers.options, peers.options.is_voter(peers.me));
         let is_confirmed = peers.quorum.is_met(|node| peers.agrees(node));
         let is_young = now < self.rounds.votes.begin();
-        if let Some(it) = contradiction.as_ref().or(difference.as_ref().filter(|_| !is_confirmed)) {
+        let unconfirmed = difference.as_ref().filter(|_| !is_confirmed);
+        if let Some(it) = contradiction.as_ref().or(unconfirmed) {
             LeaseStatus::OtherOptions(it.text.clone())
         } else if let Some(error) = highest.store_error() {
             LeaseStatus::NotStored(error.into())
