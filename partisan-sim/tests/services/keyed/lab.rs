@@ -208,7 +208,7 @@ impl AsyncServer for Worker {
             Job::Garble => return Done::Garbled,
         };
         self.count += 1;
-        outcome.map_or(Done::At(self.count, cx.me().node), Done::Failed)
+        outcome.map_or_else(|| Done::At(self.count, cx.me().node), Done::Failed)
     }
 
     async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {

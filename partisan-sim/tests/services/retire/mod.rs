@@ -70,7 +70,8 @@ fn a_node_that_leaves_ends_its_holders_and_their_leases_are_free_at_once() {
             Outcome::Ok(())
         };
         let (left, early) = tokio::join!(node.leave(), early);
-        (left?, early?);
+        left?;
+        early?;
         assert!((5 * SECOND..6 * SECOND).contains(&began.elapsed()), "the grace of processes");
         service.leases[1].hold("stubborn", heir).await?;
         assert!(!node.processes().contains(&plain) && !node.processes().contains(&stubborn));

@@ -100,7 +100,7 @@ fn begun_requests_keep_a_server_until_its_node_says_that_they_have_ended() {
 fn a_handler_without_a_caller_is_reported_once_and_ends_only_at_a_limit() {
     for limit in [None, Some(8 * SECOND)] {
         let (mut solo, activity) =
-            start_slow(limit.map_or(options(), |it| options().hang_limit(it)));
+            start_slow(limit.map_or_else(options, |it| options().hang_limit(it)));
         activity.tenure.extend(Instant::from_secs(100));
         solo.advance(SECOND);
         let (hanging, held) = (call(&mut solo, 0), call(&mut solo, 5));
