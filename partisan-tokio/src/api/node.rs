@@ -451,7 +451,8 @@ impl Node {
     }
 
     /// Stops the node for good. As [`Node::shutdown`], but the node leaves its cluster when its processes have
-    /// ended. So no peer keeps it as a member that is down.
+    /// ended. So its peers do not keep it as a member that is down. A node that is cut off from all peers can
+    /// tell none of them: [remove](Node::remove) it on another node then.
     ///
     /// A voter of [leases](Node::leases) stays a voter: change the voters first.
     ///

@@ -116,11 +116,21 @@ impl Settings {
     }
 
     /// Uses these limits of the driver. If their `tls` is the default, the one that was set before
-    /// stays. To remove it, call [`Settings::tls`].
+    /// stays. If it names no file, the files stay. To remove them, call [`Settings::tls`].
     #[must_use]
     pub fn driver(mut self, mut driver: DriverConfig) -> Self {
         if driver.tls == TlsConfig::default() {
             driver.tls = self.driver.tls;
+        } else if let TlsConfig {
+            certificate: None,
+            key: None,
+            authority: None,
+            revocation_list: None,
+            encryption,
+            reload_interval,
+        } = driver.tls
+        {
+            driver.tls = TlsConfig { encryption, reload_interval, ..self.driver.tls };
         }
         self.driver = driver;
         self
@@ -279,7 +289,9 @@ mod tests {
         assert_eq!(later, protected);
         let text = "name = 'a'\nconfig.secret = 'another long secret'\ntls.encryption = 'required'";
         let other = Settings::from_toml(text).unwrap();
-        assert_eq!(protected.config(other.config.clone()).driver(other.driver.clone()), other);
+        let later = protected.clone().config(other.config.clone()).driver(other.driver.clone());
+        let tls = TlsConfig { encryption: other.driver.tls.encryption, ..protected.driver.tls };
+        assert_eq!((later.config, later.driver.tls), (other.config, tls));
     }
 
     #[test]

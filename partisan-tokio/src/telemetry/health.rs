@@ -34,7 +34,8 @@ pub enum HealthError {
         error: String,
     },
     /// The node is a voter of leases and has just started. While it cannot vote, the stop of another voter
-    /// could end the majority and kill all holders.
+    /// could end the majority and kill all holders. Any other node with leases waits in the same way until a
+    /// voter has told it that no change of the voters counts on it.
     #[error("the node votes on leases only in {left:.1?}; stop no other voter before that")]
     NotVoting {
         /// The time until it votes.

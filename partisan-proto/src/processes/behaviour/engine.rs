@@ -94,6 +94,11 @@ pub trait Engine: fmt::Debug + Send {
         false
     }
 
+    /// Whether the handler that waits is the last one, which runs when the process ends.
+    fn is_ending(&self) -> bool {
+        false
+    }
+
     /// Whether [`Engine::resume`] may have something to do.
     fn is_waiting(&self) -> bool {
         self.is_busy()

@@ -129,7 +129,12 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     pub(crate) fn progress(&self) -> (Option<u64>, usize) {
         let Statistics { calls, casts, infos, .. } = self.statistics;
-        (self.engine.is_busy().then_some(calls + casts + infos), self.held_requests as usize)
+        let handler = calls + casts + infos + u64::from(self.is_ending());
+        (self.engine.is_busy().then_some(handler), self.held_requests as usize)
+    }
+
+    pub(crate) fn is_ending(&self) -> bool {
+        self.engine.is_ending()
     }
 
     /// Sets the answer to requests that do not decode.

@@ -154,7 +154,7 @@ impl KeyedProcess {
     fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input) {
         match &mut input {
             Input::Request { reply_to, payload } => {
-                let nested = as_nested(cx.me(), *reply_to, payload).map(|it| payload.slice_ref(it));
+                let nested = as_nested(payload).map(|it| payload.slice_ref(it));
                 if !self.activity().gate().admits(nested.is_some()) {
                     return cx.reply(*reply_to, Err(Failure::NoProcess));
                 }
@@ -261,10 +261,13 @@ impl KeyedProcess {
         let (Activation { key, activity, .. }, options) = (&self.activation, &self.kind.options);
         // The shard limits a start and a stop.
         let is_running = self.phase == Phase::Running && activity.stop_cause().is_none();
+        // A server that ends by itself gets the grace too.
+        let is_ending = self.server.as_ref().is_some_and(|server| server.is_ending());
+        let limit = if is_ending { Some(options.grace) } else { options.hang_limit };
         let handler = self.work.handler.as_mut().filter(|_| is_running);
         let Some((handler, gone)) = handler.zip(activity.awaited_until()) else { return };
         let waited = cx.now().since(handler.began.max(gone));
-        if options.hang_limit.is_some_and(|limit| waited >= limit) {
+        if limit.is_some_and(|limit| waited >= limit) {
             activity.abort();
         } else if waited >= HANG_WARNING && !core::mem::replace(&mut handler.was_reported, true) {
             cx.report(Report::KeyHangs { kind: options.kind().into(), key: key.clone(), waited });

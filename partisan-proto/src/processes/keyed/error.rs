@@ -89,6 +89,9 @@ pub enum KeyedError {
 
 impl KeyedError {
     /// Whether the server may have carried out the request. If not, it never will.
+    ///
+    /// Call the router of your own node. One of 0.1.2 also gives `Failed(NotUnderstood)` for a reply that does
+    /// not serialize.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {

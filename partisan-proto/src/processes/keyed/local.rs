@@ -1,13 +1,14 @@
-//! What a router, its shards and their servers say to each other within one node.
+//! What a router, its shards and their servers say to each other within one node, and nested requests.
 //!
-//! A *nested* request comes from a handler of a keyed server of this node. A shard that begins no other requests
-//! still begins these, because its move may wait for that very handler.
+//! A *nested* request comes from a handler of a keyed server. A shard that begins no other requests still begins
+//! these, because its move may wait for that very handler, or for a shard that waits for it. Routers pass the
+//! mark on to nodes since 0.1.3.
 
 use bytes::Bytes;
 
 use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
-use crate::types::{ProcessId, ReplyTo};
+use crate::types::ProcessId;
 
 /// Marks the message and the timer that make a server look at its work. Nothing follows.
 pub(super) const LOOK: Mark = Mark::new(*b"kl");
@@ -22,14 +23,14 @@ const NESTED: Mark = Mark::new(*b"kn");
 /// [`Actor::is_keyed_server`](crate::processes::Actor::is_keyed_server).
 #[must_use]
 pub fn nested_request(request: &[u8]) -> Bytes {
-    let request = NESTED.split(request).map_or(request, |((), request)| request);
+    let request = as_nested(request).unwrap_or(request);
     [&NESTED.write(&())[..], request].concat().into()
 }
 
 /// Returns the content of a nested request. `None` for any other.
 #[inline]
-pub(super) fn as_nested(me: ProcessId, from: ReplyTo, payload: &[u8]) -> Option<&[u8]> {
-    NESTED.split(payload).filter(|_| from.node == me.node).map(|((), request)| request)
+pub(super) fn as_nested(payload: &[u8]) -> Option<&[u8]> {
+    NESTED.split(payload).map(|((), request)| request)
 }
 
 /// Tells a shard to move when it can do so without harm, or to stay after all.

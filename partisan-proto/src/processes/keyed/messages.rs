@@ -111,12 +111,12 @@ impl HostRequest {
 }
 
 impl Presence {
-    /// Routers of 0.1.2 count from 0, and only compare versions. So the version tells which placement a
-    /// router has, with no new message.
+    /// Routers of 0.1.2 count from 0, and only compare versions. So the version tells of which release a
+    /// router is, with no new message.
     pub(super) const FIRST_VERSION: u64 = 1 << 32;
 
-    /// Whether the router proposes owners with bounded loads.
-    pub(super) const fn bounds_loads(&self) -> bool {
+    /// Whether the router proposes owners with bounded loads, and knows nested requests.
+    pub(super) const fn is_since_0_1_3(&self) -> bool {
         self.version >= Self::FIRST_VERSION
     }
 }

@@ -63,8 +63,8 @@
 //! - The state of a server does not move with its shard.
 //! - A step that has begun may end after the lease. Guard the database with the fencing number.
 //! - A server that crashes or loses its lease gets no time for a last write.
-//! - A node that stops still serves the calls that the handlers of its keyed servers make themselves. A call that
-//!   comes back by way of another node, process or task waits for the next host. If the move waits for that very
+//! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
+//!   way of another process, a task or a node of 0.1.2 waits for the next host. If the move waits for that very
 //!   handler, the handler is killed after the grace.
 //! - Nothing is relayed: callers, hosts and voters must be connected to each other.
 //!

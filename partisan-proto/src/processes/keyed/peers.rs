@@ -65,6 +65,12 @@ impl Peers {
         matches!(self.nodes.get(&node), Some(Some(peer)) if peer.presence.role == Role::Leaving)
     }
 
+    /// Whether the processes of a node know the mark of [nested](super::local) requests.
+    pub(super) fn takes_nested(&self, node: NodeId) -> bool {
+        let presence = self.nodes.get(&node).and_then(Option::as_ref).map(|peer| peer.presence);
+        node == self.me.router.node || presence.is_some_and(|it| it.is_since_0_1_3())
+    }
+
     /// Returns since when all routers know the present role, if they do.
     pub(super) fn settled(&self) -> Option<Instant> {
         self.calls.is_empty().then_some(self.settled)

@@ -70,6 +70,10 @@ impl Placement {
         self.shares.has_hosts()
     }
 
+    pub(super) const fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
     pub(super) const fn is_drained(&self) -> bool {
         self.is_drained
     }

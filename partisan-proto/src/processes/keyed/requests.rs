@@ -3,15 +3,15 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::agenda::Agenda;
-use super::local::{as_nested, nested_request};
+use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{
-    Found, KeyedCall, QUESTION_TIMEOUT, Question, Request, answer_call, read_found,
-};
+use super::messages::{Found, KeyedCall, QUESTION_TIMEOUT, Question, answer_call, read_found};
+use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
 use super::{
@@ -134,29 +134,6 @@ impl Requests {
         self.calls > 0
     }
 
-    /// Takes a call, or refuses it at once.
-    pub(super) fn on_call(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        from: ReplyTo,
-        call: KeyedCall<Bytes>,
-    ) {
-        self.take(cx, from, call, false);
-    }
-
-    /// As [`Requests::on_call`], if the payload is a nested call. Returns whether it is.
-    pub(super) fn on_nested_call(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        from: ReplyTo,
-        payload: &[u8],
-    ) -> bool {
-        let request = as_nested(cx.me(), from, payload).and_then(Request::read);
-        let Some(Request::Call(call)) = request else { return false };
-        self.take(cx, from, call, true);
-        true
-    }
-
     /// Reports and counts it if a shard has found no host with a majority.
     pub(super) fn report_wait(
         &mut self,
@@ -169,7 +146,8 @@ impl Requests {
         }
     }
 
-    fn take(
+    /// Takes a call, or refuses it at once.
+    pub(super) fn on_call(
         &mut self,
         cx: &mut ActorContext<'_>,
         reply_to: ReplyTo,
@@ -222,19 +200,22 @@ impl Requests {
         let Some(open) = signal.number().and_then(|number| self.open.remove(&number)) else {
             return;
         };
+        let peers = &placement.peers;
         match (open, signal) {
             (Open::Find(shard, asked), Signal::Answer { result, .. }) => {
-                self.on_shard_found(cx, shard, asked, read_answer(asked, &result));
+                self.on_shard_found(cx, peers, shard, asked, read_answer(asked, &result));
             }
             (Open::Locate(key, asked), Signal::Answer { result, .. }) => {
-                // A request to a node that leaves could be lost with its connection.
-                let is_leaving = placement.peers.is_leaving(asked.node);
-                let found = if is_leaving {
-                    Err(KeyedError::NotRunning)
-                } else {
-                    read_answer(asked, &result)
-                };
-                self.on_located(cx, &key, asked, found);
+                let mut found = read_answer(asked, &result);
+                // A request to a node that leaves could be lost with its connection. A nested one goes all the
+                // same, because that node may wait for its caller.
+                if peers.is_leaving(asked.node) {
+                    if let Ok(server) = found {
+                        self.send_nested(cx, peers, &key, server);
+                    }
+                    found = Err(KeyedError::NotRunning);
+                }
+                self.on_located(cx, peers, &key, asked, found);
             }
             (Open::Entry(id, server), Signal::Answer { result, .. }) => {
                 self.on_answer(cx, id, server, result);
@@ -253,7 +234,7 @@ impl Requests {
         while let Some(task) = self.agenda.take(cx) {
             match task {
                 Task::Expire(id) => self.expire(cx, id),
-                Task::Dispatch(id) => self.dispatch(cx, id),
+                Task::Dispatch(id) => self.dispatch(cx, &placement.peers, id),
                 Task::Search(shard) => self.search(cx, placement, shard),
             }
         }
@@ -269,12 +250,12 @@ impl Requests {
     }
 
     /// Sends an entry to its server, or lets it wait for one.
-    fn dispatch(&mut self, cx: &mut ActorContext<'_>, id: u64) {
+    fn dispatch(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64) {
         let Some(Entry { key, is_nested, .. }) = self.entries.get(&id) else { return };
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
         if let Some(server) = server {
-            return self.send(cx, id, server);
+            return self.send(cx, peers, id, server);
         }
         let shard = shard_of(key);
         let route = self.routes.entry(shard).or_default();
@@ -282,7 +263,7 @@ impl Requests {
         waiting.entries.insert(id);
         waiting.is_nested |= is_nested;
         match route.process {
-            Some(process) => waiting.ask(cx, &mut self.open, key, process),
+            Some(process) => waiting.ask(cx, peers, &mut self.open, key, process),
             None if route.is_searching => {}
             None => {
                 (route.is_searching, route.tries, route.error) = (true, 0, None);
@@ -298,11 +279,17 @@ impl Requests {
             return;
         }
         match placement.find(cx, shard) {
-            Ok(process) => self.ask_for_shard(cx, shard, process, cx.me().node),
+            Ok(process) => self.ask_for_shard(cx, &placement.peers, shard, process, cx.me().node),
             Err(error) => {
+                // No host is left, and the handlers that wait have only the grace.
+                let is_hopeless = error == KeyedError::NoHost && placement.is_leaving();
+                let waiting = route.keys.values_mut().filter(|_| is_hopeless);
+                let nested: Vec<_> = waiting.flat_map(|it| it.take_nested(&self.entries)).collect();
+                route.keys.retain(|_, it| !it.entries.is_empty() || it.question.is_some());
                 self.wait =
                     self.wait.or_else(|| (error == KeyedError::NoMajority).then_some(shard));
                 route.search_later(cx.now(), &mut self.agenda, shard, error);
+                nested.into_iter().for_each(|id| self.finish(cx, id, Err(KeyedError::NoHost)));
             }
         }
     }
@@ -311,6 +298,7 @@ impl Requests {
     fn ask_for_shard(
         &mut self,
         cx: &mut ActorContext<'_>,
+        peers: &Peers,
         shard: ShardId,
         process: ProcessId,
         named_by: NodeId,
@@ -323,13 +311,14 @@ impl Requests {
         };
         route.question = Some((cx.now(), cause));
         let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
-        let number = ask(cx, process, &Question::Find(shard), is_nested);
+        let number = ask(cx, peers, process, &Question::Find(shard), is_nested);
         self.open.insert(number, Open::Find(shard, process));
     }
 
     fn on_shard_found(
         &mut self,
         cx: &mut ActorContext<'_>,
+        peers: &Peers,
         shard: ShardId,
         asked: ProcessId,
         found: Found,
@@ -340,15 +329,22 @@ impl Requests {
             Ok(process) if process == asked => {
                 (route.process, route.is_searching, route.error) = (Some(process), false, None);
                 for (key, waiting) in &mut route.keys {
-                    waiting.ask(cx, &mut self.open, key, process);
+                    waiting.ask(cx, peers, &mut self.open, key, process);
                 }
             }
-            Ok(process) => self.ask_for_shard(cx, shard, process, asked.node),
+            Ok(process) => self.ask_for_shard(cx, peers, shard, process, asked.node),
             Err(error) => route.search_later(cx.now(), &mut self.agenda, shard, error),
         }
     }
 
-    fn on_located(&mut self, cx: &mut ActorContext<'_>, key: &str, asked: ProcessId, found: Found) {
+    fn on_located(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        peers: &Peers,
+        key: &str,
+        asked: ProcessId,
+        found: Found,
+    ) {
         let shard = shard_of(key);
         let Some(route) = self.routes.get_mut(&shard) else { return };
         let Some(mut waiting) = route.keys.remove(key) else { return };
@@ -362,7 +358,7 @@ impl Requests {
             if !waiting.entries.is_empty() {
                 (waiting.question, waiting.error) = (None, is_of_key.then(|| error.clone()));
                 if let Some(process) = route.process {
-                    waiting.ask(cx, &mut self.open, key, process);
+                    waiting.ask(cx, peers, &mut self.open, key, process);
                 }
                 route.keys.insert(key.into(), waiting);
             }
@@ -374,7 +370,7 @@ impl Requests {
         }
         for id in waiting.entries {
             match &found {
-                Ok(server) => self.send(cx, id, *server),
+                Ok(server) => self.send(cx, peers, id, *server),
                 Err(_) if self.entries.get(&id).is_some_and(|entry| entry.call.is_none()) => {
                     self.agenda.add(cx.now() + KEEP_PAUSE, Task::Dispatch(id));
                 }
@@ -383,7 +379,7 @@ impl Requests {
         }
     }
 
-    fn send(&mut self, cx: &mut ActorContext<'_>, id: u64, server: ProcessId) {
+    fn send(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64, server: ProcessId) {
         let Some(entry) = self.entries.get(&id) else { return };
         let number = match &entry.call {
             None => cx.monitor(server),
@@ -392,13 +388,22 @@ impl Requests {
             Some(Call { payload, deadline, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
-                // Only a server that has refused the call needs the mark.
-                let is_marked = entry.is_nested && entry.tries > 0 && server.node == cx.me().node;
+                // Only a server that has refused the call needs the mark, or one whose node leaves.
+                let needs_mark = entry.tries > 0 || peers.is_leaving(server.node);
+                let is_marked = entry.is_nested && needs_mark && peers.takes_nested(server.node);
                 let payload = if is_marked { nested_request(payload) } else { payload.clone() };
                 cx.call(Server::Process(server.into()), payload, timeout)
             }
         };
         self.open.insert(number, Open::Entry(id, server));
+    }
+
+    /// Sends the nested entries that wait for a key, without noting its server for the others.
+    fn send_nested(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, key: &str, to: ProcessId) {
+        let waiting = self.routes.get_mut(&shard_of(key)).and_then(|route| route.keys.get_mut(key));
+        for id in waiting.map(|it| it.take_nested(&self.entries)).unwrap_or_default() {
+            self.send(cx, peers, id, to);
+        }
     }
 
     fn on_answer(
@@ -493,26 +498,40 @@ impl Route {
 }
 
 impl Waiting {
+    fn take_nested(&mut self, all: &BTreeMap<u64, Entry>) -> Vec<u64> {
+        let is_nested = |id: &u64| all.get(id).is_some_and(|entry| entry.is_nested);
+        let nested = self.entries.iter().copied().filter(is_nested).collect();
+        self.entries.retain(|id| !is_nested(id));
+        self.is_nested = false;
+        nested
+    }
+
     /// Asks a shard for the server of the key, unless a question is open.
     fn ask(
         &mut self,
         cx: &mut ActorContext<'_>,
+        peers: &Peers,
         open: &mut BTreeMap<u64, Open>,
         key: &str,
         shard: ProcessId,
     ) {
         if self.question.is_none() {
             self.question = Some((cx.now(), shard.node));
-            let number = ask(cx, shard, &Question::Locate(key.into()), self.is_nested);
+            let number = ask(cx, peers, shard, &Question::Locate(key.into()), self.is_nested);
             open.insert(number, Open::Locate(key.into(), shard));
         }
     }
 }
 
 /// Asks a router or a shard. Returns the number of the call.
-fn ask(cx: &mut ActorContext<'_>, process: ProcessId, question: &Question, is_nested: bool) -> u64 {
-    // The router of this node asks its own shards directly.
-    if !is_nested || process.node != cx.me().node {
+fn ask(
+    cx: &mut ActorContext<'_>,
+    peers: &Peers,
+    process: ProcessId,
+    question: &Question,
+    is_nested: bool,
+) -> u64 {
+    if !is_nested || !peers.takes_nested(process.node) {
         return question.ask(cx, process);
     }
     let request = nested_request(&question.write());

@@ -8,6 +8,7 @@ use alloc::sync::Arc;
 use core::mem;
 
 use super::agenda::Alarm;
+use super::local::as_nested;
 use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
@@ -100,12 +101,12 @@ impl KeyRouter {
     }
 
     fn on_request(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, payload: &[u8]) {
-        if self.requests.on_nested_call(cx, reply_to, payload) {
-            return;
-        }
+        let nested = as_nested(payload);
         let Some(placement) = &mut self.placement else { return };
-        match Request::read(payload) {
-            Some(Request::Call(call)) => self.requests.on_call(cx, reply_to, call),
+        match Request::read(nested.unwrap_or(payload)) {
+            Some(Request::Call(call)) => {
+                self.requests.on_call(cx, reply_to, call, nested.is_some())
+            }
             Some(Request::Probe) => answer(cx, reply_to, &placement.peers.me),
             Some(Request::Question(Question::Tell(presence))) => {
                 placement.peers.on_presence(cx, presence);

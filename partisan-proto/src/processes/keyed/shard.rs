@@ -283,7 +283,7 @@ impl Shard {
 
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
-        let nested = as_nested(cx.me(), from, payload);
+        let nested = as_nested(payload);
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
         };

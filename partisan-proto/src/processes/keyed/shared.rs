@@ -63,6 +63,9 @@ pub(super) trait Hosted: Actor {
     /// Returns the number of the handler that waits, and how many requests the behavior has put aside.
     fn progress(&self) -> (Option<u64>, usize);
 
+    /// Whether the handler that waits is the last one.
+    fn is_ending(&self) -> bool;
+
     /// Removes those of these requests that the behavior has put aside and not begun, and returns them.
     fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
 
@@ -203,6 +206,10 @@ impl fmt::Debug for Kind {
 impl<E: Engine> Hosted for Behaviour<E> {
     fn progress(&self) -> (Option<u64>, usize) {
         Self::progress(self)
+    }
+
+    fn is_ending(&self) -> bool {
+        Self::is_ending(self)
     }
 
     fn take_held_requests(&mut self, mut requests: Vec<ReplyTo>) -> Vec<ReplyTo> {

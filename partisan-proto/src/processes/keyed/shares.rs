@@ -34,7 +34,7 @@ impl Shares {
         let (mut hosts, mut is_bounded) = (Vec::new(), true);
         for host in routers.filter(|router| router.role == Role::Host) {
             hosts.push(host.router);
-            is_bounded &= host.bounds_loads();
+            is_bounded &= host.is_since_0_1_3();
         }
         hosts.sort_unstable();
         let has_changed = (&hosts, is_bounded) != (&self.hosts, self.is_bounded);

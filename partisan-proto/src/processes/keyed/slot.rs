@@ -70,7 +70,7 @@ impl Slot {
         let text = match error {
             _ if self.state == State::Aborted => "killed at the end of `KeyedOptions::grace`",
             _ if self.activity.is_aborted() => {
-                "killed, since a handler reached `KeyedOptions::hang_limit`"
+                "killed, since a handler reached `KeyedOptions::hang_limit`, or `terminate` the grace"
             }
             KeyedError::Start(reason) if !reason.is_orderly() => return Some(reason.clone()),
             _ => return None,

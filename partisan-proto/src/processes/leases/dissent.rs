@@ -75,7 +75,9 @@ impl Difference {
             ours.describe(theirs),
             theirs.map_or_else(|| "other options".into(), |theirs| theirs.describe(Some(ours))),
         );
-        Self { node, text }
+        let is_single = ours.is_single_node || theirs.is_some_and(|it| it.is_single_node);
+        let hint = " (`single_node` agrees with no other node; use `new` for a cluster)";
+        Self { node, text: text + if is_single { hint } else { "" } }
     }
 }
 

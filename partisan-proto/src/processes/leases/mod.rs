@@ -87,13 +87,14 @@
 //! - Every lease server votes when it is asked, also if its own options do not name it. So the voters of B count
 //!   before their first restart, and those of A after their second.
 //! - The voters decide when A ends: a voter that still has A counts only together with a majority of A. So a node
-//!   that the first rollout has missed gets no lease that another node holds.
+//!   that the first rollout has missed is no second holder until most voters of B have dropped A. From then on
+//!   it is contradicted, if it or the voters of A are connected to them.
 //! - A node with both counts with the shorter length as a holder, and with the longer one as a voter.
 //! - A node with both carries the highest fencing number to all voters when it starts, and again whenever a
 //!   node of another rollout goes.
 //!
-//! Connected lease servers compare their options. A node is *contradicted* if nodes that share no voters and
-//! length with it include a majority of their own voters. One node alone contradicts no cluster. A contradicted node
+//! Connected lease servers compare their options. A node is *contradicted* if nodes that it does not vote
+//! for include a majority of their own voters. One node alone contradicts no cluster. A contradicted node
 //! kills its holders, and gives no votes until the others have been gone for the length of a lease.
 //! [`LeaseStatus`] tells of it. Nodes that are not connected cannot notice each other.
 

@@ -3,6 +3,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ pub(super) const MAX_NAMED: usize = 16;
 
 /// The nodes that vote, and how long a vote counts. All nodes must have the same, except during a change
 /// with [`LeaseOptions::previous`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "Encoded", into = "Encoded")]
 pub struct LeaseOptions {
     pub(super) current: Terms,
@@ -58,7 +59,9 @@ impl LeaseOptions {
     /// outstanding when such a node starts, so it votes at once. Use this for development, and for a service
     /// on one machine.
     ///
-    /// If other nodes have held leases with this voter, stop them first.
+    /// These options agree with no other node, so they are no step of a [change](Self::previous). To grow, first
+    /// restart the node with [`LeaseOptions::new`] and the same voter. To go the other way, first stop all other
+    /// nodes: their holders would go on beside those of this one.
     #[must_use]
     pub fn single_node(node: &NodeName) -> Self {
         Self { is_single_node: true, ..Self::new(core::slice::from_ref(node)) }
@@ -88,7 +91,7 @@ impl LeaseOptions {
     /// # assert_ne!(first_rollout, second_rollout);
     /// ```
     ///
-    /// The result is never that of a [single node](Self::single_node).
+    /// The options of a [single node](Self::single_node) count here as those of `new` with that voter.
     #[must_use]
     pub fn previous(mut self, previous: Self) -> Self {
         self.names.extend(previous.names);
@@ -127,10 +130,15 @@ impl LeaseOptions {
         self.previous.as_ref().unwrap_or(&self.current)
     }
 
-    /// Whether two different nodes with these options vote for each other.
+    /// Whether two different nodes with these options vote for each other. Two changes at once do not agree:
+    /// each could let go of the voters that the other one relies on.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         let is_shared = |terms| other.terms().any(|theirs| theirs == terms);
-        !self.is_single_node && !other.is_single_node && self.terms().any(is_shared)
+        match (&self.previous, &other.previous) {
+            _ if self.is_single_node || other.is_single_node => false,
+            (Some(_), Some(_)) => self == other,
+            _ => self.terms().any(is_shared),
+        }
     }
 
     /// The length with which holders count.
@@ -187,6 +195,18 @@ impl LeaseOptions {
             }
         };
         self.terms().map(describe).collect::<Vec<_>>().join(", previously ")
+    }
+}
+
+impl fmt::Debug for LeaseOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("LeaseOptions");
+        fields.field("voters", &self.current.voters).field("length", &self.current.length);
+        match &self.previous {
+            Some(previous) => fields.field("previous", previous).finish(),
+            None if self.is_single_node => fields.field("is_single_node", &true).finish(),
+            None => fields.finish(),
+        }
     }
 }
 

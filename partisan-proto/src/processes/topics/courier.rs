@@ -19,7 +19,7 @@ use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial, r
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
 /// A courier keeps the feeds of this many servers that are gone.
-pub(super) const MAX_GONE: usize = 1 << 10;
+pub(super) const MAX_GONE: usize = 1 << 7;
 /// How long a courier collects losses before it reports them to its server.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 

@@ -70,6 +70,51 @@ fn a_request_that_is_answered_later_or_by_another_process_survives_a_join_and_a_
 }
 
 #[test]
+fn shards_of_two_hosts_that_stop_together_serve_each_other_s_handlers() {
+    with_lab(3, Plan::USUAL, async |lab| {
+        let mut on = [Vec::new(), Vec::new()];
+        for key in keys(24) {
+            let (_, host) = lab.call(&key, QUICK, SECOND).await.unwrap();
+            (1..3).filter(|it| name(*it).id() == host).for_each(|it| on[it - 1].push(key.clone()));
+        }
+        // Each handler needs the shard of the other one.
+        let pairs = [(&on[0][0], &on[1][0]), (&on[1][0], &on[0][0])].map(async |(key, other)| {
+            let job = Job::Call(ms(300), neighbors(other).next().unwrap());
+            lab.call(key, job, 2 * SECOND).await.unwrap();
+            assert_eq!(lab.call(key, QUICK, SECOND).await, Ok((3, name(3).id())));
+        });
+        let stops = [1, 2].map(async |number| {
+            pass(ms(100)).await;
+            lab.simulation.stop(name(number).id()).await;
+        });
+        join!(join_all(pairs), join_all(stops));
+    });
+}
+
+#[test]
+fn a_handler_on_the_last_host_learns_at_once_that_no_host_is_left() {
+    with_lab(1, Plan::USUAL, async |lab| {
+        let stop = async {
+            pass(ms(100)).await;
+            lab.simulation.stop(name(1).id()).await;
+        };
+        let (outcome, ()) = join!(lab.call("a", Job::Call(ms(300), "b".into()), SECOND), stop);
+        assert_eq!(outcome, Err(KeyedError::NoHost));
+        assert_eq!(lab.book().causes, [StopCause::Shutdown], "its last write has run");
+    });
+}
+
+#[test]
+fn the_grace_ends_the_last_write_of_a_server_that_ends_by_itself() {
+    with_lab(1, Plan { last_write: 100 * MINUTE, ..Plan::USUAL }, async |lab| {
+        lab.call("a", Job::End, SECOND).await.unwrap();
+        let began = Instant::now();
+        assert_eq!(lab.call("a", QUICK, MINUTE).await, Ok((1, name(1).id())));
+        assert!((3 * SECOND..5 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
 fn a_server_is_idle_only_when_its_requests_are_answered_or_given_up() {
     with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::USUAL }, async |lab| {
         let (clerks, host) = (lab.on(0).clerks, lab.on(1).clerks);

@@ -62,6 +62,7 @@ pub(super) enum Job {
     Call(Duration, String),
     /// Works, and then calls another key through the router.
     Route(Duration, String),
+    End,
     Crash,
     /// The reply does not serialize.
     Garble,
@@ -85,7 +86,7 @@ pub(super) struct Worker {
 
 /// Answers after the given time: itself, or by the helper of its node.
 #[derive(Debug)]
-pub(super) struct Clerk(pub(super) Option<ServerRef<Clerk>>);
+pub(super) struct Clerk(pub(super) Option<ServerRef<Self>>);
 
 impl Plan {
     pub(super) const USUAL: Self =
@@ -203,6 +204,10 @@ impl AsyncServer for Worker {
                 let router = KeyedOptions::new("workers").unwrap().router::<Self>(cx.me().node);
                 let call = KeyedCall { key, timeout: MINUTE, call: quick };
                 cx.call(&router, &call, None).await.unwrap().err()
+            }
+            Job::End => {
+                cx.end(ExitReason::Normal);
+                None
             }
             Job::Crash => std::panic::resume_unwind(Box::new("as asked")),
             Job::Garble => return Done::Garbled,

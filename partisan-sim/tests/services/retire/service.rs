@@ -38,7 +38,7 @@ impl Protocol for Room {
 
 impl AsyncServer for Room {
     async fn handle_call(&mut self, (): (), cx: &AsyncContext) -> NodeId {
-        cx.sleep(Duration::from_millis(20)).await;
+        pass(Duration::from_millis(20)).await;
         cx.me().node
     }
 }

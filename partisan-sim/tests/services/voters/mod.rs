@@ -191,11 +191,16 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
             pass(SECOND).await;
             assert!(service.record().answers > answers && service.record().fence > fence);
         }
-        let (to, machines) = (voters(&[0, 1, 2]), [0, 1, 2]);
-        let both = to.clone().previous(single.length(LENGTH));
-        [1, 2].into_iter().for_each(|number| service.add(number, &both));
-        service.roll(&[0], &both).await;
-        service.roll(&machines, &to).await;
+        let (from, to) = (voters(&[0]), voters(&[0, 1, 2]));
+        service.roll(&[0], &from).await;
+        [1, 2]
+            .into_iter()
+            .for_each(|number| service.add(number, &to.clone().previous(from.clone())));
+        service.settle().await;
+        for number in 0..3 {
+            assert_eq!(service.node(number).ready().await, Ok(()));
+        }
+        change(&service, &[0, 1, 2], &from, &to).await;
         service.settle().await;
         service.check_all().await
     });

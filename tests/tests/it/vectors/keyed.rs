@@ -64,8 +64,15 @@ fn meeting(lines: &mut Lines) -> Solo<KeyRouter> {
         let [probe, tell] = [(); 2].map(|()| answer_call(&mut router, &presence).1);
         if node == 2 {
             lines.add("the probe of a router", &probe);
-            lines.add("its presence", &ask(&mut router, probe));
-            lines.add("it tells its presence", &tell);
+            // The version is any number that grows. It begins at 0 in 0.1.2, and at 2³² since 0.1.3.
+            for (name, bytes) in
+                [("its presence", ask(&mut router, probe)), ("it tells its presence", tell)]
+            {
+                let (head, version, role) =
+                    (&bytes[..bytes.len() - 6], [0], &bytes[bytes.len() - 1..]);
+                lines.add(name, &[head, &version, role].concat());
+                lines.add(&format!("{name} since 0.1.3"), &bytes);
+            }
         }
     }
     lines.add("the roles", &write(&[Role::Host, Role::CutOff, Role::Client, Role::Leaving]));

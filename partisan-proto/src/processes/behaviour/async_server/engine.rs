@@ -148,6 +148,10 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         self.handler.is_some()
     }
 
+    fn is_ending(&self) -> bool {
+        self.ending.is_some()
+    }
+
     fn is_waiting(&self) -> bool {
         self.is_busy() || self.cx.as_ref().is_some_and(AsyncContext::is_in_use)
     }

@@ -78,6 +78,47 @@ fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them()
     assert!(is_enough(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
 }
 
+/// The nodes 1, 2 and 3 are the only voters of three terms. Each node has any options made of these.
+#[test]
+fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
+    let of = |(current, previous): (u64, u64)| match current == previous {
+        true => options(&[current]),
+        false => options(&[current]).previous(options(&[previous])),
+    };
+    let all: Vec<_> = (0..9).map(|it| of((1 + it / 3, 1 + it % 3))).collect();
+    // By symmetry, the first candidate has the terms 1, or these with the previous terms 2.
+    for mix in 0..2 * 9_usize.pow(4) {
+        let nodes = [0, 1, 2, 3, 4].map(|place| &all[mix / 9_usize.pow(place) % 9]);
+        let own = |node: u64| nodes[node as usize - 1];
+        let view = |me: u64| {
+            let mut view = peers(me, own(me), &[]);
+            for node in (1..=5).filter(|node| *node != me) {
+                let (options, incarnation) = (Some(own(node).clone()), Incarnation(node));
+                view.set(NodeId::from_u64(node), Some(Server { options, name: None, incarnation }));
+            }
+            view
+        };
+        let votes_for = |voter: u64, candidate| {
+            let (mut view, mut dissent) = (view(voter), Dissent::default());
+            !dissent.update(at(0), &mut view) && dissent.allows(&view, own(candidate))
+        };
+        let candidates = [4, 5].map(|node| (node, view(node)));
+        for split in 1..7 {
+            let part =
+                |candidate| (1..=3).filter(move |it| (split >> (it - 1)) & 1 == candidate - 4);
+            let is_met =
+                |(node, view): &(u64, Peers)| is_enough(view, &Vec::from_iter(part(*node)));
+            let is_allowed = |(node, _): &(u64, Peers)| {
+                part(*node).all(|voter| votes_for(voter, *node)) && !is_contradicted(view(*node))
+            };
+            assert!(
+                !(candidates.iter().all(is_met) && candidates.iter().all(is_allowed)),
+                "{nodes:?}"
+            );
+        }
+    }
+}
+
 #[test]
 fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
     let (old, new) = (options(&[1, 2]), options(&[3]));
