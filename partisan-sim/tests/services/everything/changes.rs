@@ -185,6 +185,9 @@ impl<'a> Operator<'a> {
             1 => {
                 ledger.records().changes.absent = Some(node.id());
                 let left = node.leave().await;
+                if ledger.phase() == Phase::Unsettled {
+                    ledger.records().messages.on_left(node.id());
+                }
                 pass(2 * SECOND).await;
                 let other = contact((number + 1) % ledger.plan.names.len());
                 let joined = node.sync_join(other, MINUTE).await;

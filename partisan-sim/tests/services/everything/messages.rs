@@ -67,6 +67,14 @@ pub(super) struct Record {
     subscribers: BTreeMap<NodeId, (u32, Instant)>,
 }
 
+impl Record {
+    /// A node has left under faults. Its broadcasts so far may be lost, as those of a node that has crashed.
+    pub(super) fn on_left(&mut self, node: NodeId) {
+        let (start, _) = self.subscribers[&node];
+        self.news.iter_mut().filter(|news| news.origin == start).for_each(|news| news.sent = None);
+    }
+}
+
 pub(super) async fn begin(member: &Member) -> Outcome {
     let (node, broadcasts) = (&member.node, member.node.broadcasts("default", Overflow::Wait)?);
     member.ledger.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
