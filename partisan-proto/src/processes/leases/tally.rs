@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::options::Terms;
 use super::peers::Peers;
 use super::quorum::is_majority;
 use super::votes::{Owner, Verdict};
@@ -75,7 +76,8 @@ impl Tally {
 
 /// Whether these votes are enough for a process. A node that has not begun a change needs only the previous voters.
 fn elects(peers: &Peers, rival: Owner, has: impl Fn(NodeId) -> bool) -> bool {
-    let is_behind = peers.options_of(rival.process.node) != Some(&peers.options);
-    let previous = peers.options.previous.as_ref().filter(|_| is_behind);
+    let theirs = peers.options_of(rival.process.node);
+    let is_behind = |terms: &&Terms| theirs.is_none_or(|options| options.current == **terms);
+    let previous = peers.options.previous.as_ref().filter(is_behind);
     peers.quorum.is_met(&has) || previous.is_some_and(|terms| is_majority(&terms.voters, &has))
 }

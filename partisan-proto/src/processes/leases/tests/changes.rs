@@ -122,9 +122,10 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
 #[test]
 fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
     let (old, new) = (options(&[1, 2]), options(&[3]));
-    let both = new.previous(old.clone());
+    let both = new.clone().previous(old.clone());
     let (rival, taken) = (candidate(9, 1), Verdict::Taken(candidate(9, 1)));
-    for (theirs, expected) in [(&old, Outcome::Taken(process(9))), (&both, Outcome::Split(rival))] {
+    let (has_won, is_split) = (Outcome::Taken(process(9)), Outcome::Split(rival));
+    for (theirs, expected) in [(&old, has_won), (&both, is_split), (&new, is_split)] {
         let mut tally = Tally::default();
         let verdicts = (1..).map(NodeId::from_u64).zip([taken, taken, Verdict::Yes]);
         verdicts.for_each(|(voter, verdict)| tally.count(voter, verdict));
