@@ -1,15 +1,20 @@
 //! Async services in virtual time.
 
 mod calls;
+mod dropped;
 mod everything;
 mod faults;
 mod flow;
 mod keyed;
+mod lanes;
 mod machines;
+mod overload;
 mod reports;
 mod retire;
 mod runner;
 mod service_faults;
+mod slow_parties;
+mod steps;
 mod voters;
 mod whole_api;
 

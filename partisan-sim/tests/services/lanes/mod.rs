@@ -1,0 +1,1 @@
+//! Full lanes, full mailboxes, and what waiting for them costs.

@@ -1,0 +1,1 @@
+//! Servers and functions that get more requests than they can answer.

@@ -1,0 +1,1 @@
+//! Topics and groups beside a slow, dead or confused member.

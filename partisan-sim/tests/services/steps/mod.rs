@@ -1,0 +1,1 @@
+//! The effects of one step of an actor, and its end.
