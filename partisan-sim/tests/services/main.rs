@@ -8,6 +8,8 @@ mod flow;
 mod keyed;
 mod lanes;
 mod machines;
+#[path = "../../src/bin/partisan-sim/memory.rs"]
+mod memory;
 mod overload;
 mod reports;
 mod retire;

@@ -3,6 +3,7 @@
 mod arguments;
 mod bench;
 mod explore;
+mod huge_pages;
 mod memory;
 mod paper;
 mod report;
@@ -31,7 +32,7 @@ const SWEPT_NODES: Range<usize> = 3..9;
 fn main() -> ExitCode {
     let Arguments { command, json } = Arguments::parse();
     if command.is_large() {
-        memory::ask_for_huge_pages();
+        huge_pages::ask_for_huge_pages();
     }
     if command.has_managers_too_many() {
         let text = "only a sweep takes `--manager all`; choose one";
