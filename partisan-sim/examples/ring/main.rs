@@ -23,7 +23,8 @@ use partisan_sim::{CustomOverlay, Scenario, Story};
 use partisan_tokio::{Node, Settings};
 use ring::Ring;
 
-pub(crate) const RING: CustomOverlay = CustomOverlay::new("Ring", Ring::create, ring::check);
+pub(crate) const RING: CustomOverlay =
+    CustomOverlay::new("Ring", Ring::create, ring::check).with_messages::<ring::Message>();
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -32,6 +33,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("{swept}");
     if let Some((seed, _)) = swept.failed.first() {
         let (small, _) = shrink::shrink(&scenario(*seed), || {}).ok_or("the seed passes now")?;
+        let traced = Scenario { trace: Some((40, None)), ..small.clone() };
+        println!("{}", traced.run().trace.join("\n"));
         return Err(format!("these faults are enough: {:?}", small.faults_left()).into());
     }
 

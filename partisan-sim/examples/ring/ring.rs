@@ -38,7 +38,7 @@ const MAX_DIALS: u32 = 120;
 type Table = Bounded<Member, MAX_TABLE>;
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Message {
+pub(crate) enum Message {
     /// The table of the sender.
     Table(Table),
     /// Travels clockwise to the last node before this member.

@@ -17,7 +17,7 @@ use crate::run::story::Story;
 use crate::run::workload::{Bootstrap, Load, Sends, Work, draw_relays, draw_work};
 use crate::world::naming::NodeNames;
 use crate::world::node_name;
-use crate::world::trace::Trace;
+use crate::world::trace::{HELP, Trace};
 use crate::world::{Wire, World, WorldOptions};
 
 mod broadcasts;
@@ -34,6 +34,8 @@ mod sweep;
 pub mod workload;
 
 pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
+#[cfg(feature = "services")]
+pub(crate) use sweep::{SEED, number_in, selected};
 pub use sweep::{Swept, sweep};
 
 /// Clusters above this size are checked by samples only, since the cost of checking a full mesh is
@@ -146,7 +148,8 @@ pub struct Report {
     pub planned_work: usize,
     /// The violations that were found.
     pub violations: Vec<Violation>,
-    /// The last lines of the trace, if the scenario asks for one.
+    /// The last lines of the trace, if the scenario asks for one. The lines of [`Report::help`] are
+    /// always there.
     pub trace: Vec<String>,
 }
 
@@ -155,6 +158,13 @@ impl Report {
     #[must_use]
     pub fn events_per_second(&self) -> f64 {
         self.events as f64 / self.wall_seconds.max(1e-9)
+    }
+
+    /// What the simulated operator had to do for a [`CustomOverlay`], one line for each deed.
+    pub fn help(&self) -> impl Iterator<Item = &str> {
+        let is_help =
+            |line: &&str| line.split_once(" ** ").is_some_and(|(_, note)| note.starts_with(HELP));
+        self.trace.iter().map(String::as_str).filter(is_help)
     }
 
     /// The exit code of a program that runs one scenario.
@@ -357,6 +367,9 @@ impl Scenario {
             record: false,
         });
         world.trace = self.trace.map(|(lines, node)| Trace::new(lines, node));
+        if let Some((trace, overlay)) = world.trace.as_mut().zip(self.overlay) {
+            trace.show_message = overlay.show_message;
+        }
         if self.checks {
             managers::watch(&self.manager, &mut world, ledger);
             if self.faults.iter().any(|class| SLOWING.contains(class)) {
@@ -424,8 +437,14 @@ impl Scenario {
     }
 
     /// The command line that repeats this run.
+    ///
+    /// The program `partisan-sim` knows no custom overlay. For one of those, this is the command of
+    /// the running program, with the variable that lets each [`sweep`] run this seed alone.
     #[must_use]
     pub fn command(&self, binary_arguments: &str) -> String {
+        if self.overlay.is_some() {
+            return sweep::command(self.seed);
+        }
         let mut command = format!(
             "partisan-sim replay --seed {} --nodes {}{binary_arguments}",
             self.seed, self.nodes
@@ -441,13 +460,15 @@ impl Scenario {
 
 /// Adds the trace to a report. Trace and violations call each node by its number.
 fn name_nodes(report: &mut Report, world: &World) {
+    // The help that came before the last lines of the trace.
+    let is_cut = |line: &&str| world.trace.iter().flat_map(Trace::lines).all(|it| it != *line);
+    report.trace = world.help.lines().filter(is_cut).map(str::to_owned).collect();
     if world.trace.is_none() && report.violations.is_empty() {
         return;
     }
     let name = |number| (node_name(number).id(), format!("node {number}"));
     let names = NodeNames::new((0..world.hosts().len()).map(name));
-    report.trace =
-        world.trace.iter().flat_map(Trace::lines).map(|line| names.apply(line)).collect();
+    report.trace.extend(world.trace.iter().flat_map(Trace::lines).map(|line| names.apply(line)));
     for violation in &mut report.violations {
         violation.explanation = names.apply(&violation.explanation);
     }

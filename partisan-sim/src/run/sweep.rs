@@ -3,10 +3,14 @@
 use std::fmt;
 use std::ops::Range;
 use std::panic::resume_unwind;
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::{thread, time};
+use std::{env, thread, time};
 
 use super::Report;
+
+/// The variable that selects one seed of a sweep.
+pub(crate) const SEED: &str = "PARTISAN_SIM_SEED";
 
 /// The result of a [`sweep`].
 #[derive(Clone, Debug, Default)]
@@ -20,11 +24,19 @@ pub struct Swept {
     pub wall_seconds: f64,
     /// The runs with a violation, by seed.
     pub failed: Vec<(u64, Report)>,
+    /// The other runs in which the simulated operator had to [help](Report::help), by seed.
+    pub helped: Vec<(u64, Report)>,
 }
 
 /// Calls `run` with each seed, on `jobs` threads. `run` usually builds a
 /// [`Scenario`](super::Scenario) and runs it.
+///
+/// The environment variable `PARTISAN_SIM_SEED` replaces the seeds by one.
+///
+/// # Panics
+/// If that variable is no number.
 pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync) -> Swept {
+    let seeds = selected(seeds);
     let (began, next) = (time::Instant::now(), AtomicU64::new(seeds.start));
     let work = || {
         let mut part = Swept::default();
@@ -34,6 +46,8 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
             part.events += report.events;
             if !report.violations.is_empty() {
                 part.failed.push((seed, report));
+            } else if report.help().next().is_some() {
+                part.helped.push((seed, report));
             }
         }
         part
@@ -46,17 +60,47 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
             swept.seeds += part.seeds;
             swept.events += part.events;
             swept.failed.extend(part.failed);
+            swept.helped.extend(part.helped);
         }
     });
     swept.failed.sort_by_key(|(seed, _)| *seed);
+    swept.helped.sort_by_key(|(seed, _)| *seed);
     swept.wall_seconds = began.elapsed().as_secs_f64();
     swept
 }
 
-/// One line with the totals, and one with the first violation of each seed that failed.
+/// The seed that the environment selects, or else these.
+#[track_caller]
+pub(crate) fn selected(seeds: Range<u64>) -> Range<u64> {
+    number_in::<u64>(SEED).map_or(seeds, |seed| seed..seed.saturating_add(1))
+}
+
+/// The number in an environment variable, if that is set.
+#[track_caller]
+pub(crate) fn number_in<T: FromStr>(variable: &str) -> Option<T> {
+    let text = env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
+}
+
+/// The command of a shell that runs this program again, with one seed in its sweeps.
+pub(super) fn command(seed: u64) -> String {
+    let words = env::args_os().map(|word| quoted(&word.to_string_lossy()));
+    format!("{SEED}={seed} {}", words.collect::<Vec<_>>().join(" "))
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-:,".contains(letter);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+/// One line with the totals, one with the first violation of each seed that failed, and the command
+/// that repeats the first. One more line says how often the operator helped.
 impl fmt::Display for Swept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seeds, events, wall_seconds, failed } = self;
+        let Self { seeds, events, wall_seconds, failed, helped } = self;
         let count = failed.len();
         write!(f, "{seeds} seeds, {count} failed; {events} events in {wall_seconds:.1} s")?;
         for (seed, report) in failed {
@@ -64,6 +108,25 @@ impl fmt::Display for Swept {
                 write!(f, "\nseed {seed}: {violation}")?;
             }
         }
+        if let Some((seed, _)) = failed.first() {
+            write!(f, "\nagain: {}", command(*seed))?;
+        }
+        if let Some((seed, report)) = helped.first() {
+            let deed = report.help().next().unwrap_or_default().split_whitespace();
+            let (count, deed) = (helped.len(), deed.collect::<Vec<_>>().join(" "));
+            write!(f, "\n{count} passed only with help, such as seed {seed}: {deed}")?;
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_reads_each_word_of_a_command_as_it_was() {
+        let words = ["target/debug/it-1", "a b", "", "it's $HOME"].map(quoted);
+        assert_eq!(words, ["target/debug/it-1", "'a b'", "''", r"'it'\''s $HOME'"]);
     }
 }

@@ -164,6 +164,8 @@ pub struct World {
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     violations: Vec<Violation>,
     pub(crate) trace: Option<Trace>,
+    /// What the simulated operator has done for a custom overlay, as lines of a trace.
+    pub(crate) help: Trace,
     tickets: u64,
     messages: u64,
     /// Returns the processes that a node starts with.
@@ -220,6 +222,7 @@ impl World {
             checkers: Vec::new(),
             violations: Vec::new(),
             trace: None,
+            help: Trace::new(usize::MAX, None),
             tickets: 0,
             messages: 0,
             program: None,

@@ -101,6 +101,13 @@ impl World {
         self.checkers = checkers;
     }
 
+    /// Notes what the simulated operator does, because an overlay has not done it.
+    pub(crate) fn note_help(&mut self, deed: &str) {
+        for trace in self.trace.iter_mut().chain([&mut self.help]) {
+            trace.note(self.now, None, &format!("{}{deed}", super::trace::HELP));
+        }
+    }
+
     /// Restarts the node, if it is dead.
     pub fn restart(&mut self, node: usize, how: Restart) {
         if self.hosts[node].node.is_some() {

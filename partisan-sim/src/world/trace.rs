@@ -3,8 +3,14 @@
 use std::collections::VecDeque;
 use std::fmt::Write;
 
-use partisan_proto::wire::Frame;
+use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, Event, Instant};
+
+/// Writes a message of a custom manager in its own terms. `None` for any other message.
+pub(crate) type ShowMessage = fn(&ControlMessage) -> Option<String>;
+
+/// How a line begins, after its mark, that tells what the simulated operator did for an overlay.
+pub(crate) const HELP: &str = "the operator ";
 
 /// The last lines of a run.
 #[derive(Debug)]
@@ -13,13 +19,14 @@ pub struct Trace {
     most: usize,
     /// Records only this node, if set.
     node: Option<usize>,
+    pub(crate) show_message: Option<ShowMessage>,
 }
 
 impl Trace {
     /// Keeps the last `most` lines, of one node or of all.
     #[must_use]
     pub const fn new(most: usize, node: Option<usize>) -> Self {
-        Self { lines: VecDeque::new(), most, node }
+        Self { lines: VecDeque::new(), most, node, show_message: None }
     }
 
     /// The recorded lines, oldest first.
@@ -48,7 +55,7 @@ impl Trace {
     /// Records that a node handles an event.
     pub fn event(&mut self, now: Instant, node: usize, event: &Event) {
         let text = match event {
-            Event::Received { connection, frame } => format!("{connection:?} {}", show(frame)),
+            Event::Received { connection, frame } => format!("{connection:?} {}", self.show(frame)),
             other => format!("{other:?}"),
         };
         self.add(now, Some(node), "<-", &text);
@@ -57,7 +64,9 @@ impl Trace {
     /// Records that a node requests an action.
     pub fn action(&mut self, now: Instant, node: usize, action: &Action) {
         let text = match action {
-            Action::Send { connection, frame } => format!("send {connection:?} {}", show(frame)),
+            Action::Send { connection, frame } => {
+                format!("send {connection:?} {}", self.show(frame))
+            }
             Action::Ask { id, question } => format!("ask {} {question:?}", id.0),
             Action::Persist(bytes) => format!("persist {} bytes", bytes.len()),
             other => format!("{other:?}"),
@@ -68,6 +77,17 @@ impl Trace {
     /// Records anything else, for example a crash.
     pub fn note(&mut self, now: Instant, node: Option<usize>, text: &str) {
         self.add(now, node, "**", text);
+    }
+
+    fn show(&self, frame: &Frame) -> String {
+        let Frame::Control(message @ ControlMessage::Custom(custom)) = frame else {
+            return show(frame);
+        };
+        let name = String::from_utf8_lossy(&custom.name);
+        match self.show_message.and_then(|show| show(message)) {
+            Some(text) => format!("{name}: {text}"),
+            None => format!("{name}: {:02x?}", &custom.content[..]),
+        }
     }
 }
 

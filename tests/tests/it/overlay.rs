@@ -4,6 +4,8 @@
 #[expect(dead_code, reason = "the example is a program with a `main`")]
 mod example;
 
+mod star;
+
 use std::error::Error;
 use std::sync::Arc;
 
@@ -96,6 +98,40 @@ fn a_failed_check_of_the_user_is_reported_and_shrunk() {
     assert_eq!(small.run().violations[0].explanation, "a node has restarted");
     let faults: Vec<_> = small.faults_left().iter().map(|(_, fault)| fault.name()).collect();
     assert_eq!(faults, ["crash"]);
+}
+
+#[test]
+fn an_overlay_that_cannot_replace_its_gateway_is_found() {
+    let overlay = CustomOverlay::new("Star", star::Star::create, |_| Ok(()));
+    let swept = |overlay: CustomOverlay| {
+        let base = Scenario { load: Load::None, span: MINUTE / 6, ..overlay.scenario() };
+        sweep(0..6, 2, |seed| Scenario { seed, ..base.clone() }.run())
+    };
+    let alone = swept(overlay);
+    let (seed, report) = alone.failed.first().expect("a run in which the gateway fails");
+    let text = &report.violations[0].explanation;
+    assert!(text.starts_with("not healed by itself 300s after node 0 died"), "{alone}");
+    let command = Scenario { seed: *seed, ..overlay.scenario() }.command("");
+    let program = std::env::args().next().unwrap();
+    assert!(command.starts_with(&format!("PARTISAN_SIM_SEED={seed} ")), "{command}");
+    assert!(command.contains(&program) && alone.to_string().contains(&command), "{alone}");
+
+    let helped = swept(overlay.with_operator());
+    assert!(helped.failed.is_empty(), "{helped}");
+    let (_, report) = helped.helped.iter().find(|(other, _)| other == seed).expect("it needs help");
+    assert!(report.help().any(|line| line.contains("the operator joins node")), "{report:?}");
+    assert!(helped.to_string().contains("passed only with help"), "{helped}");
+}
+
+#[test]
+fn a_trace_shows_custom_messages_in_their_own_terms() {
+    let has_line = |overlay: CustomOverlay, text| {
+        let (span, trace) = (MINUTE / 6, Some((1000, None)));
+        let scenario = Scenario { nodes: 2, span, trace, checks: false, ..overlay.scenario() };
+        Scenario { load: Load::None, ..scenario }.run().trace.iter().any(|it| it.contains(text))
+    };
+    assert!(has_line(RING, "ring: Introduce(Member"));
+    assert!(has_line(CustomOverlay::new("Ring", RING.create, RING.check), "ring: [01, "));
 }
 
 #[test]
