@@ -30,20 +30,24 @@
 //! timer is due. The price: tasks that a program spawned outlive its crash. They are cut off from
 //! the network and the disk.
 
+mod frames;
 mod machines;
 mod notes;
 mod panics;
 mod recording;
 mod report;
+mod rush;
 mod service_faults;
 mod sweep;
 mod trouble;
 
 pub use report::{Failure, FailureKind};
+pub use rush::{Rush, RushReport};
 pub use service_faults::ServiceFault;
 pub use sweep::Sweep;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use partisan_tokio::{DriverConfig, SimulatedNetwork};
@@ -52,6 +56,7 @@ use tokio::time::Instant;
 
 use self::machines::Machines;
 use self::recording::Recorder;
+use self::rush::Rushes;
 use self::trouble::Faults;
 
 /// One run of a test: its seed, and the network that follows from it.
@@ -65,6 +70,8 @@ struct Inner {
     network: SimulatedNetwork,
     machines: Machines,
     faults: Faults,
+    rushes: Rushes,
+    frames: Arc<AtomicU64>,
     recorder: Recorder,
 }
 
@@ -76,12 +83,15 @@ impl Simulation {
         only: Option<Vec<usize>>,
         failed: mpsc::UnboundedSender<(FailureKind, String)>,
     ) -> Self {
+        let network = SimulatedNetwork::new(seed);
         Self(Arc::new(Inner {
             seed,
             began: Instant::now(),
-            network: SimulatedNetwork::new(seed),
+            frames: frames::count_frames(&network),
+            network,
             machines: Machines::new(failed),
             faults: Faults::new(only),
+            rushes: Rushes::default(),
             recorder: Recorder::default(),
         }))
     }
@@ -97,6 +107,12 @@ impl Simulation {
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.0.began.elapsed()
+    }
+
+    /// How many frames all nodes have sent so far.
+    #[must_use]
+    pub fn frames(&self) -> u64 {
+        self.0.frames.load(Relaxed)
     }
 
     /// The network of the run. A test can cut and heal it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_tokio::{NodeId, NodeName, SendOptions};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Simulation;
 use super::trouble::for_how_long;
@@ -37,6 +37,9 @@ pub enum ServiceFault {
     Bulk,
     /// The program of a machine and its named processes do not run, so their mailboxes fill.
     Receiver,
+    /// Callers ask for 2 to 16 times what a service can do, and repeat the requests that fail. It
+    /// strikes only after [`Simulation::add_rush`].
+    Rush,
 }
 
 impl ServiceFault {
@@ -48,6 +51,7 @@ impl ServiceFault {
         Self::ClockJump,
         Self::Bulk,
         Self::Receiver,
+        Self::Rush,
     ];
 }
 
@@ -127,6 +131,13 @@ impl Planned {
                 };
                 simulation.note_fault(&format!("the clock of {name} jumps {how} by {by:.1?}"));
                 network.set_wall_clock(id, time);
+            }
+            ServiceFault::Rush => {
+                let rushes: Vec<_> = simulation.0.rushes.all().values().cloned().collect();
+                let Some(rush) = rushes.get(self.random.below(rushes.len())) else { return };
+                let times = 2 << self.random.below(4);
+                simulation.note_fault(&(rush.describe(times) + &for_how_long(lasts)));
+                rush.arrive(times, Instant::now() + lasts).await.detach_all();
             }
             ServiceFault::Bulk => {
                 let mut others: Vec<_> = nodes.iter().filter(|other| *other != name).collect();

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
@@ -17,9 +16,8 @@ use super::recording::{Recording, Scope};
 use super::report::{Narrator, Verdict};
 use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
+use crate::run::{SEED, number_in, selected};
 
-/// The variable that selects one seed of a sweep.
-const SEED: &str = "PARTISAN_SIM_SEED";
 /// The variable with the name of the file for a picture of the failed run.
 const PICTURE: &str = "PARTISAN_SIM_PICTURE";
 /// The variable with the number of events in a report.
@@ -150,10 +148,7 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        let mut sweep = self.clone();
-        if let Some(seed) = number_in::<u64>(SEED) {
-            sweep.seeds = seed..seed + 1;
-        }
+        let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
         if let Some(lines) = number_in(LINES) {
             sweep = sweep.lines(lines);
         }
@@ -304,6 +299,8 @@ where
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();
             let at = runtime.block_on(async { simulation.elapsed() });
+            // A request may hold the simulation, which would then never be dropped.
+            runtime.block_on(async { simulation.0.rushes.all().clear() });
             drop(runtime);
             let panicked = |_| Some((FailureKind::Panic, "the test".into()));
             (outcome.unwrap_or_else(panicked), at, recording)
@@ -336,11 +333,4 @@ where
             },
         }
     }
-}
-
-/// The number in an environment variable, if that is set.
-#[track_caller]
-fn number_in<T: FromStr>(variable: &str) -> Option<T> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
 }

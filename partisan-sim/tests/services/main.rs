@@ -14,6 +14,7 @@ mod overload;
 mod reports;
 mod retire;
 mod runner;
+mod rush;
 mod service_faults;
 mod slow_parties;
 mod steps;

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_sim::services::Rush;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
     Info, Next, Protocol, ServerProcess,
 };
-use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Leases, Signal};
+use partisan_tokio::{
+    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, Leases, NodeId, Signal,
+};
 use tokio::time::Instant;
 
 use super::ledger::{Ledger, Phase};
@@ -17,10 +20,13 @@ use super::{Outcome, SECOND};
 
 pub(super) const KINDS: [&str; 2] = ["accounts", "tickets"];
 const KEYS: usize = 4;
+const HOT_KEY: &str = "hot";
+/// How many calls the hot key answers in a second.
+const HOT_CAPACITY: u32 = 5;
 /// How long a last write takes, and the longest wait for a reply that comes later.
 const SLOW: Duration = Duration::from_millis(300);
 /// The phases in which no call may fail, and no server may be killed.
-const CALM: [Phase; 3] = [Phase::Upgrade, Phase::Change, Phase::Healed];
+const CALM: [Phase; 4] = [Phase::Upgrade, Phase::Change, Phase::Rush, Phase::Healed];
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
@@ -31,6 +37,8 @@ pub(super) struct Record {
     executed: BTreeSet<u64>,
     /// The requests whose errors say that they have not run.
     refused: BTreeSet<u64>,
+    /// How each node calls one hot key.
+    pub(super) rushes: BTreeMap<NodeId, Rush>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +112,9 @@ impl AsyncServer for Account {
 
     async fn handle_call(&mut self, request: u64, cx: &AsyncContext) -> u64 {
         self.0.execute(request);
-        if request.is_multiple_of(4) {
+        if self.0.key.1 == HOT_KEY {
+            cx.sleep(SECOND / HOT_CAPACITY).await;
+        } else if request.is_multiple_of(4) {
             cx.sleep(SLOW).await;
         }
         self.0.step(Some(Instant::now()));
@@ -167,6 +177,14 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
     let ticket = move |it| ServerProcess::new(Ticket(Witness::new(&second, KINDS[1], it), vec![]));
     let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
     let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
+    let (ledger, hot) = (member.ledger.clone(), accounts.clone());
+    let rush =
+        Rush::new(&format!("the hot key from {}", member.node.name()), HOT_CAPACITY, move || {
+            let (ledger, hot) = (ledger.clone(), hot.clone());
+            async move { request(&ledger, &hot, HOT_KEY).await }
+        });
+    member.ledger.simulation.add_rush(rush.clone());
+    member.ledger.records().keys.rushes.insert(member.node.id(), rush);
     member.spawn(|member| call(member, accounts, KINDS[0])).await?;
     member.spawn(|member| call(member, tickets, KINDS[1])).await?;
     Ok(())
@@ -175,25 +193,37 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
 async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
     let (ledger, mut random) = (&member.ledger, member.random(kind));
     while member.rest(&mut random, 700).await {
-        let request = {
-            let record = &mut ledger.records().keys;
-            record.requests += 1;
-            record.requests
-        };
         // A load balancer would send a request to no other node.
         let (began, was_served) = (Instant::now(), member.is_serving().await);
         let key = format!("key {}", random.below(KEYS));
-        let outcome = keyed.call(&key, &request).await;
-        if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
-            let record = &mut ledger.records().keys;
-            record.refused.insert(request);
-            let has_run = record.executed.contains(&request);
-            ledger.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
-        }
+        let outcome = request(ledger, &keyed, &key).await;
         if was_served && member.is_serving().await && ledger.has_lasted(&CALM, began) {
-            ledger.check("keys: no call fails while nothing fails", outcome == Ok(request), || {
+            ledger.check("keys: no call fails while nothing fails", outcome.is_ok(), || {
                 format!("{kind}/{key} from {}: {outcome:?}", member.node.name())
             });
         }
     }
+}
+
+/// Makes one call with a new number.
+async fn request<P: Protocol<Call = u64, Reply = u64>>(
+    ledger: &Ledger,
+    keyed: &Keyed<P>,
+    key: &str,
+) -> Result<(), KeyedError> {
+    let request = {
+        let record = &mut ledger.records().keys;
+        record.requests += 1;
+        record.requests
+    };
+    let outcome = keyed.call(key, &request).await;
+    if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
+        let record = &mut ledger.records().keys;
+        record.refused.insert(request);
+        let has_run = record.executed.contains(&request);
+        ledger.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
+    }
+    let answer = outcome?;
+    ledger.check("keys: the answer is their own", answer == request, || format!("{answer}"));
+    Ok(())
 }

@@ -172,7 +172,7 @@ impl Drop for Tenure {
             }
             Phase::Change => "leases: a change kills no holder",
             Phase::Upgrade => "leases: an upgrade kills no holder",
-            Phase::Load => "leases: load kills no holder",
+            Phase::Load | Phase::Rush => "leases: load kills no holder",
             Phase::Healed => "leases: a holder lives while nothing fails",
             Phase::Unsettled | Phase::Over => return,
         };

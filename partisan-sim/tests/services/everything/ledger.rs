@@ -22,6 +22,8 @@ pub(super) enum Phase {
     Change,
     /// Links are full and receivers do not read. Nothing fails.
     Load,
+    /// One server or key gets more requests than it can answer. Nothing fails.
+    Rush,
     /// All nodes run and reach each other.
     Healed,
     /// The nodes begin no more work.

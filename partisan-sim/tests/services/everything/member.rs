@@ -7,7 +7,7 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_tokio::{Contact, Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
 
 use super::ledger::{Ledger, Phase};
-use super::{Outcome, leases, messages, names, servers, streams};
+use super::{Outcome, leases, messages, names, rushes, servers, streams};
 use crate::pass;
 
 /// One start of the program.
@@ -64,6 +64,7 @@ impl Member {
         names::begin(self).await?;
         servers::begin(self).await?;
         streams::begin(self).await?;
+        rushes::begin(self).await?;
         messages::begin(self).await?;
         self.node.discover((0..3).map(contact).collect::<Vec<_>>()).detach();
         names::begin_singleton(self).await

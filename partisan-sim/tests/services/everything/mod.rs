@@ -1,8 +1,8 @@
 //! One workload on real nodes that uses everything at once, and checks the promises of the manual.
 //!
-//! A run passes through a rolling upgrade or other changes, load, all faults together and recovery. Each promise is a
-//! named check, so one sweep counts the violations of all. `docs/testing-services.md` lists the
-//! variables of the environment that select seeds and sizes.
+//! A run passes through a rolling upgrade or other changes, load, a rush, all faults together and
+//! recovery. Each promise is a named check, so one sweep counts the violations of all.
+//! `docs/testing-services.md` lists the variables of the environment that select seeds and sizes.
 
 mod changes;
 mod keys;
@@ -12,6 +12,7 @@ mod member;
 mod messages;
 mod names;
 mod plan;
+mod rushes;
 mod scenes;
 mod servers;
 mod streams;
@@ -66,6 +67,8 @@ async fn run(simulation: Simulation, plan: Plan) -> BTreeMap<&'static str, Tally
     ledger
         .check("cluster: works again after its faults", outcome.is_ok(), || format!("{outcome:?}"));
     ledger.nodes().iter().for_each(|node| member::audit(&ledger, node));
+    // The requests hold the ledger.
+    ledger.records().keys.rushes.clear();
     ledger.promises()
 }
 
@@ -93,6 +96,7 @@ async fn story(ledger: &Ledger) -> Outcome {
         // Keyed calls that have waited behind bulk data end.
         pass(6 * SECOND).await;
     }
+    rushes::play(ledger, &mut Stream::new(simulation.seed(), Label::Story, 2)).await?;
     operator.before_faults().await?;
     ledger.begin_faults();
     let faults = simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL);
@@ -114,7 +118,8 @@ async fn story(ledger: &Ledger) -> Outcome {
     servers::check_casts(ledger);
 
     let (node, peers) = neighborhood(ledger, &mut random)?;
-    if let ([greedy, modest, ..], true) = (&peers[..], random.one_in(4)) {
+    let has_limit = !plan.scene.is_rush_of_calls();
+    if let ([greedy, modest, ..], true) = (&peers[..], has_limit && random.one_in(2)) {
         scenes::greedy_peer(ledger, &node, greedy, modest).await;
     }
     scenes::farewell(ledger, &node, &peers[0]).await

@@ -7,9 +7,11 @@ use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_sim::draw::{Label, Stream};
 use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
 
+use super::rushes::Scene;
+
 /// How long an acknowledged message is repeated. Short, so that ordinary faults outlast it.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
-/// How many calls of one peer a node answers at a time.
+/// How many calls of one peer a node answers at a time, in runs without a rush of calls.
 pub(super) const MAX_SERVED: usize = 256;
 
 #[derive(Clone, Debug)]
@@ -23,7 +25,8 @@ pub(super) struct Plan {
     /// Whether the singleton is a supervisor.
     pub(super) has_supervised_singleton: bool,
     pub(super) keeps_state: bool,
-    lane_queue_bytes: usize,
+    pub(super) scene: Scene,
+    pub(super) lane_queue_bytes: usize,
     config: Config,
 }
 
@@ -34,8 +37,8 @@ impl Plan {
         let name = |number| NodeName::new(&format!("n{number}@h{number}")).unwrap();
         let mut text = format!(
             "name = 'any'
-             config.calls.max_served = {MAX_SERVED}
              config.delivery = {{ labels = ['room'], expire_after = '{EXPIRY:?}', causal_patience = '{:?}' }}
+             config.broadcast.handlers.turn = {{}}
              config.channels.default.parallelism = 1
              config.channels.second.parallelism = {}\n",
             2 * EXPIRY,
@@ -49,6 +52,11 @@ impl Plan {
             // As full as the default limit is with a hundred times the messages.
             config.delivery.max_waiting = 2;
         }
+        let scene = Scene::draw(&mut Stream::new(seed, Label::Size, 2), is_mesh);
+        // The limit is for all servers of a node together, so a rush that reaches it hits the others.
+        if !scene.is_rush_of_calls() {
+            config.calls.max_served = MAX_SERVED;
+        }
         if !is_mesh {
             config.manager = ManagerConfig::from(HyParViewConfig::default());
         }
@@ -61,6 +69,7 @@ impl Plan {
             keeps_state: !random.one_in(4),
             // A short queue is full more often.
             lane_queue_bytes: if random.one_in(4) { 1 << 20 } else { 64 << 10 },
+            scene,
             config,
         }
     }

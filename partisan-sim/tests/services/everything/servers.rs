@@ -24,7 +24,7 @@ use crate::pass;
 const TICK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The phases in which no node is paused.
-const AWAKE: [Phase; 3] = [Phase::Upgrade, Phase::Load, Phase::Healed];
+const AWAKE: [Phase; 4] = [Phase::Upgrade, Phase::Load, Phase::Rush, Phase::Healed];
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
@@ -91,7 +91,7 @@ async fn call(member: Member) {
         if ledger.has_lasted(&AWAKE, began) {
             ledger.check("calls: end by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
         }
-        if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Healed], began) {
+        if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Rush, Phase::Healed], began) {
             ledger.check("calls: are answered while nothing fails", answer.is_ok(), text);
         }
     }

@@ -1,0 +1,324 @@
+//! A server, a key or a link gets more than it can do, or one subscriber is frozen or dead.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use partisan_sim::draw::Stream;
+use partisan_sim::services::{Rush, RushReport};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+use partisan_tokio::{
+    Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, StartOptions, TopicEvent,
+};
+use tokio::time::{Instant, timeout};
+
+use super::ledger::{Ledger, Phase};
+use super::member::{Member, idle};
+use super::{Outcome, SECOND, neighborhood, settle};
+use crate::memory::PROBE;
+use crate::pass;
+
+/// How many calls a clerk answers in a second.
+const CLERK_CAPACITY: u32 = 25;
+const CLERK_TIMEOUT: Duration = SECOND;
+/// The timeout of calls that name none.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The speed of the link that is too slow, in bytes a second.
+const SPEED: usize = 500_000;
+/// The length of the messages that fill it.
+const LONG: usize = 25_000;
+/// The bytes that the simulated network holds of one connection.
+const UNDER_WAY: usize = 256 << 10;
+/// How much memory a rush may take in all nodes and callers together. Two queues of 16 MiB may fill.
+const MEMORY: usize = 40 << 20;
+/// A request, its answer or refusal, and its withdrawal.
+const FRAMES_OF_A_REQUEST: u64 = 3;
+/// How many frames the other work of a node may send in a second.
+const FRAMES_OF_A_NODE: u64 = 100;
+
+/// Takes its time for each call.
+#[derive(Debug)]
+struct Clerk;
+
+impl Protocol for Clerk {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Clerk {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+        cx.sleep(SECOND / CLERK_CAPACITY).await;
+    }
+}
+
+fn clerk() -> ProcessName {
+    ProcessName::new("clerk").unwrap()
+}
+
+pub(super) async fn begin(member: &Member) -> Outcome {
+    let node = &member.node;
+    let options = StartOptions::default().name(clerk());
+    node.start_behaviour(options, AsyncServerProcess::of_async(Clerk)).await?;
+    // Takes a text, and answers with one of the given length.
+    node.register_function("text", async |(_, length): (String, usize)| {
+        Ok::<_, ()>("x".repeat(length))
+    })?;
+    let other = member.other(&mut member.random("rushes"));
+    member.ledger.simulation.add_rush(of_clerk(node, other));
+    Ok(())
+}
+
+fn of_clerk(node: &Node, to: NodeId) -> Rush {
+    let clerk = node.server::<Clerk>((to, clerk()));
+    Rush::new(&format!("a clerk from {}", node.name()), CLERK_CAPACITY, move || {
+        let clerk = clerk.clone();
+        async move { clerk.call_with(&(), CLERK_TIMEOUT).await }
+    })
+}
+
+/// What is too much in a run.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scene {
+    Server,
+    Key,
+    Link(Load),
+    Subscriber,
+    Nothing,
+}
+
+impl Scene {
+    /// Calls to another node need a session that lasts, so most scenes play only in a mesh.
+    pub(super) fn draw(random: &mut Stream, is_mesh: bool) -> Self {
+        match random.below(8) {
+            0 => Self::Server,
+            _ if !is_mesh => Self::Nothing,
+            1 => Self::Key,
+            2 => Self::Link(Load::Answers),
+            3 => Self::Link(Load::Requests),
+            4 => Self::Link(Load::Publications),
+            5 => Self::Subscriber,
+            _ => Self::Nothing,
+        }
+    }
+
+    pub(super) const fn is_rush_of_calls(self) -> bool {
+        matches!(self, Self::Server | Self::Key | Self::Link(Load::Answers | Load::Requests))
+    }
+}
+
+pub(super) async fn play(ledger: &Ledger, random: &mut Stream) -> Outcome {
+    let (node, peers) = neighborhood(ledger, random)?;
+    let (peer, is_large) = (&peers[0], random.one_in(2));
+    match ledger.plan.scene {
+        Scene::Server => {
+            let rush = of_clerk(&node, if ledger.plan.is_mesh { peer.id() } else { node.id() });
+            slow_server(ledger, &rush, if is_large { 50 } else { 3 }, CLERK_TIMEOUT).await;
+        }
+        Scene::Key => {
+            let rush = ledger.records().keys.rushes[&node.id()].clone();
+            slow_server(ledger, &rush, if is_large { 20 } else { 3 }, TIMEOUT).await;
+        }
+        Scene::Link(load) => {
+            slow_link(ledger, (&node, peer), load, if is_large { 6 } else { 2 }).await?;
+        }
+        Scene::Subscriber => lost_subscriber(ledger, &node, &peers, random.one_in(2)).await?,
+        Scene::Nothing => {}
+    }
+    Ok(())
+}
+
+async fn slow_server(ledger: &Ledger, rush: &Rush, times: u32, timeout: Duration) {
+    ledger.enter(Phase::Rush);
+    let report = measure(ledger, rush, times, (timeout, 3 * timeout.max(2 * SECOND))).await;
+    ledger.check("rush: a server does useful work", report.useful >= 0.8, || {
+        format!("{rush:?} x {times}: {report}")
+    });
+}
+
+/// Runs a rush, and checks its costs and its end.
+async fn measure(
+    ledger: &Ledger,
+    rush: &Rush,
+    times: u32,
+    (timeout, span): (Duration, Duration),
+) -> RushReport {
+    (PROBE.reset)();
+    let before = (PROBE.in_use)();
+    let report = ledger.simulation.rush(rush, times, span).await;
+    let (grown, text) = ((PROBE.peak)() - before, || format!("{rush:?} x {times}: {report}"));
+    ledger.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
+    let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
+    ledger.check("rush: all calls work one timeout after it", has_recovered, text);
+    let others = FRAMES_OF_A_NODE * ledger.plan.names.len() as u64 * span.as_secs();
+    let is_cheap = report.frames <= FRAMES_OF_A_REQUEST * report.requests + others;
+    ledger.check("rush: few frames for each request", is_cheap, text);
+    report
+}
+
+/// What fills a link.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Load {
+    Answers,
+    Requests,
+    Publications,
+}
+
+/// The link from one node to another is too slow for one kind of traffic. All other kinds use it too.
+async fn slow_link(ledger: &Ledger, (from, to): (&Node, &Node), load: Load, times: u32) -> Outcome {
+    let (network, span) = (ledger.simulation.network(), 3 * TIMEOUT);
+    let (caller, server, request) = match load {
+        Load::Answers => (to.clone(), from.id(), (String::new(), LONG)),
+        _ => (from.clone(), to.id(), ("x".repeat(LONG), 0)),
+    };
+    let request = std::sync::Arc::new(request);
+    let rush = Rush::new(&format!("{load:?}"), (SPEED / LONG) as u32, move || {
+        let (caller, request) = (caller.clone(), request.clone());
+        async move { caller.rpc::<_, String>(server, "text", &*request, TIMEOUT).await }
+    });
+    let fill = async {
+        if matches!(load, Load::Publications) {
+            return publish_all_the_time(from, to, span).await;
+        }
+        let report = measure(ledger, &rush, times, (TIMEOUT, span)).await;
+        ledger.check("rush: a link does useful work", report.useful >= 0.5, || {
+            format!("{rush:?} x {times}: {report}")
+        });
+        Ok(())
+    };
+    ledger.enter(Phase::Load);
+    network.slow(from.id(), to.id(), Some(SPEED as u64));
+    let others = async {
+        pass(3 * SECOND).await;
+        take_turns(ledger, from, to, load).await
+    };
+    let outcome = tokio::try_join!(biased; fill, others);
+    network.slow(from.id(), to.id(), None);
+    network.hasten();
+    // Keyed calls that have waited behind the load end.
+    pass(TIMEOUT + SECOND).await;
+    outcome.map(drop)
+}
+
+async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome {
+    let mut viewer = to.topic::<String>("video").await?.subscribe().await?;
+    let (topic, text) = (from.topic::<String>("video").await?, "x".repeat(LONG));
+    let view = async { while viewer.recv().await.is_some() {} };
+    let publish = async { while topic.publish(&text).await.is_ok() {} };
+    let ended =
+        timeout(span, async { tokio::select!(biased; () = view => (), () = publish => ()) });
+    ended.await.err().map(drop).ok_or_else(|| "the topic has ended".into())
+}
+
+/// Sends one small thing of each kind over a full link. Each waits about as long as its queue takes.
+async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outcome {
+    let (mut plain, mut inbox) = (to.register("turn")?, to.inbox()?);
+    let mut heard = to.broadcasts("turn", Overflow::DropOldest)?;
+    let mut readers = to.topic::<u8>("turn").await?.subscribe().await?;
+    let (topic, member) = (from.topic::<u8>("turn").await?, idle(from).await?);
+    let (here, there) = (from.group("turn").await?, to.group("turn").await?);
+    let message = async {
+        from.send(to.id(), &(), &SendOptions::default().destination("turn")?).await?;
+        Outcome::Ok(drop(plain.recv().await))
+    };
+    let call = async {
+        Ok(drop(from.rpc::<_, String>(to.id(), "text", &("", 0_usize), 12 * TIMEOUT).await?))
+    };
+    let acknowledged = async {
+        from.send_reliable(SendReliable::new(to.id(), vec![0])).await?;
+        Ok(drop(inbox.recv().await))
+    };
+    let broadcast = async {
+        from.broadcast("turn", &()).await?;
+        Ok(drop(heard.recv().await))
+    };
+    let publication = async {
+        topic.publish(&0).await?;
+        while !matches!(readers.recv().await, None | Some(TopicEvent::Message(_))) {}
+        Ok(())
+    };
+    let subscription = async { Ok(drop(to.topic::<u8>("late").await?.subscribe().await?)) };
+    let join = async {
+        here.join(member).await?;
+        while there.count().await? == 0 {
+            pass(SECOND / 10).await;
+        }
+        Ok(())
+    };
+    let kinds = [
+        ("rush: a message gets its turn", message.boxed_local()),
+        ("rush: a call gets its turn", call.boxed_local()),
+        ("rush: an acknowledged message gets its turn", acknowledged.boxed_local()),
+        ("rush: a broadcast gets its turn", broadcast.boxed_local()),
+        ("rush: a publication gets its turn", publication.boxed_local()),
+        ("rush: a subscription gets its turn", subscription.boxed_local()),
+        ("rush: a join gets its turn", join.boxed_local()),
+    ];
+    // Twice the time of all that is queued, and a second for the other work.
+    let queued = (ledger.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
+    let patience = Duration::from_secs_f64(2.0 * queued) + SECOND;
+    let time = async |(promise, work)| {
+        let began = Instant::now();
+        let outcome = timeout(6 * TIMEOUT, work).await;
+        let (is_done, took) = (matches!(outcome, Ok(Ok(()))), began.elapsed());
+        ledger.check(promise, is_done && took <= patience, || {
+            format!("beside {load:?}: {outcome:?} after {took:?} of {patience:?}")
+        });
+    };
+    join_all(kinds.map(time)).await;
+    Ok(())
+}
+
+/// A node with a subscriber is frozen or killed, while a publisher serves it and a healthy one.
+async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
+    const PUBLICATIONS: u32 = 600;
+    let [healthy, lost, ..] = peers else { return Ok(()) };
+    let (simulation, text) = (&ledger.simulation, "x".repeat(5_000));
+    let mut reader = healthy.topic::<String>("prices").await?.subscribe().await?;
+    let _unread = lost.topic::<String>("prices").await?.subscribe().await?;
+    let (topic, frames) = (node.topic::<String>("prices").await?, simulation.frames());
+    ledger.enter(Phase::Unsettled);
+    match is_killed {
+        true => simulation.kill(lost.id()),
+        false => simulation.network().pause(lost.id()),
+    }
+    let (began, longest) = (Instant::now(), Cell::new(Duration::ZERO));
+    let publish = async {
+        for _ in 0..PUBLICATIONS {
+            topic.publish(&text).await?;
+            pass(SECOND / 200).await;
+        }
+        Outcome::Ok(())
+    };
+    let read = async {
+        let (mut last, mut count) = (began, 0);
+        while count < PUBLICATIONS {
+            let event = timeout(12 * TIMEOUT, reader.recv()).await?.ok_or("the topic has ended")?;
+            count += u32::from(matches!(event, TopicEvent::Message(_)));
+            longest.set(longest.get().max(std::mem::replace(&mut last, Instant::now()).elapsed()));
+        }
+        Ok(())
+    };
+    let subscribe = async {
+        drop(healthy.topic::<String>("volumes").await?.subscribe().await?);
+        Ok(began.elapsed())
+    };
+    let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
+    let (longest, frames) = (longest.get(), simulation.frames() - frames);
+    ledger.check("topics: a lost node holds up no other", longest < SECOND, || {
+        format!("{longest:?}")
+    });
+    ledger.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
+        format!("{subscribed:?}")
+    });
+    let others = FRAMES_OF_A_NODE * (peers.len() as u64 + 1) * began.elapsed().as_secs();
+    let is_cheap = frames <= 2 * u64::from(PUBLICATIONS) + others;
+    ledger
+        .check("topics: few frames for each publication", is_cheap, || format!("{frames} frames"));
+    match is_killed {
+        true => simulation.restart(lost.id()),
+        false => simulation.network().resume(lost.id()),
+    }
+    settle(ledger, ledger.plan.lease_length + 3 * SECOND).await
+}

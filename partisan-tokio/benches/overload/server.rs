@@ -1,0 +1,119 @@
+//! The second process: a node with one server, behind a link that may be slow.
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+use partisan_tokio::{Address, Node, ProcessName, Settings, StartOptions};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::{Instant, sleep_until};
+
+use crate::Outcome;
+
+/// The argument that starts this program as the second process. The speed of the link follows.
+pub(crate) const ROLE: &str = "--serve";
+pub(crate) const NAME: &str = "server@127.0.0.1";
+/// How many bytes the link holds.
+const LINK_BUFFER: usize = 32 << 10;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) millis: u64,
+    pub(crate) answer_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Worker;
+
+impl Protocol for Worker {
+    type Call = Job;
+    type Reply = String;
+    type Cast = ();
+}
+
+impl AsyncServer for Worker {
+    async fn handle_call(&mut self, job: Job, _: &AsyncContext) -> String {
+        if job.millis > 0 {
+            tokio::time::sleep(Duration::from_millis(job.millis)).await;
+        }
+        "x".repeat(job.answer_bytes)
+    }
+}
+
+/// Runs the second process, and prints its address. The first process kills it.
+pub(crate) async fn run(speed: Option<u64>) -> Outcome {
+    let link = TcpListener::bind("127.0.0.1:0").await?;
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let [inner, outer] = [port, link.local_addr()?].map(|at| at.to_string().parse::<Address>());
+    let (inner, outer) = (inner?, outer?);
+    let address = if speed.is_some() { outer } else { inner.clone() };
+    let settings = Settings::new(NAME.parse()?).listen([inner]).advertise([address.clone()]);
+    let node = Node::start(settings).await?;
+    let options = StartOptions::default().name(ProcessName::new("worker")?);
+    node.start_behaviour(options, AsyncServerProcess::of_async(Worker)).await?;
+    println!("{address}");
+    loop {
+        tokio::spawn(carry(link.accept().await?.0, port, speed.unwrap_or(u64::MAX)));
+    }
+}
+
+/// Carries one connection. What the node sends passes at so many bytes a second.
+async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::Result<()> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_recv_buffer_size(LINK_BUFFER as u32)?;
+    let mut node = socket.connect(node).await?;
+    caller.set_nodelay(true).and(node.set_nodelay(true))?;
+    let ((mut requests, mut to_caller), (mut answers, mut to_node)) =
+        (caller.split(), node.split());
+    let slowly = async {
+        let (mut buffer, mut due) = (vec![0; LINK_BUFFER / 2], Instant::now());
+        while let count @ 1.. = answers.read(&mut buffer).await? {
+            // A timer is up to 2 ms late, and the link makes up for that.
+            due = due.max(Instant::now() - Duration::from_millis(2));
+            due += Duration::from_secs_f64(count as f64 / speed as f64);
+            sleep_until(due).await;
+            to_caller.write_all(&buffer[..count]).await?;
+        }
+        to_caller.shutdown().await
+    };
+    tokio::try_join!(slowly, tokio::io::copy(&mut requests, &mut to_node)).map(drop)
+}
+
+/// The second process, as the first one sees it.
+pub(crate) struct Server {
+    child: Child,
+    pub(crate) address: Address,
+}
+
+impl Server {
+    pub(crate) fn spawn(program: &Path, speed: Option<u64>) -> Outcome<Self> {
+        let speed = speed.map_or_else(|| "fast".into(), |speed| speed.to_string());
+        let mut child =
+            Command::new(program).args([ROLE, &speed]).stdout(Stdio::piped()).spawn()?;
+        let mut line = String::new();
+        BufReader::new(child.stdout.take().ok_or("no output")?).read_line(&mut line)?;
+        Ok(Self { child, address: line.trim().parse()? })
+    }
+
+    /// The most resident memory that it has had, in bytes; 0 on systems without `/proc`.
+    pub(crate) fn peak_memory(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = status.unwrap_or_default();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+        kilobytes.unwrap_or_default() << 10
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // Both fail only if it has ended already.
+        _ = self.child.kill();
+        _ = self.child.wait();
+    }
+}
