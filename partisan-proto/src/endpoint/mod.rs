@@ -353,6 +353,7 @@ impl Endpoint {
     /// [`Endpoint::is_stopped`].
     pub fn stop(&mut self, now: Instant) {
         self.set_time(now);
+        self.readiness.on_stop();
         self.host.stop(self.now, self.limits.process_grace);
         self.settle();
     }
@@ -360,6 +361,7 @@ impl Endpoint {
     /// As [`Endpoint::stop`], for good: the node leaves its cluster before it says goodbye.
     pub fn retire(&mut self, now: Instant) {
         self.set_time(now);
+        self.readiness.on_stop();
         self.host.retire(self.now, self.limits.process_grace);
         self.settle();
     }

@@ -18,13 +18,14 @@ use crate::types::{CloseReason, Duration, Incarnation, Instant};
 /// A node *expects others* while it has other members, joins a contact, remembers a cluster or runs a
 /// discovery that is not settled. Such a node is ready once it has had a session, or once all its
 /// discoveries have named only the node itself, so that a first cluster can start. It then stays
-/// ready. A lookup that fails or does not end never makes a node ready.
+/// ready until it begins to stop. A lookup that fails or does not end never makes a node ready.
 ///
 /// The driver passes every notification to [`Readiness::on_notification`], and the result of every
 /// lookup to [`Readiness::on_finding`].
 #[derive(Clone, Debug)]
 pub struct Readiness {
     has_met_peer: bool,
+    is_stopping: bool,
     /// Whether all discoveries have named only this node, at one time.
     is_founder: bool,
     /// The incarnation that lost a peer without a leave, or that remembers others from before its
@@ -51,6 +52,8 @@ pub enum NotReady {
     NotVoting(Duration),
     /// The node may hold no lease, because of [`LeaseStatus::OtherOptions`].
     Leases(LeaseStatus),
+    /// The node has begun to stop.
+    Stopping,
 }
 
 impl Readiness {
@@ -62,6 +65,7 @@ impl Readiness {
         let remembers = entries.any(|entry| entry.node != me.node && entry.presence.is_some());
         Self {
             has_met_peer: false,
+            is_stopping: false,
             is_founder: false,
             lost_in: remembers.then_some(me.incarnation),
             discoveries: OrderedMap::new(),
@@ -80,6 +84,11 @@ impl Readiness {
             }
             _ => {}
         }
+    }
+
+    /// The node begins its orderly stop.
+    pub const fn on_stop(&mut self) {
+        self.is_stopping = true;
     }
 
     /// A discovery begins. Begin all discoveries before the first one reports a finding.
@@ -113,6 +122,9 @@ impl Readiness {
     /// # Errors
     /// [`NotReady`].
     pub fn check_ready(&self, node: &Node, now: Instant) -> Result<(), NotReady> {
+        if self.is_stopping {
+            return Err(NotReady::Stopping);
+        }
         if !self.has_met_peer && !self.is_founder {
             self.check_company(node)?;
         }

@@ -366,6 +366,7 @@ impl Scenario {
             config: self.config(),
             record: false,
         });
+        world.set_mailbox(crate::world::process_host::SWEEP_MAILBOX);
         world.trace = self.trace.map(|(lines, node)| Trace::new(lines, node));
         if let Some((trace, overlay)) = world.trace.as_mut().zip(self.overlay) {
             trace.show_message = overlay.show_message;

@@ -43,6 +43,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use partisan_proto::process_host::Spawnable;
+use partisan_proto::processes::mailbox::Load;
 use partisan_proto::types::CallError;
 use partisan_proto::{
     Address, Config, ConfigError, Event, HandlerId, Instant, Manager, NodeId, NodeName,
@@ -170,6 +171,7 @@ pub struct World {
     messages: u64,
     /// Returns the processes that a node starts with.
     program: Option<Program>,
+    mailbox: Load,
     functions: BTreeMap<ProcessName, Function>,
     spawnables: BTreeMap<ProcessName, Spawnable>,
     /// The servers that store the messages of broadcast handlers.
@@ -226,6 +228,7 @@ impl World {
             tickets: 0,
             messages: 0,
             program: None,
+            mailbox: Load::MAILBOX,
             functions: BTreeMap::new(),
             spawnables: BTreeMap::new(),
             keepers: BTreeMap::new(),

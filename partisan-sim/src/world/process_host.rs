@@ -17,13 +17,16 @@ use partisan_proto::{Duration, Instant, Node, Serial};
 
 use crate::world::Then;
 
-/// How many messages and requests a mailbox takes. Further ones are counted
+/// How many messages and requests a mailbox takes by default, as under every driver. Further ones are counted
 /// ([`ProcessTraffic::overflowed`]): a request is answered with [`Failure::Overloaded`], and a
 /// broadcast is lost. The senders of messages wait, and the messages that are on their way are accepted
 /// beyond the limit. Signals are always accepted.
-pub const MAILBOX: usize = 1_024;
-/// How many bytes of messages and requests a mailbox takes.
-pub const MAILBOX_BYTES: usize = 16 << 20;
+pub const MAILBOX: usize = Load::MAILBOX.messages;
+/// How many bytes of messages and requests a mailbox takes by default.
+pub const MAILBOX_BYTES: usize = Load::MAILBOX.bytes;
+
+/// The limit of a mailbox in a sweep. It is small, so that workloads reach it.
+pub const SWEEP_MAILBOX: Load = Load { messages: 1_024, ..Load::MAILBOX };
 
 /// The processes that a node starts with, given the number of the node and of its start.
 pub type Program = Rc<dyn Fn(usize, u32) -> Vec<(Box<dyn Actor>, SpawnOptions)>>;
@@ -67,8 +70,7 @@ pub(crate) struct Processes {
 }
 
 impl Processes {
-    pub(crate) fn new(now: Instant, node: &Node) -> Self {
-        let mailbox = Load { messages: MAILBOX, bytes: MAILBOX_BYTES };
+    pub(crate) fn new(now: Instant, node: &Node, mailbox: Load) -> Self {
         // The simulated application reads every message, and its functions take time.
         let options = HostOptions { mailbox, returns_unclaimed: true, ..HostOptions::default() };
         Self {

@@ -4,6 +4,7 @@ use partisan_proto::built_in;
 use partisan_proto::interface::{Request, Servant, SpawnOptions};
 use partisan_proto::process_host::{HostEvent, ProcessHost, Spawnable};
 use partisan_proto::processes::Actor;
+use partisan_proto::processes::mailbox::Load;
 use partisan_proto::types::Failure;
 use partisan_proto::{Action, Command, Duration, Instant, Node, ProcessId, ProcessName, Serial};
 
@@ -20,6 +21,12 @@ impl World {
     /// Sets the processes that every node starts at each of its next starts.
     pub fn set_program(&mut self, program: Program) {
         self.program = Some(program);
+    }
+
+    /// Sets the limit of the mailboxes of processes, for nodes that have had no process since their start.
+    /// The default is that of every driver. A small limit lets a test fill a mailbox with few messages.
+    pub const fn set_mailbox(&mut self, limit: Load) {
+        self.mailbox = limit;
     }
 
     /// Registers a function that every node runs for requests to this name. Each node also answers the
@@ -102,7 +109,7 @@ impl World {
         let node = host.node.as_deref()?;
         host.has_processes = true;
         let processes = host.rest.processes.get_or_insert_with(|| {
-            let mut processes = Box::new(Processes::new(self.now, node));
+            let mut processes = Box::new(Processes::new(self.now, node, self.mailbox));
             for (name, spawnable) in &self.spawnables {
                 _ = processes.host.register_spawnable(name.clone(), spawnable.clone());
             }

@@ -14,7 +14,7 @@ use partisan_proto::{
     ChannelId, Command, Duration, ExitReason, ProcessId, ProcessName, Send, Serial, Signal, Target,
 };
 use partisan_sim::check::{self, mesh};
-use partisan_sim::world::process_host::MAILBOX;
+use partisan_sim::world::process_host::SWEEP_MAILBOX;
 use partisan_sim::{Restart, World, WorldOptions};
 
 /// A process that runs a function when it starts and records its inputs.
@@ -59,8 +59,11 @@ fn probe(begin: impl FnOnce(&mut ActorContext<'_>) + std::marker::Send + 'static
     (Probe { begin: Some(Box::new(begin)), told: told.clone() }, told)
 }
 
+const MAILBOX: usize = SWEEP_MAILBOX.messages;
+
 fn cluster() -> World {
     let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
+    world.set_mailbox(SWEEP_MAILBOX);
     check::watch(&mut world);
     world.add_nodes(2);
     world.join(1, 0);

@@ -11,9 +11,9 @@ use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::processes::mailbox::INBOX_GRACE;
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
-    Answer, BroadcastTree, CloseReason, Command, CommandError, ConfigError, ConnectionId, Event,
-    ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox, PeerInfo, QuestionId,
-    Response, Ticket, Views,
+    Action, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError, ConfigError,
+    ConnectionId, Event, ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox,
+    PeerInfo, QuestionId, Response, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -126,7 +126,6 @@ pub(crate) struct LoopQueues {
 struct Work {
     flow: Vec<Event>,
     operations: Vec<QueuedOperation>,
-    burst: Option<Burst>,
     events: Vec<LoopEvent>,
     messages: Vec<Begun>,
     requests: Vec<LoopRequest>,
@@ -166,6 +165,8 @@ pub(crate) struct EventLoop {
     pub(crate) members_moved: bool,
     /// Senders of broadcasts were given a burst, or told to wait.
     pub(crate) is_paced: bool,
+    /// The burst of this turn, until the core has it.
+    burst: Option<Burst>,
     /// Broadcasts for one handler that are delivered before the next other action.
     pub(crate) broadcasts: Vec<Arc<BroadcastMessage>>,
     /// Events that resulted from performing actions.
@@ -207,6 +208,7 @@ impl EventLoop {
             gates_moved: false,
             members_moved: true,
             is_paced: false,
+            burst: None,
             broadcasts: Vec::new(),
             feedback: Vec::new(),
             reservations: Vec::new(),
@@ -255,7 +257,7 @@ impl EventLoop {
             top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
             // Taken after the requests and handled before them, which keeps the order of each task.
             self.driver.intake.take(&mut work.messages);
-            work.burst = self.is_paced.then(|| self.driver.bursts.take()).flatten();
+            self.burst = self.is_paced.then(|| self.driver.bursts.take()).flatten();
             // Taken last and handled first, without a limit: what a process did before it sent a
             // message must be done before anything that may follow from that message.
             while let Ok(next) = operations.try_recv() {
@@ -301,10 +303,7 @@ impl EventLoop {
         for operation in work.operations.drain(..) {
             self.on_operation(operation);
         }
-        // Before all that could use or change the numbers that the senders were given.
-        if let Some(burst) = work.burst.take().filter(|burst| !burst.is_empty()) {
-            self.core.send_burst(self.now, burst, &mut self.out);
-        }
+        self.send_burst();
         for event in work.events.drain(..) {
             self.on_event(event, &mut handled);
         }
@@ -327,6 +326,22 @@ impl EventLoop {
         handled.notify();
         self.publish_pace();
         false
+    }
+
+    /// Gives the core the burst. That comes before all that could use or change the numbers that its
+    /// senders were given.
+    fn send_burst(&mut self) {
+        if let Some(burst) = self.burst.take().filter(|burst| !burst.is_empty()) {
+            self.core.send_burst(self.now, burst, &mut self.out);
+        }
+    }
+
+    /// Broadcasts a message of an actor.
+    pub(crate) fn broadcast_now(&mut self, broadcast: Broadcast) -> Result<(), CommandError> {
+        self.send_burst();
+        let result = self.execute(Command::Broadcast(broadcast));
+        self.perform_all();
+        result
     }
 
     /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
@@ -372,8 +387,11 @@ impl EventLoop {
             // Gates last: subscribers learn that a node is up before its first message is
             // delivered.
             self.establish();
-            if self.feedback.is_empty() {
+            if self.feedback.is_empty() && self.processes.requested.is_empty() {
                 return;
+            }
+            for spawn in std::mem::take(&mut self.processes.requested) {
+                self.spawn(spawn);
             }
             for event in std::mem::take(&mut self.feedback) {
                 self.feed(event);
@@ -402,6 +420,17 @@ impl EventLoop {
         let ticket = self.ticket();
         self.tickets.insert(ticket, reply);
         self.feed(Event::Command { ticket, command });
+    }
+
+    /// Gives the core a command that it answers at once. The other actions are left to perform.
+    pub(crate) fn execute(&mut self, command: Command) -> Result<(), CommandError> {
+        let (ticket, before) = (self.ticket(), self.out.actions.len());
+        self.feed(Event::Command { ticket, command });
+        let is_reply = |it: &mut _| matches!(it, Action::Reply { ticket: of, .. } if *of == ticket);
+        match self.out.actions.extract_if(before.., is_reply).next() {
+            Some(Action::Reply { result, .. }) => result.map(drop),
+            _ => Ok(()),
+        }
     }
 
     fn send_message(&mut self, command: Command, sink: ReplySink) {

@@ -1,17 +1,17 @@
-//! Turns the effects of processes into events for the node, as soon as their receivers have room.
+//! The host as the driver of the [`Dispatcher`]: each effect becomes an event for the node.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::life::Spawner;
 use super::mailboxes::Key;
-use super::{HOST_TICKET, Head, ProcessHost};
-use crate::interface::{Command, Event, Send};
+use super::{HOST_TICKET, ProcessHost};
+use crate::interface::{Broadcast, Command, Event, ProcessAct, Send, Signal, SpawnOptions};
 use crate::node::Node;
 use crate::node::built_in::act;
-use crate::processes::Effect;
-use crate::processes::host::{Due, Output, Place};
-use crate::types::{CommandError, Duration, Instant, NodeId, Serial};
+use crate::processes::behaviour::Report;
+use crate::processes::host::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place};
+use crate::processes::{Actor, Effect};
+use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 
 /// After this time an effect that waits for a peer is tried again. Most are tried earlier, when a lane
 /// drains or a receiver resumes; the queues of relayed messages and of broadcasts give no such sign.
@@ -22,33 +22,18 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(super) enum Awaited {
     /// Whether this process starts.
     Spawn(Serial, Spawner),
-    /// Whether this process gets a name. If not, it ends.
-    Register(Serial),
-    /// Whether this message or broadcast has found room.
-    First(Serial, Effect),
-    /// The same for one that has waited.
-    Again(Head),
-    /// A step of the stop, which goes on in any case.
+    /// What becomes of an effect of this process.
+    Effect(Serial, Asked),
+    /// Nothing: a step of the stop, or a message of a process to itself.
     Nothing,
 }
 
-/// The effects to try again.
-///
-/// Processes take turns, and each tries its oldest effect first. So the effects that have waited for one
-/// connection leave in their order, also those for different destinations.
-#[derive(Debug, Default)]
-pub(super) struct Woken {
-    /// One turn for each effect.
-    turns: VecDeque<Serial>,
-    /// The effects of each process, by their position in its output.
-    places: BTreeMap<Serial, BTreeSet<(u64, Place)>>,
-}
-
-/// Why an effect must wait.
-enum Obstacle {
-    /// This mailbox of the node is full.
-    Mailbox(Key),
-    Peer,
+/// The host, for the effects of one process.
+struct Port<'a> {
+    host: &'a mut ProcessHost,
+    node: &'a Node,
+    now: Instant,
+    process: Serial,
 }
 
 impl ProcessHost {
@@ -56,7 +41,10 @@ impl ProcessHost {
     /// wait: ask again after the next event, or after the next message was taken from a mailbox.
     #[must_use]
     pub fn has_room(&self, node: &Node, send: &Send) -> bool {
-        self.obstacle_of(node, send).is_none()
+        match send.to == self.me.node {
+            true => self.full_mailbox(send).is_none(),
+            false => !node.routes().is_held(send.to, &send.destination),
+        }
     }
 
     /// Says whether the queue to a peer has room for monitors, links and exit signals. While it has
@@ -73,221 +61,161 @@ impl ProcessHost {
     /// if nothing is due.
     pub(super) fn perform_next(&mut self, now: Instant, node: &Node) -> bool {
         if let Some((process, effect)) = self.effects.pop_front() {
-            self.admit(now, node, process, effect);
-        } else if let Some(head) = self.mailboxes.woken.pop() {
-            self.retry(now, node, head);
+            self.dispatch(now, node, process, |it| it.perform(effect));
+        } else if let Some((process, place)) = self.mailboxes.woken.pop_front() {
+            Dispatcher(Port { host: self, node, now, process }).on_room(place);
+        } else if let Some(process) = self.turns.pop_front() {
+            self.dispatch(now, node, process, |it| _ = it.retry());
         } else if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_blocked();
         } else if let Some(&(_, process)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            self.poll_output(now, process);
+            self.dispatch(now, node, process, |it| it.poll());
         } else {
             return false;
         }
         true
     }
 
-    /// Performs a new effect, unless it must wait.
-    fn admit(&mut self, now: Instant, node: &Node, process: Serial, effect: Effect) {
-        let Some(entry) = self.processes.get_mut(&process) else { return };
-        if let Effect::Act(act) = &effect
-            && let Some(number) = act.revokes()
-        {
-            self.mailboxes.revoke(process, number);
-        }
-        let (output, directory) = (entry.runner.output_mut(), &self.mailboxes.directory);
-        let was_idle = output.is_idle();
-        match output.admit(|| now, effect, |name| directory.whereis(name)) {
-            Some(effect) if self.obstacle(node, &effect).is_some() => {
-                return self.block(now, process, effect);
-            }
-            Some(effect) => self.perform(process, effect),
-            None => {}
-        }
-        if !was_idle {
-            self.poll_output(now, process);
-        }
-    }
-
-    fn perform(&mut self, process: Serial, effect: Effect) {
-        if let Some(command) = command_of(&effect) {
-            return self.command(command, Awaited::First(process, effect));
-        }
-        match effect {
-            Effect::Act(done) => self.tell_node(act(process, done)),
-            Effect::Register(name) => match self.mailboxes.directory.claim(&name, process) {
-                Ok(()) => {
-                    self.command(Command::Register { name, process }, Awaited::Register(process));
-                }
-                Err(refused) => self.on_name_refused(process, &refused.error(name)),
-            },
-            Effect::Spawn { serial, actor, options } => {
-                self.add(serial, Spawner::Parent(process, options.clone()), actor, options);
-            }
-            Effect::Report(report) => self.report(process, report),
-            Effect::End(reason) => self.end(process, reason),
-            Effect::Send(_) | Effect::Broadcast(_) => {}
-        }
-    }
-
     pub(super) fn command(&mut self, command: Command, awaited: Awaited) {
         self.awaited.push_back(awaited);
-        self.tell_node(Event::Command { ticket: HOST_TICKET, command });
+        self.ask_node(command);
     }
 
     /// Handles the node's reply to the oldest command of the host.
-    pub(super) fn on_reply(&mut self, now: Instant, result: Result<(), CommandError>) {
-        match (self.awaited.pop_front(), result) {
-            (Some(Awaited::Spawn(process, spawner)), result) => {
-                self.on_spawned(process, spawner, result);
+    pub(super) fn on_reply(&mut self, node: &Node, result: Result<(), CommandError>) {
+        match self.awaited.pop_front() {
+            Some(Awaited::Spawn(process, spawner)) => self.on_spawned(process, spawner, result),
+            Some(Awaited::Effect(process, asked)) => {
+                self.dispatch(self.now, node, process, |it| it.on_reply(asked, result));
             }
-            (Some(Awaited::Register(process)), Err(error)) => self.on_name_refused(process, &error),
-            (Some(Awaited::First(process, effect)), Err(error)) if is_temporary(&error) => {
-                self.block(now, process, effect);
-            }
-            (Some(Awaited::First(process, _)), Err(error)) => {
-                if let Some(output) = self.output(process) {
-                    output.on_refused(error);
-                }
-                self.poll_output(now, process);
-            }
-            (Some(Awaited::Again(head)), result) => self.on_retried(now, head, result),
-            _ => {}
+            Some(Awaited::Nothing) | None => {}
         }
     }
 
-    fn on_name_refused(&mut self, process: Serial, error: &CommandError) {
-        self.effects.push_front((process, Effect::name_refused(error)));
-    }
-
-    /// Leaves an effect that found no room to the output of its process.
-    fn block(&mut self, now: Instant, process: Serial, effect: Effect) {
-        let Some(entry) = self.processes.get_mut(&process) else { return };
-        let whereis = |name: &str| self.mailboxes.directory.whereis(name);
-        if let Some(own) = entry.runner.output_mut().on_blocked(now, effect, whereis) {
-            self.perform(process, Effect::Send(own));
-        }
-        self.poll_output(now, process);
-    }
-
-    /// Performs an effect that has waited, if there is room now.
-    fn retry(&mut self, now: Instant, node: &Node, head: Head) {
-        let (process, place) = head;
-        let output = self.processes.get(&process).map(|entry| entry.runner.output());
-        let Some(effect) = output.and_then(|output| output.get(place)) else { return };
-        match (self.obstacle(node, effect), command_of(effect)) {
-            (Some(Obstacle::Mailbox(key)), _) => self.mailboxes.wait_for_room(key, head),
-            (Some(Obstacle::Peer), _) => self.wait_for_peer(now, head),
-            (None, Some(command)) => self.command(command, Awaited::Again(head)),
-            (None, None) => {
-                if let Some(effect) = self.take(now, process, place) {
-                    self.perform(process, effect);
-                }
-                self.poll_output(now, process);
-            }
-        }
-    }
-
-    fn on_retried(&mut self, now: Instant, head: Head, result: Result<(), CommandError>) {
-        let (process, place) = head;
-        if result.as_ref().is_err_and(is_temporary) {
-            return self.wait_for_peer(now, head);
-        }
-        self.take(now, process, place);
-        if let Some((output, error)) = self.output(process).zip(result.err()) {
-            output.on_failed(error);
-        }
-        self.poll_output(now, process);
-    }
-
-    fn wait_for_peer(&mut self, now: Instant, head: Head) {
-        self.blocked.push(head);
-        self.retry_at.get_or_insert(now + RETRY);
-    }
-
-    pub(super) fn retry_blocked(&mut self) {
+    /// Tries the effects again that wait for a peer.
+    pub(crate) fn retry_blocked(&mut self) {
         self.mailboxes.woken.extend(self.blocked.drain(..));
         self.retry_at = None;
     }
 
-    /// Does what is due for the output of a process, and lets the process go on if it can.
-    pub(super) fn poll_output(&mut self, now: Instant, process: Serial) {
-        while let Some(due) = self.output(process).and_then(|output| output.poll(now)) {
-            match due {
-                Due::Head(place) => self.mailboxes.woken.extend([(process, place)]),
-                Due::Signal(signal) => self.signal(process, signal),
-                Due::Report(report) => self.report(process, Box::new(report)),
-                Due::End(reason) => self.end(process, reason),
-            }
-        }
+    /// Uses the dispatcher of a process, and lets the process go on if its output allows that now.
+    fn dispatch(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        process: Serial,
+        work: impl FnOnce(&mut Dispatcher<Port<'_>>),
+    ) {
+        let mut dispatcher = Dispatcher(Port { host: self, node, now, process });
+        let was_idle = dispatcher.0.output().is_none_or(|output| output.is_idle());
+        work(&mut dispatcher);
         let Some(entry) = self.processes.get_mut(&process) else { return };
         let deadline = entry.runner.output().wake_at();
         if let Some(at) = core::mem::replace(&mut entry.deadline, deadline) {
             self.deadlines.remove(&(at, process));
         }
         self.deadlines.extend(deadline.map(|at| (at, process)));
-        self.schedule(process);
+        if !was_idle {
+            self.schedule(process);
+        }
     }
 
-    fn output(&mut self, process: Serial) -> Option<&mut Output> {
-        self.processes.get_mut(&process).map(|entry| entry.runner.output_mut())
+    fn ask_node(&mut self, command: Command) -> Attempt {
+        self.tell_node(Event::Command { ticket: HOST_TICKET, command });
+        Attempt::Asked
     }
 
-    fn take(&mut self, now: Instant, process: Serial, place: Place) -> Option<Effect> {
-        self.output(process)?.take(now, place)
+    /// The mailbox of this node that has no room for a message.
+    fn full_mailbox(&self, send: &Send) -> Option<Key> {
+        let key = self.mailboxes.find(&send.destination).filter(|_| send.to == self.me.node)?;
+        (!self.mailboxes.get(key)?.admission.admits_local()).then_some(key)
+    }
+}
+
+impl EffectDriver for Port<'_> {
+    fn now(&self) -> Instant {
+        self.now
     }
 
-    /// The node itself keeps calls and answers that must wait, so they meet no obstacle here.
-    fn obstacle(&self, node: &Node, effect: &Effect) -> Option<Obstacle> {
-        match effect {
-            Effect::Send(send) => self.obstacle_of(node, send),
-            Effect::Act(act) => {
-                self.without_signal_room.contains(&act.needs_room_at()?).then_some(Obstacle::Peer)
+    fn output(&mut self) -> Option<&mut Output> {
+        self.host.processes.get_mut(&self.process).map(|entry| entry.runner.output_mut())
+    }
+
+    fn whereis(&self, name: &str) -> Option<Serial> {
+        self.host.mailboxes.directory.whereis(name)
+    }
+
+    fn send(&mut self, send: &Send) -> Attempt {
+        match self.host.has_room(self.node, send) {
+            true => self.host.ask_node(Command::Send(send.clone())),
+            false => Attempt::Blocked(Obstacle::Receiver),
+        }
+    }
+
+    fn send_to_itself(&mut self, send: Send) {
+        self.host.command(Command::Send(send), Awaited::Nothing);
+    }
+
+    fn broadcast(&mut self, broadcast: &Broadcast) -> Attempt {
+        self.host.ask_node(Command::Broadcast(broadcast.clone()))
+    }
+
+    fn register(&mut self, name: &ProcessName) -> Attempt {
+        let (name, process) = (name.clone(), self.process);
+        match self.host.mailboxes.directory.claim(&name, process) {
+            Ok(()) => self.host.ask_node(Command::Register { name, process }),
+            Err(refused) => Attempt::Refused(refused.error(name)),
+        }
+    }
+
+    fn on_asked(&mut self, asked: Asked) {
+        self.host.awaited.push_back(Awaited::Effect(self.process, asked));
+    }
+
+    fn has_signal_room(&mut self, node: NodeId) -> bool {
+        !self.host.without_signal_room.contains(&node)
+    }
+
+    fn act(&mut self, done: ProcessAct) {
+        self.host.tell_node(act(self.process, done));
+    }
+
+    fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: SpawnOptions) {
+        self.host.add(serial, Spawner::Parent(self.process, options.clone()), actor, options);
+    }
+
+    fn revoke(&mut self, number: u64) {
+        self.host.mailboxes.revoke(self.process, number);
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        self.host.signal(self.process, signal);
+    }
+
+    fn report(&mut self, report: Box<Report>) {
+        self.host.report(self.process, report);
+    }
+
+    fn end(&mut self, reason: ExitReason) {
+        self.host.end(self.process, reason);
+    }
+
+    fn wait(&mut self, place: Place, _: Obstacle) {
+        let (host, head) = (&mut *self.host, (self.process, place));
+        let Some(entry) = host.processes.get(&self.process) else { return };
+        match entry.runner.output().get(place) {
+            Some(Effect::Send(send)) if send.to == host.me.node => match host.full_mailbox(send) {
+                Some(key) => host.mailboxes.wait_for_room(key, head),
+                None => host.mailboxes.woken.push_back(head),
+            },
+            _ => {
+                host.blocked.push(head);
+                host.retry_at.get_or_insert(self.now + RETRY);
             }
-            _ => None,
         }
     }
 
-    fn obstacle_of(&self, node: &Node, Send { to, destination, .. }: &Send) -> Option<Obstacle> {
-        if *to != self.me.node {
-            return node.routes().is_held(*to, destination).then_some(Obstacle::Peer);
-        }
-        let key = self.mailboxes.find(destination)?;
-        (!self.mailboxes.get(key)?.admission.admits_local()).then_some(Obstacle::Mailbox(key))
+    fn on_retry_due(&mut self) {
+        self.host.turns.push_back(self.process);
     }
-}
-
-impl Woken {
-    fn pop(&mut self) -> Option<Head> {
-        let process = self.turns.pop_front()?;
-        let places = self.places.get_mut(&process)?;
-        let (_, oldest) = places.pop_first()?;
-        if places.is_empty() {
-            self.places.remove(&process);
-        }
-        Some((process, oldest))
-    }
-}
-
-impl Extend<Head> for Woken {
-    fn extend<I: IntoIterator<Item = Head>>(&mut self, heads: I) {
-        for (process, place) in heads {
-            if self.places.entry(process).or_default().insert((place.position, place)) {
-                self.turns.push_back(process);
-            }
-        }
-    }
-}
-
-/// The command for a message or a broadcast. It is a copy, since the node may have no room for it.
-fn command_of(effect: &Effect) -> Option<Command> {
-    match effect {
-        Effect::Send(send) => Some(Command::Send(send.clone())),
-        Effect::Broadcast(broadcast) => Some(Command::Broadcast(broadcast.clone())),
-        _ => None,
-    }
-}
-
-/// Whether a later attempt may succeed in the same session.
-const fn is_temporary(error: &CommandError) -> bool {
-    matches!(error, CommandError::QueueFull(_) | CommandError::LaneDown(_))
 }

@@ -2,6 +2,7 @@
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
+use core::task::{Context, Waker};
 
 use super::effects::Awaited;
 use super::mailboxes::{Entry, Key};
@@ -10,10 +11,10 @@ use crate::interface::{Command, ProcessAct, Signal, SpawnOptions};
 use crate::node::Node;
 use crate::node::built_in::{Release, RemoteSpawn, act};
 use crate::processes::behaviour::{Report, Severity};
-use crate::processes::host::{Runner, Stop, StopStep};
+use crate::processes::host::{Runner, Stop, StopStep, caught};
 use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::mailbox::Load;
-use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
 
 /// The party that has asked for a process, and learns the result.
@@ -105,6 +106,7 @@ impl ProcessHost {
         options: SpawnOptions,
     ) {
         if self.is_stopping {
+            caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
         }
         let (mut state, mut supervisor, mut limit) = (State::Spawning, None, None);
@@ -121,9 +123,11 @@ impl ProcessHost {
         if let Err(refused) = self.mailboxes.add_process(id, limit, name, supervisor)
             && let Some(name) = name
         {
+            caught(|| drop(actor));
             return self.refuse(process, spawner, refused.error(name.clone()));
         }
-        let (label, runner) = (actor.label(), Runner::new(actor, id, name));
+        let runner = Runner::new(actor, id, name);
+        let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };
         self.processes.insert(process, entry);
         self.command(Command::Spawn { process, options }, Awaited::Spawn(process, spawner));
@@ -193,7 +197,9 @@ impl ProcessHost {
     }
 
     fn forget(&mut self, process: Serial) -> Option<Process> {
-        let entry = self.processes.remove(&process)?;
+        let mut entry = self.processes.remove(&process)?;
+        // The reason of the end stands already.
+        _ = entry.runner.drop_actor(self.options.catch);
         self.mailboxes.remove_process(process);
         self.resumable.remove(&process);
         if let Some(at) = entry.deadline {
@@ -224,7 +230,7 @@ impl ProcessHost {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
                 Some(signal) => self.signal(process, signal),
-                None => self.effects.push_back((process, Effect::End(ExitReason::Shutdown))),
+                None => self.shut_down(now, process),
             },
             Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
             Some(StopStep::Goodbye) => {
@@ -236,5 +242,14 @@ impl ProcessHost {
             }
         }
         true
+    }
+
+    /// Runs the last step of a process that does not trap exits, and the first one if that is still due.
+    fn shut_down(&mut self, now: Instant, process: Serial) {
+        if self.processes.get(&process).is_some_and(|it| matches!(it.state, State::Starting)) {
+            self.run(now, process);
+        }
+        let task = &mut Context::from_waker(Waker::noop());
+        self.step(now, process, |runner, step| runner.shut_down(step, task));
     }
 }

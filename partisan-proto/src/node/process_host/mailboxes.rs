@@ -4,7 +4,6 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::effects::Woken;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers};
 use crate::node::Node;
@@ -20,7 +19,8 @@ pub(super) struct Mailboxes {
     pub(super) all: BTreeMap<Key, Mailbox>,
     last_named: u64,
     pub(super) flow: FlowControl,
-    pub(super) woken: Woken,
+    /// The effects that may find room now.
+    pub(super) woken: VecDeque<Head>,
     /// Until then senders wait for an inbox that the application has not opened.
     pub(super) grace_until: Option<Instant>,
 }
@@ -231,7 +231,7 @@ impl Mailboxes {
             all: has_inbox.then(|| (Key::Inbox, inbox())).into_iter().collect(),
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
-            woken: Woken::default(),
+            woken: VecDeque::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
         }
     }

@@ -93,12 +93,14 @@ pub struct ProcessHost {
     ready: VecDeque<Serial>,
     /// The actors that [wait](Actor::is_waiting) for something outside their context.
     resumable: BTreeSet<Serial>,
+    /// One entry for each effect to try again. Processes take turns, and each tries its oldest.
+    turns: VecDeque<Serial>,
     /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
     blocked: Vec<Head>,
     retry_at: Option<Instant>,
     routes_version: u64,
     without_signal_room: BTreeSet<NodeId>,
-    /// When the first call times out that waits in the output of a process.
+    /// When the output of each process must be polled.
     deadlines: BTreeSet<(Instant, Serial)>,
     /// The grace of the stop that begins after the hand-over.
     handing_over: Option<Duration>,
@@ -236,6 +238,7 @@ impl ProcessHost {
             awaited: VecDeque::new(),
             ready: VecDeque::new(),
             resumable: BTreeSet::new(),
+            turns: VecDeque::new(),
             blocked: Vec::new(),
             retry_at: None,
             routes_version: node.routes().version(),
@@ -280,9 +283,7 @@ impl ProcessHost {
                 self.signal(process, signal);
             }
             Action::End { process, reason } => self.remove(process, reason),
-            Action::Reply { ticket: HOST_TICKET, result } => {
-                self.on_reply(self.now, result.map(drop))
-            }
+            Action::Reply { ticket: HOST_TICKET, result } => self.on_reply(node, result.map(drop)),
             other => return Some(other),
         }
         None
@@ -335,18 +336,36 @@ impl ProcessHost {
     /// a channel. The driver calls this once in each turn, after the steps of [`ProcessHost::run`] and when
     /// [`ProcessHost::poll`] has returned `None`. `waker` is called when another turn is needed.
     pub fn resume(&mut self, now: Instant, waker: &Waker) {
-        for process in core::mem::take(&mut self.resumable) {
-            let before = self.effects.len();
-            self.step(now, process, |runner, step| {
-                if !runner.output().is_ending() {
-                    runner.resume(step, &mut Context::from_waker(waker));
-                }
-            });
-            // An actor that stops to have its effects performed may not have left the waker anywhere.
-            if self.effects.len() > before && self.resumable.contains(&process) {
-                waker.wake_by_ref();
-            }
+        for process in self.resumable().collect::<Vec<_>>() {
+            self.resume_one(now, process, waker);
         }
+    }
+
+    /// As [`ProcessHost::resume`], for one actor. Does nothing unless it waits.
+    pub(crate) fn resume_one(&mut self, now: Instant, process: Serial, waker: &Waker) {
+        if !self.resumable.remove(&process) {
+            return;
+        }
+        let before = self.effects.len();
+        self.step(now, process, |runner, step| {
+            if !runner.output().is_ending() {
+                runner.resume(step, &mut Context::from_waker(waker));
+            }
+        });
+        // An actor that stops to have its effects performed may not have left the waker anywhere.
+        if self.effects.len() > before && self.resumable.contains(&process) {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// The actors that wait for something outside their context.
+    pub(crate) fn resumable(&self) -> impl Iterator<Item = Serial> {
+        self.resumable.iter().copied()
+    }
+
+    /// Whether a process is a keyed server.
+    pub(crate) fn is_keyed_server(&self, process: Serial) -> bool {
+        self.processes.get(&process).is_some_and(|entry| entry.runner.is_keyed_server())
     }
 
     /// A copy of the input that [`ProcessHost::run`] would give to an actor now.
@@ -391,7 +410,7 @@ impl ProcessHost {
             catch: &self.options.catch,
         };
         let result = runner.with_context(step, |_, cx| code(cx));
-        self.after_step(now, process);
+        self.after_step(process);
         Ok(result)
     }
 
@@ -419,17 +438,18 @@ impl ProcessHost {
             catch: &self.options.catch,
         };
         run(runner, step);
-        match runner.actor().is_waiting() {
+        runner.drop_if_ended(&mut self.spare, self.options.catch);
+        match runner.is_waiting() {
             true => self.resumable.insert(process),
             false => self.resumable.remove(&process),
         };
         filled.into_iter().for_each(|key| self.on_entry(key, true));
-        self.after_step(now, process);
+        self.after_step(process);
     }
 
-    fn after_step(&mut self, now: Instant, process: Serial) {
+    fn after_step(&mut self, process: Serial) {
         self.effects.extend(self.spare.drain(..).map(|effect| (process, effect)));
-        self.poll_output(now, process);
+        self.schedule(process);
     }
 
     /// The position of the input that a running actor takes next.

@@ -1,5 +1,6 @@
 //! The inputs that an actor gets while it takes no new work.
 
+use super::caught;
 use crate::interface::Signal;
 use crate::processes::{Actor, Input};
 use crate::types::ordered::OrderedSet;
@@ -45,7 +46,7 @@ pub fn urgent_signal<'a>(
         }
         Queued::Signal(signal) => {
             ended_on(signal).is_none_or(|node| !senders.contains(&node))
-                || signal.number().is_some_and(|number| actor.awaits(number))
+                || signal.number().is_some_and(|it| caught(|| actor.awaits(it)).unwrap_or(true))
         }
     })
 }

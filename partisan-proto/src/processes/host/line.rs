@@ -2,18 +2,23 @@
 
 use alloc::collections::VecDeque;
 
+use bytes::Bytes;
+
 use crate::interface::{ProcessAct, Server};
 use crate::processes::Effect;
 use crate::types::ordered::OrderedMap;
-use crate::types::{ExitReason, Instant, NodeId, Serial, Target};
+use crate::types::{ExitReason, Failure, Instant, NodeId, Serial, Target};
 use crate::wire::{Destination, ReceiverId};
+
+/// A shorter payload is copied when it begins to wait. It may be a slice that keeps a whole read buffer.
+const COPIED_BELOW: usize = 64 << 10;
 
 /// The place of an effect that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub(super) line: Line,
     /// Grows with each effect of the actor, whatever its line.
-    pub(crate) position: u64,
+    pub(super) position: u64,
 }
 
 /// A node, and a destination there.
@@ -50,7 +55,9 @@ pub(super) struct Lines {
     deadlines: OrderedMap<(Instant, u64), Place>,
     /// The effects that have become the first of their line, and that the driver does not know yet.
     pub(super) heads: VecDeque<Place>,
-    last_position: u64,
+    pub(super) last_position: u64,
+    /// The last copy of a payload. Equal messages for many destinations share it.
+    last_copy: Bytes,
 }
 
 impl Line {
@@ -95,6 +102,14 @@ impl Line {
             _ => return None,
         })
     }
+
+    /// The process at the end of the line.
+    pub(super) const fn process(self) -> Option<Serial> {
+        match self.1 {
+            Receiver::Process(process) => Some(process),
+            _ => None,
+        }
+    }
 }
 
 impl Load {
@@ -132,7 +147,13 @@ impl Lines {
         self.loads.get(&line).copied().unwrap_or_default()
     }
 
-    pub(super) fn push(&mut self, now: Instant, line: Line, effect: Effect) {
+    pub(super) fn push(&mut self, now: Instant, line: Line, mut effect: Effect) {
+        if let Some(payload) = payload_of(&mut effect).filter(|it| it.len() < COPIED_BELOW) {
+            if self.last_copy != *payload {
+                self.last_copy = Bytes::copy_from_slice(payload);
+            }
+            payload.clone_from(&self.last_copy);
+        }
         self.last_position += 1;
         let place = Place { line, position: self.last_position };
         if let Some(number) = number_of(&effect) {
@@ -211,13 +232,31 @@ const fn number_of(effect: &Effect) -> Option<u64> {
     }
 }
 
+const fn payload_of(effect: &mut Effect) -> Option<&mut Bytes> {
+    match effect {
+        Effect::Send(send) => Some(&mut send.payload),
+        Effect::Broadcast(broadcast) => Some(&mut broadcast.payload),
+        Effect::Act(
+            ProcessAct::Call { payload, .. } | ProcessAct::Reply { result: Ok(payload), .. },
+        ) => Some(payload),
+        _ => None,
+    }
+}
+
 fn bytes_of(effect: &Effect) -> usize {
     match effect {
         Effect::Send(send) => send.payload.len(),
-        Effect::Broadcast(broadcast) => broadcast.payload.len(),
+        Effect::Broadcast(broadcast) => broadcast.key.len() + broadcast.payload.len(),
         Effect::Act(
             ProcessAct::Call { payload, .. } | ProcessAct::Reply { result: Ok(payload), .. },
         ) => payload.len(),
+        Effect::Act(
+            ProcessAct::Exit { reason, .. }
+            | ProcessAct::Reply { result: Err(Failure::Exited(reason)), .. },
+        ) => reason.payload_len(),
+        Effect::Act(ProcessAct::Reply { result: Err(Failure::Thrown(thrown)), .. }) => {
+            thrown.as_bytes().len()
+        }
         _ => 0,
     }
 }

@@ -7,6 +7,7 @@
 //! | item | decides |
 //! |---|---|
 //! | [`Runner`] | when an actor takes an input, and what follows from its panics |
+//! | [`Dispatcher`] | how the effects of a step are performed, and in which order waiting ones are tried again |
 //! | [`Output`] | which effects of an actor wait for a slow receiver, and how many may |
 //! | [`urgent_signal`] | which input an actor gets while it takes no new work |
 //! | [`Directory`] | which mailbox a name, an alias or an identifier means |
@@ -14,11 +15,13 @@
 //! | [`Stop`] | in which order the processes of a node end |
 
 mod directory;
+mod dispatch;
 mod input;
 mod line;
 mod notice;
 mod output;
 mod panics;
+mod retries;
 mod runner;
 mod service;
 mod stop;
@@ -26,11 +29,14 @@ mod stop;
 mod tests;
 
 pub use directory::{Directory, NameRefused};
+pub use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Scope};
 pub use input::{Queued, urgent_signal};
 pub use line::Place;
 pub(crate) use notice::Notice;
-pub use output::{Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output};
-pub use panics::{Catch, catch_as_failure, catch_panic, panic_text};
+pub use output::{
+    CRASH_GRACE, Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output,
+};
+pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use runner::{Intake, Runner, Step};
 pub use service::{Service, is_service};
 pub(crate) use stop::UNSENT_TIME;

@@ -7,11 +7,12 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
 use super::line::{Line, Lines, Load, Place, Receiver};
+use super::retries::Retries;
 use crate::interface::{ProcessAct, Send, Signal};
 use crate::processes::behaviour::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
-    CallError, CommandError, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
+    CallError, CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
 };
 
 /// An actor takes no new work while this many of its effects wait.
@@ -24,23 +25,29 @@ pub const OUTPUT_MAX: usize = 1 << 18;
 /// As [`OUTPUT_MAX`], in bytes of payloads.
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
-/// A server of the library drops its output for a destination beyond this load. Its protocol
-/// repairs the loss.
+/// How long the output of an actor may wait after its crash: after an end that is not
+/// [orderly](ExitReason::is_orderly). The rest is dropped and reported, and the actor ends.
+pub const CRASH_GRACE: Duration = Duration::from_secs(1);
+
+const MAX: Load = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
+/// A server of the library drops its output for a destination beyond this load, and for all that are
+/// slow beyond [`MAX`]. Its protocol repairs the loss.
 const SERVICE_LINE_MAX: Load = Load { count: 1 << 17, bytes: 16 << 20 };
 
 /// The effects of one actor that wait for slow receivers.
 ///
 /// Effects wait for each destination, in order. The actor goes on meanwhile, and so does its output
-/// for other destinations. An actor that ends does so after its output has left.
+/// for other destinations. An actor that ends does so after its output has left, or [`CRASH_GRACE`] after a
+/// crash.
 ///
-/// The driver calls [`Output::on_step`] before each step of the actor. It passes each effect through
-/// [`Output::admit`], and one that finds no room to [`Output::on_blocked`]. Until
-/// [`Output::is_idle`], it handles what [`Output::poll`] returns.
+/// A driver uses it through the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
 pub struct Output {
     here: NodeId,
     me: Serial,
     is_service: bool,
+    /// The position of the last effect that has waited. No place is used twice.
+    last_position: u64,
     /// `None` while nothing waits: there may be a million actors.
     state: Option<Box<State>>,
 }
@@ -48,6 +55,7 @@ pub struct Output {
 #[derive(Debug, Default)]
 struct State {
     lines: Lines,
+    retries: Retries,
     /// The messages to itself that a full mailbox took, less the messages handled since.
     own: Load,
     /// Whether a bound was reached before the present step.
@@ -56,6 +64,8 @@ struct State {
     has_lost: bool,
     due: VecDeque<Due>,
     end: Option<ExitReason>,
+    /// When the output is dropped after a crash.
+    grace_until: Option<Instant>,
 }
 
 /// What a driver must do for the output of an actor.
@@ -77,7 +87,7 @@ impl Output {
     #[must_use]
     pub fn new(me: ProcessId, name: Option<&ProcessName>) -> Self {
         let is_service = name.is_some_and(|name| super::is_service(name.as_str()));
-        Self { here: me.node, me: me.serial, is_service, state: None }
+        Self { here: me.node, me: me.serial, is_service, last_position: 0, state: None }
     }
 
     /// Whether nothing waits and nothing is due.
@@ -108,9 +118,11 @@ impl Output {
         if let Some(Input::Message { payload, .. }) = input {
             state.own.remove(payload.len());
         }
-        let max = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
         state.is_at_limit =
-            reaches(state.own, max) || (!self.is_service && reaches(state.lines.total, max));
+            reaches(state.own, MAX) || (!self.is_service && reaches(state.lines.total, MAX));
+        if state.is_idle() {
+            self.take_state();
+        }
     }
 
     /// Returns the effect if the driver may try it now, and keeps it otherwise. `whereis` finds the
@@ -127,6 +139,7 @@ impl Output {
             return None;
         }
         if let Effect::End(reason) = effect {
+            state.grace_until = (!reason.is_orderly()).then(|| now() + CRASH_GRACE);
             state.end = Some(reason);
             return None;
         }
@@ -172,7 +185,11 @@ impl Output {
         if state.is_at_limit {
             return state.overflow();
         }
-        if !self.is_service || !reaches(state.lines.load(line), SERVICE_LINE_MAX) {
+        let total = state.lines.total;
+        if !self.is_service
+            || !(reaches(state.lines.load(line), SERVICE_LINE_MAX) || reaches(total, MAX))
+        {
+            state.lines.last_position = state.lines.last_position.max(self.last_position);
             return state.lines.push(now, line, effect);
         }
         let error = CommandError::QueueFull(line.0);
@@ -211,6 +228,10 @@ impl Output {
     /// Returns the next thing that the driver must do.
     pub fn poll(&mut self, now: Instant) -> Option<Due> {
         let state = self.state.as_mut()?;
+        if state.grace_until.take_if(|until| *until <= now).is_some() {
+            let lost = state.lost();
+            state.drop_all(lost);
+        }
         if let Some((at, number, place)) = state.lines.first_deadline()
             && at <= now
         {
@@ -227,7 +248,7 @@ impl Output {
             return Some(Due::Head(place));
         }
         if state.lines.total.count == 0 && (state.own.count == 0 || state.end.is_some()) {
-            return self.state.take()?.end.map(Due::End);
+            return self.take_state()?.end.map(Due::End);
         }
         None
     }
@@ -235,7 +256,14 @@ impl Output {
     /// When [`Output::poll`] must be called at the latest.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.state.as_ref()?.lines.first_deadline().map(|(at, ..)| at)
+        let state = self.state.as_ref()?;
+        state.lines.first_deadline().map(|(at, ..)| at).into_iter().chain(state.grace_until).min()
+    }
+
+    /// Whether [`Dispatcher::retry`](super::Dispatcher::retry) may have something to do.
+    #[must_use]
+    pub fn has_retries(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.retries.is_due())
     }
 
     /// The effect at a place. `None` if the actor has taken it back.
@@ -252,12 +280,78 @@ impl Output {
     /// The report for a process that is ended from outside, if output is lost with it.
     #[must_use]
     pub fn lost(&self) -> Option<Report> {
-        let effects = self.state.as_ref()?.lines.total.count;
-        (effects > 0).then_some(Report::OutputLost { effects })
+        self.state.as_ref()?.lost()
+    }
+
+    pub(super) const fn here(&self) -> NodeId {
+        self.here
+    }
+
+    /// Notes that an effect may find room now. Returns `false` if that is known, or if it is gone.
+    pub(super) fn wake(&mut self, place: Place) -> bool {
+        self.state
+            .as_mut()
+            .is_some_and(|it| it.lines.get(place).is_some() && it.retries.wake(place))
+    }
+
+    /// The oldest effect that may find room now.
+    pub(super) fn next_retry(&mut self) -> Option<(Place, &Effect)> {
+        let State { lines, retries, .. } = &mut **self.state.as_mut()?;
+        loop {
+            let place = retries.pop()?;
+            if let Some(effect) = lines.get(place).filter(|it| !retries.holds_back(place, it)) {
+                return Some((place, effect));
+            }
+        }
+    }
+
+    /// Whether earlier messages wait for the lane of a new effect.
+    pub(super) fn is_behind_lane(&self, effect: &Effect) -> bool {
+        self.state.as_ref().is_some_and(|state| state.retries.is_behind(u64::MAX, effect))
+    }
+
+    /// Notes that the effect that was just blocked waits for its lane.
+    pub(super) fn join_lane(&mut self) {
+        if let Some(state) = &mut self.state
+            && let Some(&place) = state.lines.heads.back()
+            && let Some(effect) = state.lines.get(place)
+        {
+            state.retries.wait_for_lane(place, effect, false);
+        }
+    }
+
+    /// Notes that the driver waits for the lane of an effect.
+    pub(super) fn wait_for_lane(&mut self, place: Place) {
+        if let Some(state) = &mut self.state
+            && let Some(effect) = state.lines.get(place)
+        {
+            state.retries.wait_for_lane(place, effect, true);
+        }
+    }
+
+    /// Notes that an effect does not wait for its lane any more. Returns the next one that does.
+    pub(super) fn leave_lane(&mut self, place: Place) -> Option<Place> {
+        let state = self.state.as_mut()?;
+        state.retries.leave_lane(place, state.lines.get(place)?)
+    }
+
+    fn take_state(&mut self) -> Option<Box<State>> {
+        let state = self.state.take()?;
+        self.last_position = self.last_position.max(state.lines.last_position);
+        Some(state)
     }
 }
 
 impl State {
+    fn is_idle(&self) -> bool {
+        self.lines.total.count + self.own.count + self.due.len() == 0 && self.end.is_none()
+    }
+
+    fn lost(&self) -> Option<Report> {
+        let effects = self.lines.total.count;
+        (effects > 0).then_some(Report::OutputLost { effects })
+    }
+
     /// Forgets a call or a monitor that the actor has taken back.
     fn revoke(&mut self, now: Instant, number: u64) {
         if let Some(place) = self.lines.place_of(number) {
@@ -269,8 +363,14 @@ impl State {
     /// Ends the actor at once, and drops what waits.
     fn overflow(&mut self) {
         let effects = self.lines.total.count + self.own.count;
-        *self = Self { end: Some(ExitReason::SystemLimit), ..Self::default() };
-        self.due.push_back(Due::Report(Report::OutputLimit { effects }));
+        self.end = Some(ExitReason::SystemLimit);
+        self.drop_all(Some(Report::OutputLimit { effects }));
+    }
+
+    /// Keeps only the end.
+    fn drop_all(&mut self, report: Option<Report>) {
+        *self = Self { end: self.end.take(), ..Self::default() };
+        self.due.extend(report.map(Due::Report));
     }
 }
 

@@ -21,6 +21,16 @@ pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
     outcome.map_err(|panic| panic_text(&*panic))
 }
 
+/// Runs code of the application outside a step, such as a `Drop`. `None` if it panics and
+/// [`catch_panic`] catches that. For drivers.
+#[inline]
+pub fn caught<T>(code: impl FnOnce() -> T) -> Option<T> {
+    #[cfg(any(test, feature = "std"))]
+    return std::panic::catch_unwind(core::panic::AssertUnwindSafe(code)).ok();
+    #[cfg(not(any(test, feature = "std")))]
+    Some(code())
+}
+
 /// Runs code of the application for a caller.
 ///
 /// # Errors

@@ -2,22 +2,25 @@
 //!
 //! **Panics come back to the actor.** The driver catches them and the runner tells the actor, which
 //! decides. So `terminate` runs, a last reply goes out, and one event handler does not harm the others.
+//! The questions that a driver asks between steps, such as [`Actor::is_full`], are asked at the end of each
+//! step too, so their panics take the same way.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 use core::task::Context;
+use core::{fmt, mem};
 
-use super::{Output, Queued, urgent_signal};
+use super::{Catch, Output, Queued, caught, urgent_signal};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial};
 
 /// An actor, with the numbers of its calls and timers and with its [`Output`].
 ///
 /// The driver keeps the mailbox. It calls [`Runner::start`], and then [`Runner::handle`] for each input
-/// that [`Runner::intake`] lets in. It passes the effects of each step through [`Output::admit`] and
-/// performs them before the next step.
+/// that [`Runner::intake`] lets in. It passes the effects of each step to [`Runner::drop_if_ended`] and to
+/// the [`Dispatcher`](super::Dispatcher), before the next step.
 #[derive(Debug)]
 pub struct Runner<A: ?Sized = dyn Actor> {
     actor: Box<A>,
@@ -25,6 +28,18 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     numbers: u64,
     output: Output,
     takes_runs: bool,
+    is_keyed_server: bool,
+    /// What the actor said at the end of its last step.
+    is_waiting: bool,
+    backlog: usize,
+}
+
+/// Stands in for an actor that has ended.
+#[derive(Debug)]
+struct Ended;
+
+impl Actor for Ended {
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
 }
 
 /// What a driver lends to an actor for one step.
@@ -58,8 +73,34 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Prepares an actor that runs as the process `me` and starts under this name.
     #[must_use]
     pub fn new(actor: Box<A>, me: ProcessId, name: Option<&ProcessName>) -> Self {
-        let takes_runs = actor.takes_runs();
-        Self { actor, me, numbers: 0, output: Output::new(me, name), takes_runs }
+        let (takes_runs, is_keyed_server) =
+            caught(|| (actor.takes_runs(), actor.is_keyed_server())).unwrap_or_default();
+        let (output, is_waiting, backlog) = (Output::new(me, name), false, 0);
+        Self { actor, me, numbers: 0, output, takes_runs, is_keyed_server, is_waiting, backlog }
+    }
+
+    /// See [`Actor::label`].
+    #[must_use]
+    pub fn label(&self) -> Cow<'static, str> {
+        caught(|| self.actor.label()).unwrap_or_default()
+    }
+
+    /// See [`Actor::is_keyed_server`].
+    #[must_use]
+    pub const fn is_keyed_server(&self) -> bool {
+        self.is_keyed_server
+    }
+
+    /// Whether the actor [waits](Actor::is_waiting) since its last step.
+    #[must_use]
+    pub const fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// The [backlog](Actor::backlog) of the actor after its last step.
+    #[must_use]
+    pub const fn backlog(&self) -> usize {
+        self.backlog
     }
 
     /// The actor.
@@ -88,7 +129,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// The supervisor of the processes that this actor spawns: itself, if it ends them when the node stops.
     #[must_use]
     pub fn supervisor(&self) -> Option<Serial> {
-        self.actor.stops_its_children().then_some(self.me.serial)
+        caught(|| self.actor.stops_its_children())?.then_some(self.me.serial)
     }
 
     /// Which inputs the actor takes now.
@@ -97,7 +138,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn intake(&self) -> Intake {
         if self.output.is_ending() {
             Intake::Nothing
-        } else if self.output.is_congested() || self.actor.is_full() {
+        } else if self.output.is_congested() || self.is_full() {
             Intake::Urgent
         } else {
             Intake::All
@@ -133,7 +174,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     #[must_use]
     pub fn takes_run(&self) -> bool {
-        self.takes_runs && self.output.is_idle() && !self.actor.is_full()
+        self.takes_runs && self.output.is_idle() && !self.is_full()
     }
 
     /// Lets an actor that [takes runs](Actor::takes_runs) handle inputs in one step, until it has an
@@ -153,6 +194,22 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn resume(&mut self, step: Step<'_>, task: &mut Context<'_>) {
         self.output.on_step(None);
         self.run(step, |actor, cx| actor.resume(cx, task));
+    }
+
+    /// Runs the last step of an actor that does not trap exits, when its node stops. The actor finishes
+    /// what is ready, such as the confirmation of a stream. It ends once its output has left.
+    pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
+        let Step { now, serials, effects, mailboxes, catch } = step;
+        if self.is_waiting {
+            let mailboxes = mailboxes.map(|it| it as &mut dyn FnMut(Offer) -> bool);
+            self.resume(Step { now, serials, effects, mailboxes, catch }, task);
+        }
+        effects.push(Effect::End(ExitReason::Shutdown));
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        caught(|| self.actor.is_full()).unwrap_or(false)
     }
 
     /// Runs code in the name of the process, without catching its panics.
@@ -176,10 +233,38 @@ impl<A: Actor + ?Sized> Runner<A> {
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }
-        let mut code = Some(code);
-        if let Err(text) = catch(&mut || _ = code.take().map(|code| code(actor, &mut cx))) {
+        let (mut code, mut state) = (Some(code), None);
+        let outcome = catch(&mut || {
+            code.take().into_iter().for_each(|code| code(actor, &mut cx));
+            _ = actor.is_full();
+            state = Some((actor.is_waiting(), actor.backlog()));
+        });
+        if let Err(text) = outcome {
             tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
+            state = caught(|| (actor.is_waiting(), actor.backlog()));
         }
+        (self.is_waiting, self.backlog) = state.unwrap_or_default();
+    }
+}
+
+impl Runner {
+    /// Drops the actor if the effects of its last step end it, so that what it owns is free before others
+    /// learn of the end. A panic in its `Drop` becomes the reason of the end.
+    pub fn drop_if_ended(&mut self, effects: &mut [Effect], catch: Catch) {
+        let Some(Effect::End(reason)) = effects.iter_mut().find(|it| matches!(it, Effect::End(_)))
+        else {
+            return;
+        };
+        if let Err(text) = self.drop_actor(catch) {
+            *reason = ExitReason::panicked(&text);
+        }
+    }
+
+    /// Drops the actor. Returns the text of a panic in its `Drop`.
+    pub(crate) fn drop_actor(&mut self, catch: Catch) -> Result<(), String> {
+        let mut actor = Some(mem::replace(&mut self.actor, Box::new(Ended)));
+        (self.is_waiting, self.backlog) = (false, 0);
+        catch(&mut || drop(actor.take()))
     }
 }
 

@@ -1,29 +1,34 @@
 //! The task of an actor: it waits for what the core's [`Runner`] takes next.
+//!
+//! Most steps only send and answer, and the task performs them itself. For any other step the whole actor
+//! moves to the event loop and back: see [`Scope`].
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::mem;
-use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use partisan_proto::processes::host::{Due, Intake, Place, Runner, Step, catch_panic, is_service};
+use partisan_proto::processes::host::{
+    Dispatcher, Intake, Runner, Scope, Step, catch_panic, caught, is_service,
+};
 use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
+use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
-use super::effects::{Performer, log_report, wait_for_room};
+use super::effects::{Performer, Wait, Waited, log_report};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::Driver;
+use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailbox::Entry;
 use crate::driver::processes::spawn::{Task, task};
 use crate::io::NodeActivity;
-use crate::types::error::{NodeError, SendError};
+use crate::types::error::NodeError;
 
 impl Node {
     /// Spawns a process that runs `actor`. The same actor runs unchanged in the simulator.
@@ -62,33 +67,23 @@ pub(crate) fn is_in_keyed_server() -> bool {
 }
 
 /// An actor, and all that its task keeps for it.
-struct ActorTask {
-    process: Process,
-    runner: Runner,
+pub(super) struct ActorTask {
+    pub(super) process: Process,
+    pub(super) runner: Runner,
     effects: Vec<Effect>,
     /// `None` while the output is idle.
-    waits: Option<Box<Waits>>,
-    /// The backlog of the actor that its mailbox knows.
-    backlog: usize,
+    pub(super) waits: Option<Box<Waits>>,
+    /// Whether the actor must visit the event loop before it goes on.
+    pub(super) needs_loop: bool,
+    /// Why the task ends, now that the output has left.
+    pub(super) end: Option<Box<ExitReason>>,
 }
 
 /// What the task awaits for the output of its actor.
 #[derive(Default)]
-struct Waits {
-    /// One future for the first effect of each line.
-    heads: FuturesUnordered<BoxFuture<'static, (Place, Result<(), SendError>)>>,
+pub(super) struct Waits {
+    pub(super) effects: FuturesUnordered<Wait>,
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
-}
-
-/// Why the task of an actor goes on.
-enum Wake {
-    /// The process has taken an entry from its mailbox, unless it has ended.
-    Entry,
-    /// The actor has run a step.
-    Stepped,
-    /// This effect has waited, and its destination has room now.
-    Room(Effect),
-    End(ExitReason),
 }
 
 /// The task of an actor that starts under this name.
@@ -97,108 +92,70 @@ pub(crate) fn actor_task(
     actor: Box<dyn Actor>,
     name: Option<&ProcessName>,
 ) -> Task {
-    process.node().driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor));
+    let driver = &process.node().driver;
+    caught(|| driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor)));
     process.state().set_actor();
-    process.state().mailbox.set_label(|| actor.label());
+    process.state().mailbox.set_label(|| caught(|| actor.label()).unwrap_or_default());
     let actor = match name.is_some_and(|name| is_service(name.as_str())) {
-        true => process.node().driver.overviews.inspected(actor),
+        true => driver.overviews.inspected(actor),
         false => actor,
     };
     let about = (process.id(), process.operations().clone());
-    let runner = Runner::new(actor, process.id(), name);
-    let mut actor = ActorTask { process, runner, effects: Vec::new(), waits: None, backlog: 0 };
-    // Passes the actor one input after the other, and performs its effects after each.
+    let (runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
+    let mut actor =
+        Box::new(ActorTask { process, runner, effects, waits: None, needs_loop: false, end: None });
     let code = async move {
         actor.step(Runner::start);
         loop {
-            match actor.perform() {
-                ControlFlow::Continue(None) => {}
-                ControlFlow::Continue(Some(later)) => {
-                    if let ControlFlow::Break(reason) = later.await {
-                        return reason;
-                    }
-                }
-                ControlFlow::Break(reason) => return reason,
+            if let Some(reason) = poll_fn(|task| actor.poll(task)).await {
+                return reason;
             }
-            match poll_fn(|task| actor.poll(task)).await {
-                Wake::Entry if actor.must_end() => {}
-                Wake::Entry if actor.runner.takes_run() && actor.process.has_taken() => {
-                    actor.handle_run();
-                }
-                Wake::Entry => {
-                    let Some(input) = next_input(&mut actor.process) else {
-                        return ExitReason::Shutdown;
-                    };
-                    actor.handle(input);
-                }
-                Wake::Stepped => {}
-                Wake::Room(effect) => actor.performer().perform_head(effect).await,
-                Wake::End(reason) => return reason,
-            }
+            let Ok(back) = actor.visit_loop().await else { return ExitReason::Shutdown };
+            actor = back;
         }
     };
     task(about, Box::pin(code))
 }
 
 impl ActorTask {
-    fn performer(&mut self) -> Performer<'_> {
-        let supervisor = self.runner.supervisor();
-        Performer { process: &mut self.process, output: self.runner.output_mut(), supervisor }
-    }
-
-    /// Performs the effects of the last step. Returns the future of those that must wait
-    /// for the event loop.
+    /// Runs steps and performs their effects, until the actor ends. `None` if it needs the event loop.
     #[inline]
-    fn perform(
-        &mut self,
-    ) -> ControlFlow<ExitReason, Option<BoxFuture<'_, ControlFlow<ExitReason>>>> {
-        if self.effects.is_empty() {
-            return ControlFlow::Continue(None);
+    fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<ExitReason>> {
+        loop {
+            if !self.effects.is_empty() {
+                self.perform_here();
+            }
+            if !self.runner.output().is_idle() || self.waits.is_some() {
+                self.poll_output(task);
+            }
+            if self.process.state().is_gone() {
+                return Poll::Ready(Some(ExitReason::Shutdown));
+            }
+            if self.end.is_some() || self.needs_loop {
+                return Poll::Ready(self.end.take().map(|reason| *reason));
+            }
+            if self.runner.output().is_ending() {
+                return Poll::Pending;
+            }
+            if !ready!(self.poll_step(task)) {
+                return Poll::Ready(Some(ExitReason::Shutdown));
+            }
         }
-        let Self { process, runner, effects, .. } = self;
-        let supervisor = runner.supervisor();
-        Performer { process, output: runner.output_mut(), supervisor }.perform_all(effects)
     }
 
-    /// Whether the node stops and has asked this actor, which does not trap exits, to end.
+    /// Runs the next step. Returns `false` if no input can come any more.
     #[inline]
-    fn must_end(&self) -> bool {
-        self.process.state().must_end()
-    }
-
-    #[inline]
-    fn handle(&mut self, input: processes::Input) {
-        self.step(|runner, step| runner.handle(step, input));
-    }
-
-    /// Lets the actor handle the entries that its process has taken together.
-    fn handle_run(&mut self) {
-        let Self { process, runner, effects, .. } = self;
-        let driver = Arc::clone(&process.node().driver);
-        with_step(&driver, process.id(), effects, |step| {
-            runner.handle_run(step, || next_input(process));
-        });
-        self.note_backlog();
-    }
-
-    /// Waits until there is something to do.
-    #[inline]
-    fn poll(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
-        if (!self.runner.output().is_idle() || self.waits.is_some())
-            && let Some(wake) = self.poll_output(task)
-        {
-            return Poll::Ready(wake);
+    fn poll_step(&mut self, task: &mut Context<'_>) -> Poll<bool> {
+        if self.process.state().must_end() {
+            // Without a budget, tokio's channels would tell the last step that nothing is ready.
+            drop(ready!(tokio::task::coop::poll_proceed(task)));
+            self.step(|runner, step| runner.shut_down(step, task));
+            return Poll::Ready(true);
         }
-        if self.runner.output().is_ending() {
-            return Poll::Pending;
-        }
-        if self.must_end() {
-            return self.poll_last_step(task);
-        }
-        if self.runner.actor().is_waiting() {
+        if self.runner.is_waiting() {
             self.step(|runner, step| runner.resume(step, task));
-            if !self.effects.is_empty() || !self.runner.actor().is_waiting() {
-                return Poll::Ready(Wake::Stepped);
+            if !self.effects.is_empty() || !self.runner.is_waiting() {
+                return Poll::Ready(true);
             }
         }
         let polled = match self.runner.intake() {
@@ -207,86 +164,125 @@ impl ActorTask {
             Intake::Nothing => Poll::Pending,
         };
         match polled {
-            Poll::Ready(true) if self.effects.capacity() == 0 => self.effects = SPARE.take(),
-            Poll::Ready(true) => {}
-            Poll::Ready(false) => return Poll::Ready(Wake::End(ExitReason::Shutdown)),
+            Poll::Ready(true) if !self.process.state().must_end() => self.handle_next(),
             // Its memory is not needed while the actor waits.
             Poll::Pending if self.effects.capacity() > 0 => SPARE.set(mem::take(&mut self.effects)),
-            Poll::Pending => {}
+            _ => {}
         }
-        polled.map(|_| Wake::Entry)
+        polled
     }
 
-    /// Lets the actor finish what is ready, such as the confirmation of a stream, and ends it.
-    fn poll_last_step(&mut self, task: &mut Context<'_>) -> Poll<Wake> {
-        // Without a budget, tokio's channels would say that nothing is ready.
-        if !tokio::task::coop::has_budget_remaining() {
-            task.waker().wake_by_ref();
-            return Poll::Pending;
+    /// Lets the actor handle the next entry that its process has taken, or a run of them.
+    #[inline]
+    fn handle_next(&mut self) {
+        if self.effects.capacity() == 0 {
+            self.effects = SPARE.take();
         }
-        if self.runner.actor().is_waiting() {
-            self.step(|runner, step| runner.resume(step, task));
-        }
-        self.effects.push(Effect::End(ExitReason::Shutdown));
-        Poll::Ready(Wake::Stepped)
-    }
-
-    /// Does what is due for the output. Returns `None` if the task must wait for more.
-    fn poll_output(&mut self, task: &mut Context<'_>) -> Option<Wake> {
-        loop {
-            let (waits, now) = (self.waits.get_or_insert_default(), self.process.now());
-            match self.runner.output_mut().poll(now) {
-                Some(Due::Head(place)) => {
-                    if let Some(effect) = self.runner.output().get(place) {
-                        let room = wait_for_room(self.process.node().clone(), effect);
-                        waits.heads.push(Box::pin(async move { (place, room.await) }));
-                    }
-                    continue;
-                }
-                Some(Due::Report(report)) => {
-                    log_report(&self.process, &report);
-                    continue;
-                }
-                Some(Due::Signal(signal)) => {
-                    self.handle(processes::Input::Signal(signal));
-                    return Some(Wake::Stepped);
-                }
-                Some(Due::End(reason)) => return Some(Wake::End(reason)),
-                None if self.runner.output().is_idle() => return self.waits.take().and(None),
-                None => {}
-            }
-            if let Poll::Ready(Some((place, result))) = waits.heads.poll_next_unpin(task) {
-                if let Err(SendError::Command(error)) = result {
-                    self.runner.output_mut().on_failed(error);
-                }
-                match self.runner.output_mut().take(now, place) {
-                    None | Some(Effect::Send(_) | Effect::Broadcast(_)) => continue,
-                    Some(effect) => return Some(Wake::Room(effect)),
-                }
-            }
-            let at = self.runner.output().wake_at()?;
-            if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
-                waits.timer = Some((at, Box::pin(tokio::time::sleep(at.since(now)))));
-            }
-            drop(waits.timer.take_if(|(_, timer)| timer.as_mut().poll(task).is_ready())?);
+        if self.runner.takes_run() {
+            let Self { process, runner, effects, .. } = self;
+            let (driver, id) = (Arc::clone(&process.node().driver), process.id());
+            with_step(&driver, id, effects, |it| runner.handle_run(it, || next_input(process)));
+            process.state().mailbox.set_backlog(runner.backlog());
+        } else if let Some(input) = next_input(&mut self.process) {
+            self.step(|runner, step| runner.handle(step, input));
         }
     }
 
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Self { process, runner, effects, .. } = self;
-        let outside = IN_KEYED_SERVER.replace(runner.actor().is_keyed_server());
+        let (outside, backlog) =
+            (IN_KEYED_SERVER.replace(runner.is_keyed_server()), runner.backlog());
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
         IN_KEYED_SERVER.set(outside);
-        self.note_backlog();
+        if runner.backlog() != backlog {
+            process.state().mailbox.set_backlog(runner.backlog());
+        }
+    }
+
+    /// Performs the effects of the last step, unless they need the event loop.
+    #[inline]
+    fn perform_here(&mut self) {
+        match Scope::of(&self.effects) {
+            Scope::Acts => {}
+            Scope::Messages if !self.process.node().is_behind() => {}
+            _ => return self.needs_loop = true,
+        }
+        let mut effects = mem::take(&mut self.effects);
+        let mut dispatcher = self.dispatcher(None);
+        effects.drain(..).for_each(|effect| dispatcher.perform(effect));
+        self.effects = effects;
+    }
+
+    /// Lets the event loop perform the effects of the last step and the retries. The actor comes back then.
+    fn visit_loop(mut self: Box<Self>) -> oneshot::Receiver<Box<Self>> {
+        self.needs_loop = false;
+        self.runner.drop_if_ended(&mut self.effects, catch_panic);
+        let (back, returned) = oneshot::channel();
+        self.process.operations().clone().run(move |event_loop| {
+            self.perform_in(event_loop);
+            // If the task was aborted, the actor is dropped here.
+            caught(|| drop(back.send(self)));
+        });
+        returned
+    }
+
+    fn perform_in(&mut self, event_loop: &mut EventLoop) {
+        let (operations, effects) =
+            (self.process.operations().clone(), mem::take(&mut self.effects));
+        let is_fenced = effects.len() > 1 && Scope::of(&effects) == Scope::Node;
+        let fence = is_fenced.then(|| operations.fence());
+        let mut dispatcher = self.dispatcher(Some(event_loop));
+        effects.into_iter().for_each(|effect| dispatcher.perform(effect));
+        while dispatcher.retry() {}
+        let Dispatcher(Performer { children, .. }) = dispatcher;
+        drop(fence);
+        children.into_iter().for_each(|(child, task)| event_loop.run_process(child, task));
+    }
+
+    /// Does what is due for the output, and arranges the wake for the rest.
+    fn poll_output(&mut self, task: &mut Context<'_>) {
+        while !self.needs_loop && !self.process.state().is_gone() {
+            self.dispatcher(None).poll();
+            if self.runner.output().is_idle() {
+                return self.waits = None;
+            }
+            if self.runner.output().has_retries() {
+                match self.process.node().is_behind() {
+                    true => self.needs_loop = true,
+                    false => _ = self.dispatcher(None).retry(),
+                }
+                continue;
+            }
+            let waits = self.waits.get_or_insert_default();
+            match waits.effects.poll_next_unpin(task) {
+                Poll::Ready(Some((place, Waited::Done(result)))) => {
+                    self.dispatcher(None).on_waited(place, result);
+                }
+                Poll::Ready(Some((place, Waited::Held(rest)))) => {
+                    waits.effects.push(rest);
+                    self.dispatcher(None).on_held(place);
+                }
+                _ => {
+                    let Some(at) = self.runner.output().wake_at() else { return };
+                    if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
+                        let span = at.since(self.process.node().driver.clock());
+                        waits.timer = Some((at, Box::pin(tokio::time::sleep(span))));
+                    }
+                    if waits.timer.take_if(|(_, it)| it.as_mut().poll(task).is_ready()).is_none() {
+                        return;
+                    }
+                }
+            }
+        }
     }
 
     #[inline]
-    fn note_backlog(&mut self) {
-        let backlog = self.runner.actor().backlog();
-        if mem::replace(&mut self.backlog, backlog) != backlog {
-            self.process.state().mailbox.set_backlog(backlog);
-        }
+    const fn dispatcher<'a>(
+        &'a mut self,
+        event_loop: Option<&'a mut EventLoop>,
+    ) -> Dispatcher<Performer<'a>> {
+        Dispatcher(Performer { actor: self, event_loop, children: Vec::new() })
     }
 }
 

@@ -36,7 +36,9 @@ use crate::types::error::{NodeError, SendError};
 ///
 /// The actions of a process take effect in their order, and before anything that follows from a
 /// message that it sends afterwards. Actions without an answer (`monitor`, `link`, `exit` and
-/// others) wait only until there is room to send them.
+/// others) wait only until there is room to send them. If such a future is dropped, the action has not
+/// happened. `unlink`, `unalias`, `subscribe`, `register` and `cancel_timer` also wait for the node, and
+/// may take effect although their future is dropped.
 ///
 /// A process holds a handle of its node, and so keeps the node running. A process that blocks its
 /// thread delays others; use `tokio::task::spawn_blocking` for such work.
@@ -110,11 +112,6 @@ impl Process {
         None
     }
 
-    /// Whether entries that were taken from the mailbox together are left.
-    pub(crate) fn has_taken(&self) -> bool {
-        !self.taken.is_empty()
-    }
-
     /// The next entry, if it was taken from the mailbox together with earlier ones.
     pub(crate) fn next_taken(&mut self) -> Option<Entry> {
         self.state.mailbox.pop(&mut self.taken)
@@ -123,17 +120,12 @@ impl Process {
     /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        if self.has_taken() { Poll::Ready(true) } else { self.poll_refill(cx) }
+        if self.taken.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
     }
 
     /// As [`Process::poll_entry`], for an actor that takes no new work.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
         self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)
-    }
-
-    /// The time on the protocol's clock.
-    pub(crate) fn now(&self) -> partisan_proto::Instant {
-        self.node.driver.clock()
     }
 
     /// `None` for a call whose caller knows already that this process has ended.
@@ -270,7 +262,9 @@ impl Process {
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
         let number = self.numbered(0, watch).await;
         if alias.is_some() {
-            self.act_is_done().await;
+            let expected = ExpectedSignal { state: &self.state, number: Some(number) };
+            self.confirm_alias(number).await;
+            expected.keep();
         }
         Alias { process: self.id(), number }
     }
@@ -280,8 +274,24 @@ impl Process {
     pub async fn alias(&self) -> Alias {
         let number = self.state.number();
         self.act(ProcessAct::Alias { number }).await;
-        self.act_is_done().await;
+        self.confirm_alias(number).await;
         Alias { process: self.id(), number }
+    }
+
+    /// Waits until a new alias works. If the wait is dropped, the alias and its monitor end.
+    async fn confirm_alias(&self, number: u64) {
+        struct Unconfirmed<'a>(&'a Process, u64);
+        impl Drop for Unconfirmed<'_> {
+            fn drop(&mut self) {
+                let Self(process, number) = *self;
+                for act in [ProcessAct::Demonitor { number }, ProcessAct::Unalias { number }] {
+                    process.operations().end(process.id().serial, act);
+                }
+            }
+        }
+        let unconfirmed = Unconfirmed(self, number);
+        self.act_is_done().await;
+        std::mem::forget(unconfirmed);
     }
 
     /// Removes an alias (`unalias/1`). Once this returns, messages to it are dropped and counted.
@@ -503,7 +513,8 @@ impl Process {
         RequestHandle::ask(from, server.into(), request, options.into(), as_bytes).await
     }
 
-    /// Spawns a process that is linked to this one from its start (`spawn_link/1`).
+    /// Spawns a process that is linked to this one from its start (`spawn_link/1`). If the future is
+    /// dropped, the process may run, as after [`Node::spawn`], and is linked then.
     ///
     /// # Errors
     /// As [`Node::spawn`].
@@ -516,7 +527,8 @@ impl Process {
     }
 
     /// Spawns a process that this one monitors from its start (`spawn_monitor/1`). Returns its
-    /// identifier and the number of the monitor.
+    /// identifier and the number of the monitor. If the future is dropped, the process may run, as after
+    /// [`Node::spawn`], but no signal of the monitor comes.
     ///
     /// # Errors
     /// As [`Node::spawn`].

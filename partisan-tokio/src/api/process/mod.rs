@@ -42,7 +42,8 @@
 //! requests, monitors, links and exit signals. Between nodes this holds for what takes the same lane (see
 //! [`processes`](partisan_proto::processes)). A handle of a node counts as a process. A call to another node
 //! and what another handle does afterwards have no order, and each clone is another handle. Methods that do
-//! not wait, such as [`Node::try_send`], may overtake what the event loop has not performed yet.
+//! not wait, such as [`Node::try_send`], may overtake what the event loop has not performed yet. A step of an
+//! actor is [one unit](partisan_proto::processes::host::Dispatcher).
 //!
 //! **The end.** A process ends when its code returns or panics, when it is killed, or when it
 //! receives an exit signal that it does not trap. In the last two cases its task is dropped at the
@@ -90,6 +91,9 @@ use crate::types::error::NodeError;
 impl Node {
     /// Spawns a process (`spawn/1`): a task that runs `run`. The process ends when `run` returns.
     ///
+    /// If this future is dropped before the node has seen the request, nothing is spawned. Otherwise the
+    /// process runs, and only its name or [`Node::processes`] finds it.
+    ///
     /// # Errors
     /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `Stopping`;
     /// [`NodeError::Stopped`].
@@ -132,7 +136,7 @@ impl Node {
     }
 
     /// Turns the calling code into a process, which ends when the returned [`Process`] is dropped.
-    /// Useful in `main`, in tests and in tasks that run already.
+    /// Useful in `main`, in tests and in tasks that run already. If this future is dropped, no process is left.
     ///
     /// # Errors
     /// As [`Node::spawn_with`].
@@ -178,12 +182,14 @@ impl Node {
     /// asks another node.
     #[must_use]
     pub fn whereis(&self, name: &str) -> Option<ProcessId> {
+        self.driver.operations.await_step();
         self.driver.mailboxes.whereis(name).map(|serial| self.process_id(serial))
     }
 
     /// All names that are registered for processes on this node, sorted (`registered/0`).
     #[must_use]
     pub fn registered(&self) -> Vec<(ProcessName, ProcessId)> {
+        self.driver.operations.await_step();
         let directory = self.driver.mailboxes.directory.read();
         let known = directory.registered().filter_map(|(name, serial)| {
             Some((ProcessName::new(name).ok()?, self.process_id(serial)))
@@ -194,6 +200,7 @@ impl Node {
     /// All processes that run on this node (`processes/0`).
     #[must_use]
     pub fn processes(&self) -> Vec<ProcessId> {
+        self.driver.operations.await_step();
         let directory = self.driver.mailboxes.directory.read();
         directory.processes().map(|(serial, _)| self.process_id(serial)).collect()
     }
@@ -211,7 +218,8 @@ impl Node {
         self.ask_loop(LoopRequest::Calls).await
     }
 
-    /// Registers a process of this node under a name until the process ends (`register/2`).
+    /// Registers a process of this node under a name until the process ends (`register/2`). It may get the
+    /// name although this future is dropped.
     ///
     /// # Errors
     /// `NameTaken`; [`NodeError::Registered`] when a mailbox has the name; `NoSuchProcess`.
@@ -227,7 +235,7 @@ impl Node {
         self.driver.operations.ask(|reply| Operation::Register(serial, name, reply)).await?
     }
 
-    /// Removes the name of a process (`unregister/1`).
+    /// Removes the name of a process (`unregister/1`). That may happen although this future is dropped.
     ///
     /// # Errors
     /// [`CommandError::NameUnknown`](crate::CommandError::NameUnknown).

@@ -123,6 +123,7 @@ impl Reader {
                 Ok(count) => {
                     connection.received.add(count, 0);
                     self.buffer.on_read(count, within_frame);
+                    driver.operations.after_step().await;
                 }
                 Err(error) => return Err(close_reason(&error)),
             }

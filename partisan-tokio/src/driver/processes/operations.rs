@@ -1,8 +1,11 @@
 //! The operations of processes, and of handles that call and monitor them, in one order for the
 //! event loop.
 
+use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use parking_lot::ReentrantMutex;
 use partisan_proto::interface::Call;
 use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::{Answer, Command, CommandError, ProcessAct, ProcessName, Serial};
@@ -11,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::order::{Sender, UnderWay};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
+use crate::driver::event_loop::EventLoop;
 use crate::types::entrance::Entrance;
 use crate::types::error::NodeError;
 
@@ -28,10 +32,21 @@ pub(crate) enum Operation {
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
     /// The call of a task to a built-in function.
     Call(Box<Call>, Caller),
+    /// A step of an actor.
+    Run(Job),
     /// Causes a turn of the event loop, because the calls need one.
     Wake,
     /// Answered when all operations before it are done.
     Barrier(oneshot::Sender<()>),
+}
+
+/// Code that runs in the event loop.
+pub(crate) struct Job(pub(super) Box<dyn FnOnce(&mut EventLoop) + Send>);
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Job")
+    }
 }
 
 /// An operation, and what is held until it and all resulting actions are done.
@@ -60,7 +75,8 @@ impl Reservation {
 ///
 /// The queue has no limit of its own. Instead, each operation must reserve room first, from the
 /// same room as the payloads that arrive. The exceptions are operations that end something (a
-/// process, a call, a monitor): there cannot be more of them than of what they end.
+/// process, a call, a monitor): there cannot be more of them than of what they end. An actor that finds no
+/// room waits for the event loop after its step.
 #[derive(Clone, Debug)]
 pub(crate) struct OperationSender(Arc<Inner>);
 
@@ -73,6 +89,9 @@ struct Inner {
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
     /// application may set a monitor with one handle and send with another, so all handles wait for them.
     signals: Sender,
+    /// The event loop holds this during a step whose messages others must not act on yet. Code of the
+    /// application may run in that step and look up a name.
+    step: AssertUnwindSafe<ReentrantMutex<()>>,
 }
 
 impl OperationSender {
@@ -82,7 +101,8 @@ impl OperationSender {
         room: Arc<Semaphore>,
         max_bytes: usize,
     ) -> Self {
-        Self(Arc::new(Inner { queue, entrance, room, max_bytes, signals: Sender::default() }))
+        let (signals, step) = Default::default();
+        Self(Arc::new(Inner { queue, entrance, room, max_bytes, signals, step }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
@@ -97,10 +117,36 @@ impl OperationSender {
         LoopPermit { operations: self, permit }
     }
 
-    /// As [`OperationSender::room`], if there is room now.
-    pub(crate) fn try_room(&self, payload: usize) -> Option<LoopPermit<'_>> {
-        let permit = Arc::clone(&self.0.room).try_acquire_many_owned(self.bytes(payload)).ok()?;
-        Some(LoopPermit { operations: self, permit: Some(permit) })
+    /// As [`OperationSender::room`], without a wait. The result may be [overdrawn](LoopPermit::is_overdrawn).
+    pub(crate) fn room_now(&self, payload: usize) -> LoopPermit<'_> {
+        let permit = Arc::clone(&self.0.room).try_acquire_many_owned(self.bytes(payload)).ok();
+        LoopPermit { operations: self, permit }
+    }
+
+    /// Runs code in the event loop, for an actor that waits for it and so needs no room.
+    pub(crate) fn run(&self, job: impl FnOnce(&mut EventLoop) + Send + 'static) {
+        // This fails when the event loop has ended. It drops the job, which its actor notices.
+        let _ = self.enqueue(Operation::Run(Job(Box::new(job))), Reservation::default());
+    }
+
+    /// Keeps all senders off the fast path until the result is dropped.
+    pub(crate) fn fence(&self) -> impl Sized + use<'_> {
+        (self.0.step.lock(), self.0.signals.begin())
+    }
+
+    /// Waits until the event loop has performed the rest of a step, before a look at the names.
+    pub(crate) fn await_step(&self) {
+        if self.has_signals() {
+            drop(self.0.step.lock());
+        }
+    }
+
+    /// As [`OperationSender::await_step`], before messages of a peer are delivered.
+    pub(crate) async fn after_step(&self) {
+        if self.has_signals() && self.0.step.is_locked() {
+            // This fails when the node has stopped; then there is no order to keep.
+            _ = Box::pin(self.ask(Operation::Barrier)).await;
+        }
     }
 
     /// Sends an operation that ends something, and so needs no room.
@@ -171,6 +217,11 @@ pub(crate) struct LoopPermit<'a> {
 }
 
 impl LoopPermit<'_> {
+    /// Whether there was no room.
+    pub(crate) const fn is_overdrawn(&self) -> bool {
+        self.permit.is_none()
+    }
+
     pub(crate) fn submit(self, operation: Operation) -> Result<(), Stopped> {
         self.send(operation, None)
     }

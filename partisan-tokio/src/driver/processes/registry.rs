@@ -5,7 +5,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::built_in::Release;
+use partisan_proto::built_in::{Release, RemoteSpawn};
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::host::caught;
 use partisan_proto::{
     Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessName, Serial,
     Signal, Ticket,
@@ -18,36 +20,29 @@ use super::spawn::Task;
 use super::stopping::Stopping;
 use super::{Operation, ProcessState, QueuedOperation, Spawn, Start};
 use crate::driver::calls::Ended;
-use crate::driver::event_loop::EventLoop;
+use crate::driver::event_loop::{EventLoop, Reply};
 use crate::driver::messaging::mailboxes::name_error;
 use crate::io::{NodeActivity, TaskKind};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 
 /// A process that has not ended.
-#[derive(Debug)]
 pub(crate) struct ProcessEntry {
     pub(crate) state: Arc<ProcessState>,
     /// `None` for a process without a task.
     task: Option<AbortHandle>,
     /// Present while the process waits for its permission to start.
-    held: Option<Box<Start>>,
-}
-
-/// What to do when the core has answered a command of a process.
-#[derive(Debug)]
-enum PendingCommand {
-    Spawn(Box<Spawn>),
-    /// The command gives this name or takes it away.
-    Name(ProcessName, oneshot::Sender<Result<(), NodeError>>),
-    Command(oneshot::Sender<Result<Answer, CommandError>>),
+    held: Option<Box<(Task, RemoteSpawn)>>,
 }
 
 /// The processes of a node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Processes {
     pub(crate) entries: BTreeMap<Serial, ProcessEntry>,
-    pending: HashMap<Ticket, PendingCommand, BuildIdHasher>,
+    /// The open commands of processes.
+    pending: HashMap<Ticket, Reply, BuildIdHasher>,
+    /// The processes that other nodes have asked for while the present actions were performed.
+    pub(crate) requested: Vec<Spawn>,
     tasks: JoinSet<()>,
     barriers: Vec<oneshot::Sender<()>>,
     pub(crate) stopping: Option<Stopping>,
@@ -106,128 +101,140 @@ pub(crate) async fn end_tasks(mut tasks: JoinSet<()>, grace: Duration) {
 impl EventLoop {
     /// Creates the process on whose behalf handles make calls and set monitors.
     pub(crate) fn spawn_own(&mut self) {
-        let state = Arc::clone(&self.driver.own);
-        let begin = partisan_proto::interface::SpawnOptions::default();
-        self.spawn(Box::new(Spawn::new(state, begin, Start::Nothing)));
+        let own = Arc::clone(&self.driver.own);
+        if let Err(error) = self.add_process(&own, SpawnOptions::default(), None) {
+            tracing::error!(%error, "the node has no process of its own");
+        }
     }
 
-    fn send_command(&mut self, command: Command, pending: PendingCommand) {
-        let ticket = self.ticket();
-        self.processes.pending.insert(ticket, pending);
-        self.feed(Event::Command { ticket, command });
-    }
-
-    /// Performs an operation of a process.
+    /// Performs an operation of a process. Replies may fail, since the caller may have stopped waiting.
     pub(crate) fn on_operation(
         &mut self,
         QueuedOperation { operation, reservation }: QueuedOperation,
     ) {
         self.reservations.push(reservation);
+        if matches!(operation, Operation::Spawn(_) | Operation::Register(..) | Operation::Run(_)) {
+            // The ends of processes free their names.
+            self.perform_all();
+        }
         match operation {
-            Operation::Act(process, act) => {
-                if let ProcessAct::Ended(reason) = &*act {
-                    self.on_process_ended(process, reason);
-                }
-                let event = Event::Process { process, act };
-                let alias = self.driver.mailboxes.directory.read().changed_by(&event);
-                self.feed(event);
-                alias.inspect(|alias| self.update_name(alias));
-            }
+            Operation::Act(process, act) => self.act(process, act),
             Operation::Command(command, reply) => {
-                self.send_command(command, PendingCommand::Command(reply))
+                let ticket = self.ticket();
+                self.processes.pending.insert(ticket, reply);
+                self.feed(Event::Command { ticket, command });
             }
-            Operation::Spawn(spawn) => self.spawn(spawn),
-            Operation::Register(process, name, reply) => self.register(process, name, reply),
+            Operation::Spawn(spawn) => self.spawn(*spawn),
+            Operation::Register(process, name, reply) => {
+                drop(reply.send(self.register(process, &name)));
+            }
             Operation::Unregister(name, reply) => {
-                let command = Command::Unregister(name.clone());
-                self.send_command(command, PendingCommand::Name(name, reply));
+                let done = self.execute(Command::Unregister(name.clone()));
+                self.update_name(&name);
+                drop(reply.send(done.map_err(NodeError::from)));
             }
             Operation::Call(call, caller) => self.call(*call, caller),
+            Operation::Run(job) => job.0(self),
             Operation::Wake => {}
             Operation::Barrier(reply) => self.processes.barriers.push(reply),
         }
     }
 
-    fn spawn(&mut self, spawn: Box<Spawn>) {
-        if let Some(event) = self.spawning(spawn) {
-            self.feed(event);
+    /// Gives the core an act of a process.
+    pub(crate) fn act(&mut self, process: Serial, act: Box<ProcessAct>) {
+        if let ProcessAct::Ended(reason) = &*act {
+            self.on_process_ended(process, reason);
         }
+        let event = Event::Process { process, act };
+        let alias = self.driver.mailboxes.directory.read().changed_by(&event);
+        self.feed(event);
+        alias.inspect(|alias| self.update_name(alias));
     }
 
-    /// As a spawn by a process of this node, but after the current actions are performed.
+    /// Spawns a process after the present actions are performed.
     pub(crate) fn spawn_later(&mut self, spawn: Spawn) {
-        let event = self.spawning(Box::new(spawn));
-        self.feedback.extend(event);
+        self.processes.requested.push(spawn);
     }
 
-    fn spawning(&mut self, spawn: Box<Spawn>) -> Option<Event> {
-        if self.processes.stops_at().is_some() || self.core.is_stopping() {
-            self.refuse(spawn.start, CommandError::Stopping.into());
-            return None;
-        }
-        let (process, options) = (spawn.state.id.serial, spawn.begin.clone());
-        if process != Serial::NODE {
-            let (mailbox, name) = (Arc::clone(&spawn.state.mailbox), options.name.as_ref());
-            let added = self.driver.mailboxes.directory.write().add(
-                process,
-                mailbox,
-                name,
-                spawn.supervisor,
-            );
-            if let Some((name, refused)) = name.zip(added.err()) {
-                self.refuse(spawn.start, name_error(name.as_str(), refused));
-                return None;
+    pub(crate) fn spawn(&mut self, Spawn { state, begin, start }: Spawn) {
+        let process = state.id.serial;
+        match start {
+            Start::Task(task, reply) => {
+                let added = match reply.is_closed() {
+                    true => Err(NodeError::Stopped),
+                    false => self.add_process(&state, begin, None),
+                };
+                self.run_process(process, task);
+                drop(reply.send(added));
             }
+            // If the caller has stopped waiting, the notifier is dropped, which ends the process.
+            Start::Attach(notifier, reply) => {
+                drop(reply.send(self.add_process(&state, begin, None).map(|()| notifier)));
+            }
+            Start::For(task, spawn) => {
+                match self.add_process(&state, begin, None) {
+                    Ok(()) => self.feedback.extend(spawn.on_spawned(state.id)),
+                    Err(error) => self.feedback.push(spawn.on_refused(&error)),
+                }
+                match self.processes.entries.get_mut(&process).filter(|_| spawn.is_held()) {
+                    Some(entry) => entry.held = Some(Box::new((task, spawn))),
+                    None => self.run_process(process, task),
+                }
+            }
+        }
+    }
+
+    /// Adds a process that does not run yet. The supervisor ends it when the node stops.
+    pub(crate) fn add_process(
+        &mut self,
+        state: &Arc<ProcessState>,
+        options: SpawnOptions,
+        supervisor: Option<Serial>,
+    ) -> Result<(), NodeError> {
+        if self.processes.stops_at().is_some() || self.core.is_stopping() {
+            return Err(CommandError::Stopping.into());
+        }
+        let (process, name) = (state.id.serial, options.name.as_ref());
+        if process != Serial::NODE {
+            let (mailbox, directory) =
+                (Arc::clone(&state.mailbox), &self.driver.mailboxes.directory);
+            let added = directory.write().add(process, mailbox, name, supervisor);
             if let Some(name) = name {
+                added.map_err(|refused| name_error(name.as_str(), refused))?;
                 self.driver.machine.observe(NodeActivity::Named(name, Some(process)));
             }
         }
-        let entry = ProcessEntry { state: Arc::clone(&spawn.state), task: None, held: None };
+        let entry = ProcessEntry { state: Arc::clone(state), task: None, held: None };
         self.processes.entries.insert(process, entry);
-        let ticket = self.ticket();
-        self.processes.pending.insert(ticket, PendingCommand::Spawn(spawn));
-        Some(Event::Command { ticket, command: Command::Spawn { process, options } })
+        let spawned = self.execute(Command::Spawn { process, options });
+        Ok(spawned.inspect_err(|_| self.on_process_ended(process, &ExitReason::NoProcess))?)
     }
 
-    fn refuse(&mut self, start: Start, error: NodeError) {
-        // The replies may fail, since the caller may have stopped waiting.
-        match start {
-            Start::Nothing => tracing::error!(%error, "the node has no process of its own"),
-            Start::Task(_, reply) => drop(reply.send(Err(error))),
-            Start::Attach(_, reply) => drop(reply.send(Err(error))),
-            Start::For(_, spawn) => self.feedback.push(spawn.on_refused(&error)),
-        }
+    /// Runs the task of a process. Drops it if the process was refused or has ended.
+    pub(crate) fn run_process(&mut self, serial: Serial, task: Task) {
+        let Some(entry) = self.processes.entries.get_mut(&serial) else {
+            caught(|| drop(task));
+            return;
+        };
+        let task = self.driver.machine.task(TaskKind::Process(serial), task.in_current_span());
+        entry.task = Some(self.processes.tasks.spawn(task));
     }
 
-    fn register(
+    pub(crate) fn register(
         &mut self,
         process: Serial,
-        name: ProcessName,
-        reply: oneshot::Sender<Result<(), NodeError>>,
-    ) {
-        let claimed = self.driver.mailboxes.directory.write().claim(&name, process);
-        match claimed {
-            Ok(()) => {
-                let command = Command::Register { name: name.clone(), process };
-                self.send_command(command, PendingCommand::Name(name, reply));
-            }
-            Err(refused) => drop(reply.send(Err(name_error(name.as_str(), refused)))),
-        }
+        name: &ProcessName,
+    ) -> Result<(), NodeError> {
+        let claimed = self.driver.mailboxes.directory.write().claim(name, process);
+        claimed.map_err(|refused| name_error(name.as_str(), refused))?;
+        let done = self.execute(Command::Register { name: name.clone(), process });
+        self.update_name(name);
+        Ok(done?)
     }
 
     /// Handles the core's answer to a command of a process.
     pub(crate) fn on_reply(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
-        let Some(pending) = self.processes.pending.remove(&ticket) else { return };
-        let done = result.clone().map(|_| ()).map_err(NodeError::from);
-        // The replies may fail, since the caller may have stopped waiting.
-        match pending {
-            PendingCommand::Command(reply) => drop(reply.send(result)),
-            PendingCommand::Spawn(spawn) => self.spawned(*spawn, done),
-            PendingCommand::Name(name, reply) => {
-                self.update_name(&name);
-                let _ = reply.send(done);
-            }
-        }
+        _ = self.processes.pending.remove(&ticket).map(|reply| reply.send(result));
     }
 
     /// Copies to the directory which process has a name or an alias.
@@ -237,48 +244,6 @@ impl EventLoop {
         self.driver.machine.observe(NodeActivity::Named(name, holder));
     }
 
-    fn spawned(&mut self, Spawn { state, start, .. }: Spawn, done: Result<(), NodeError>) {
-        let serial = state.id.serial;
-        let entry = self.processes.entries.get_mut(&serial);
-        // Without an entry, the stop of the node has ended the process meanwhile.
-        let entry = match done.and_then(|()| entry.ok_or_else(|| CommandError::Stopping.into())) {
-            Ok(entry) => entry,
-            Err(error) => {
-                self.on_process_ended(serial, &ExitReason::NoProcess);
-                return self.refuse(start, error);
-            }
-        };
-        if let Start::For(_, spawn) = &start {
-            self.feedback.extend(spawn.on_spawned(state.id));
-            if spawn.is_held() {
-                entry.held = Some(Box::new(start));
-                return;
-            }
-        }
-        self.start_process(serial, start);
-    }
-
-    fn start_process(&mut self, process: Serial, start: Start) {
-        match start {
-            Start::Nothing => {}
-            Start::Task(task, reply) => {
-                self.run_process(process, task);
-                let _ = reply.send(Ok(()));
-            }
-            // If the caller has stopped waiting, the notifier is dropped, which ends the process.
-            Start::Attach(notifier, reply) => drop(reply.send(Ok(notifier))),
-            Start::For(task, _) => self.run_process(process, task),
-        }
-    }
-
-    fn run_process(&mut self, serial: Serial, task: Task) {
-        let task = self.driver.machine.task(TaskKind::Process(serial), task.in_current_span());
-        let task = self.processes.tasks.spawn(task);
-        if let Some(entry) = self.processes.entries.get_mut(&serial) {
-            entry.task = Some(task);
-        }
-    }
-
     /// Removes a process that has ended: messages do not reach it any more, and its task is
     /// aborted.
     pub(crate) fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
@@ -286,7 +251,8 @@ impl EventLoop {
         if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
             stop.on_ended(process);
         }
-        let ProcessEntry { state, task, .. } = entry;
+        let ProcessEntry { state, task, held } = entry;
+        caught(|| drop(held));
         self.driver.mailboxes.directory.write().remove(process);
         state.end();
         self.driver.machine.observe(NodeActivity::Ended(state.id, reason));
@@ -300,14 +266,14 @@ impl EventLoop {
         let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
         alias.inspect(|alias| self.update_name(alias));
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
-        let Some(Start::For(_, spawn)) = entry.held.as_deref() else {
+        let Some((_, spawn)) = entry.held.as_deref() else {
             return entry.state.signal(signal);
         };
         match spawn.on_signal(process, &signal) {
             Some(Release::Start(events)) => {
                 self.feedback.extend(events);
-                if let Some(start) = entry.held.take() {
-                    self.start_process(process, *start);
+                if let Some(held) = entry.held.take() {
+                    self.run_process(process, held.0);
                 }
             }
             Some(Release::End(reason)) => {

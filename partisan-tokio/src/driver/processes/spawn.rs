@@ -23,8 +23,6 @@ pub(crate) struct Spawn {
     pub(crate) state: Arc<ProcessState>,
     pub(crate) begin: interface::SpawnOptions,
     pub(crate) start: Start,
-    /// The process that ends this one when the node stops.
-    pub(crate) supervisor: Option<Serial>,
 }
 
 impl Spawn {
@@ -33,14 +31,12 @@ impl Spawn {
         begin: interface::SpawnOptions,
         start: Start,
     ) -> Self {
-        Self { state, begin, start, supervisor: None }
+        Self { state, begin, start }
     }
 }
 
 /// What to do once the core knows the process.
 pub(crate) enum Start {
-    /// Nothing: this is the process of the node itself.
-    Nothing,
     /// Run this task.
     Task(Task, oneshot::Sender<Result<(), NodeError>>),
     /// Return the notifier to the caller, which is the process.
@@ -52,7 +48,6 @@ pub(crate) enum Start {
 impl fmt::Debug for Start {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Nothing => "Nothing",
             Self::Task(..) => "Task",
             Self::Attach(..) => "Attach",
             Self::For(..) => "For",

@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use partisan_proto::processes::host::{Stop, StopStep};
-use partisan_proto::{Command, Event, ExitReason, ProcessAct, Serial, Signal};
+use partisan_proto::{Command, ExitReason, ProcessAct, Serial, Signal};
 use tokio::sync::oneshot;
 
+use super::OperationSender;
 use crate::driver::event_loop::{EventLoop, Reply};
 
 /// A stop in progress, and the callers that wait for it.
@@ -25,6 +26,7 @@ impl EventLoop {
             return stopping.replies.push(reply);
         }
         self.driver.is_stopping.store(true, Ordering::Release);
+        self.driver.readiness.lock().on_stop();
         self.command(Command::HandOver, oneshot::channel().0);
         let (leaves, replies) = (Vec::new(), vec![reply]);
         self.processes.stopping = Some(Stopping { stop: None, leaves, replies });
@@ -40,6 +42,9 @@ impl EventLoop {
 
     /// Performs the steps of the stop that are due.
     pub(crate) fn continue_stop(&mut self) {
+        // No process reaches another before that one is asked to end too.
+        let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
+        let _fence = operations.as_ref().map(OperationSender::fence);
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
             && !self.core.is_handing_over()
         {
@@ -82,8 +87,6 @@ impl EventLoop {
     }
 
     fn end_process(&mut self, process: Serial, reason: ExitReason) {
-        self.on_process_ended(process, &reason);
-        let act = Box::new(ProcessAct::Ended(reason));
-        self.feed(Event::Process { process, act });
+        self.act(process, Box::new(ProcessAct::Ended(reason)));
     }
 }

@@ -13,7 +13,9 @@ use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(super) use super::ends::{crash, last_step, oldest_first, panics};
 pub(super) use super::keys::keyed;
+pub(super) use super::random_steps::random_steps as steps;
 use super::scripted::{Log, Scripted, Steps, describe, name};
 use super::{Case, WAITER};
 

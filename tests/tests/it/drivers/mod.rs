@@ -1,8 +1,11 @@
 //! One suite of cases with three nodes, under every driver: the protocol simulator, endpoints in
-//! memory, the service simulator and TCP. The cases are actors, so no driver gets a variant of them.
+//! memory, the service simulator, and TCP with one thread and with two. The cases are actors, so no
+//! driver gets a variant of them.
 
 mod cases;
+mod ends;
 mod keys;
+mod random_steps;
 mod scripted;
 
 use std::error::Error;
@@ -58,11 +61,17 @@ macro_rules! under_every_driver {
             async fn over_tcp() {
                 super::on_tokio(super::cases::$case, Default::default()).await.unwrap();
             }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn with_two_threads() {
+                super::on_tokio(super::cases::$case, Default::default()).await.unwrap();
+            }
         }
     )*};
 }
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
+under_every_driver!(steps, crash, oldest_first, panics, last_step);
 
 fn config() -> Config {
     let mut config = Config::default();
@@ -78,27 +87,42 @@ fn waiter() -> Box<dyn Actor> {
     Box::new(Scripted::on_input(|cx, _| cx.end(partisan_proto::ExitReason::Normal)))
 }
 
+/// Shows the lines from the first one that differs.
+#[track_caller]
+fn assert_lines(lines: &[String], expected: &[&str], driver: &str) {
+    let same = lines.iter().zip(expected).take_while(|(line, expected)| line == expected).count();
+    let lines: Vec<&str> = lines.iter().skip(same).take(3).map(String::as_str).collect();
+    assert_eq!(lines, expected[same..expected.len().min(same + 3)], "{driver}, line {same}");
+}
+
 fn in_a_world(make: MakeCase) {
     for seed in tier::seeds(0..10) {
-        let config = Arc::new(config());
-        let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
-        world.register_spawnable(name(WAITER), Arc::new(|_| Ok(waiter())));
-        world.add_nodes(3);
-        (1..3).for_each(|node| _ = world.join(node, 0));
-        world.run_for(Duration::from_secs(10));
-        let log = Log::default();
-        let case = make([0, 1, 2].map(|node| world.hosts()[node].name().id()), &log);
-        for (node, name, actor) in case.processes {
-            world.spawn_with(node, Box::new(actor), named(name)).unwrap();
-            world.run_for(Duration::from_millis(1));
-        }
-        if let Some(node) = case.stops {
-            world.run_until(|_| log.len() > 0, DEADLINE);
-            world.shut_down(node, GRACE);
-        }
-        world.run_until(|_| log.len() >= case.expected.len(), DEADLINE);
-        assert_eq!(log.lines(), case.expected, "seed {seed}");
+        let (lines, expected) = run_world(seed, make);
+        assert_lines(&lines, &expected, &format!("seed {seed}"));
     }
+}
+
+/// Returns the lines that a case logs in a world, and those that it expects.
+fn run_world(seed: u64, make: MakeCase) -> (Vec<String>, Vec<&'static str>) {
+    let config = Arc::new(config());
+    let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
+    world.register_spawnable(name(WAITER), Arc::new(|_| Ok(waiter())));
+    world.add_nodes(3);
+    (1..3).for_each(|node| _ = world.join(node, 0));
+    world.run_for(Duration::from_secs(10));
+    let log = Log::default();
+    let case = make([0, 1, 2].map(|node| world.hosts()[node].name().id()), &log);
+    for (node, name, actor) in case.processes {
+        world.spawn_with(node, Box::new(actor), named(name)).unwrap();
+        world.run_for(Duration::from_millis(1));
+    }
+    if let Some(node) = case.stops {
+        world.run_until(|_| log.len() > 0, DEADLINE);
+        world.shut_down(node, GRACE);
+    }
+    // Each step of a process takes time here.
+    world.run_until(|_| log.len() >= case.expected.len(), 20 * DEADLINE);
+    (log.lines(), case.expected)
 }
 
 fn on_endpoints(make: MakeCase) {
@@ -128,7 +152,7 @@ fn on_endpoints(make: MakeCase) {
         network[node].stop(now);
     }
     await_lines(&mut network, case.expected.len());
-    assert_eq!(log.lines(), case.expected);
+    assert_lines(&log.lines(), &case.expected, "endpoints");
 }
 
 fn in_the_service_simulator(make: MakeCase) {
@@ -153,6 +177,6 @@ async fn on_tokio(make: MakeCase, driver: DriverConfig) -> Result<(), Box<dyn Er
         cluster.node(node).shutdown().await;
     }
     log.await_lines(case.expected.len(), DEADLINE).await;
-    assert_eq!(log.lines(), case.expected);
+    assert_lines(&log.lines(), &case.expected, "tokio");
     Ok(())
 }

@@ -116,6 +116,7 @@ pub(super) fn describe(input: &Input) -> String {
     };
     let why = |reason: &ExitReason| match reason {
         ExitReason::Other(_) => "Other".to_owned(),
+        ExitReason::Panicked(_) => reason.to_string(),
         reason => format!("{reason:?}"),
     };
     match input {
@@ -129,6 +130,7 @@ pub(super) fn describe(input: &Input) -> String {
         },
         Input::Signal(Signal::Down { reason, .. }) => format!("down {}", why(reason)),
         Input::Signal(Signal::Exit { reason, .. }) => format!("exit {}", why(reason)),
+        Input::Signal(Signal::NotSpawned { .. }) => "not spawned".to_owned(),
         Input::Signal(Signal::NodeLost { .. }) => "node lost".to_owned(),
         Input::Signal(signal) => format!("{signal:?}"),
     }

@@ -1,0 +1,70 @@
+//! The order in which the waiting effects of one actor are tried again: the oldest first.
+//!
+//! Of the messages that wait for one lane, only the oldest waits with the driver. So they leave in their
+//! order, also those for different destinations, and room in the lane wakes one of them.
+
+use super::line::Place;
+use crate::processes::Effect;
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{ChannelId, NodeId};
+
+/// The node, the channel and the key of a message.
+type Lane = (NodeId, ChannelId, Option<u64>);
+
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    /// The first effects of lines that may find room now, by position.
+    woken: OrderedSet<(u64, Place)>,
+    /// The first messages of lines that wait for a lane, and whether the driver waits for each.
+    for_lane: OrderedMap<(Lane, u64), (Place, bool)>,
+}
+
+impl Retries {
+    /// Returns `false` if the effect was woken before.
+    pub(super) fn wake(&mut self, place: Place) -> bool {
+        self.woken.insert((place.position, place))
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Place> {
+        self.woken.pop_first().map(|(_, place)| place)
+    }
+
+    /// Whether a message before this position waits for the lane of an effect.
+    pub(super) fn is_behind(&self, position: u64, effect: &Effect) -> bool {
+        lane_of(effect)
+            .is_some_and(|lane| self.for_lane.range((lane, 0)..(lane, position)).next().is_some())
+    }
+
+    /// Keeps a message back if an older one waits for its lane.
+    pub(super) fn holds_back(&mut self, place: Place, effect: &Effect) -> bool {
+        let is_behind = self.is_behind(place.position, effect);
+        if is_behind {
+            self.wait_for_lane(place, effect, false);
+        }
+        is_behind
+    }
+
+    pub(super) fn wait_for_lane(&mut self, place: Place, effect: &Effect, is_awaited: bool) {
+        let entry = |lane| ((lane, place.position), (place, is_awaited));
+        self.for_lane.extend(lane_of(effect).map(entry));
+    }
+
+    /// This effect does not wait for its lane any more. Returns the next one to try.
+    pub(super) fn leave_lane(&mut self, place: Place, effect: &Effect) -> Option<Place> {
+        let lane = lane_of(effect)?;
+        self.for_lane.remove(&(lane, place.position))?;
+        let (_, (next, is_awaited)) = self.for_lane.range((lane, 0)..=(lane, u64::MAX)).next()?;
+        (!is_awaited).then_some(*next)
+    }
+}
+
+const fn lane_of(effect: &Effect) -> Option<Lane> {
+    match effect {
+        Effect::Send(send) => Some((send.to, send.channel, send.key)),
+        _ => None,
+    }
+}

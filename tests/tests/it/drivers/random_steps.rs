@@ -1,0 +1,259 @@
+//! Seeded random steps of several effects. Every driver must show what one run of `World` shows.
+//!
+//! In each round a new actor, the subject, takes one step. Its children, and the probers that it writes to,
+//! write to all its names and aliases at once. Calls to every process then flush what is under way, and
+//! each survivor tells its inputs by sender. That result depends on no schedule if the step is one unit.
+
+use std::sync::{Arc, LazyLock, Mutex};
+
+use bytes::Bytes;
+use partisan_proto::interface::{Alias, SpawnOptions};
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::{
+    Broadcast, Duration, ExitReason, HandlerId, NodeId, ProcessId, Serial, Signal, Target,
+};
+use partisan_sim::tier;
+
+use super::scripted::{Log, Scripted, describe, name};
+use super::{Case, run_world};
+
+static REFERENCE: LazyLock<Vec<String>> = LazyLock::new(|| run_world(1_000, rounds).0);
+
+/// What the processes of the present round share.
+#[derive(Default)]
+struct Round {
+    number: u64,
+    /// The subject, a prober, a worker that traps exits, one that has a name, and the children.
+    processes: Vec<ProcessId>,
+    aliases: Vec<Alias>,
+    /// The children that end by themselves.
+    crashing: Vec<ProcessId>,
+    started: Vec<usize>,
+}
+
+type Shared = Arc<Mutex<Round>>;
+
+/// SplitMix64.
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
+    }
+
+    fn pick<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.below(all.len())].clone()
+    }
+}
+
+impl Round {
+    fn named(&self, which: usize) -> SpawnOptions {
+        super::named(&format!("name-{}-{which}", self.number))
+    }
+
+    /// The names and aliases that the step may change.
+    fn addresses(&self) -> Vec<Target> {
+        let node = self.processes[0].node;
+        let names = (0..2).filter_map(|which| Some(Target::Name(node, self.named(which).name?)));
+        names.chain(self.aliases.iter().map(|alias| Target::from(*alias))).collect()
+    }
+
+    fn probe(&self, cx: &mut ActorContext<'_>, sender: &str) {
+        for (index, address) in self.addresses().iter().enumerate() {
+            cx.send(address, format!("{sender}: probe {index}").into());
+        }
+    }
+
+    /// An input as `sender: what`.
+    fn note(&self, input: &Input) -> String {
+        let about = match input {
+            Input::Message { payload, .. } => return String::from_utf8_lossy(payload).into_owned(),
+            Input::Signal(Signal::Members { .. }) => return "step: members".to_owned(),
+            Input::Signal(Signal::Down { target: Target::Process(from), .. })
+            | Input::Signal(Signal::Exit { from, .. }) => Some(from),
+            _ => None,
+        };
+        match about.and_then(|about| self.crashing.iter().position(|it| it == about)) {
+            Some(child) => format!("crash {child}: {}", describe(input)),
+            None => format!("step: {}", describe(input)),
+        }
+    }
+}
+
+pub(super) fn random_steps(nodes: [NodeId; 3], log: &Log) -> Case {
+    Case { expected: REFERENCE.iter().map(String::as_str).collect(), ..rounds(nodes, log) }
+}
+
+#[test]
+fn the_random_steps_show_every_kind_of_outcome() {
+    let kinds = [
+        "far: probe 0",
+        "near: probe 1",
+        "probe 2",
+        "child 4: probe",
+        "not spawned",
+        "crash 0: exit",
+        "step: exit",
+        "step: down",
+        "broadcast",
+        "ended: down Other",
+        "ended: down killed",
+    ];
+    let missing = kinds.iter().filter(|kind| !REFERENCE.iter().any(|line| line.contains(*kind)));
+    assert_eq!(missing.collect::<Vec<_>>(), [&""; 0]);
+    assert!(!REFERENCE.iter().any(|line| line.contains("canceled")));
+}
+
+fn rounds([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    let (shared, count) = (Shared::default(), tier::pick(150, 1_500));
+    let far = Target::Name(b, name("far"));
+    let processes = vec![
+        (1, "far", prober(&shared, "far")),
+        (0, "conductor", conductor(&shared, far, count, log.clone())),
+    ];
+    Case { processes, expected: vec![""; count as usize], stops: None }
+}
+
+/// Calls the subject, then all processes twice, and logs their second answers as one line.
+fn conductor(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
+    let (shared, mut calls, mut line) = (Arc::clone(shared), 0, String::new());
+    Scripted::new(move |cx, input| {
+        let mut round = shared.lock().unwrap();
+        let all: Vec<Target> =
+            round.processes.iter().map(|it| Target::from(*it)).chain([far.clone()]).collect();
+        match &input {
+            Some(down @ Input::Signal(Signal::Down { .. })) => {
+                return line.insert_str(0, &format!("ended: {}; ", describe(down)));
+            }
+            Some(Input::Signal(Signal::Answer { result, .. })) if calls > all.len() => {
+                let told = result.as_deref().map_or("gone".into(), String::from_utf8_lossy);
+                line.push_str(&format!("[{told}]"));
+            }
+            _ => {}
+        }
+        if input.is_some() && calls < 2 * all.len() {
+            cx.call(all[calls % all.len()].clone().into(), Bytes::new(), None);
+            return calls += 1;
+        }
+        if input.is_some() {
+            round.started.sort_unstable();
+            log.push(format!("{}: {line} started {:?}", round.number, round.started));
+        }
+        if round.number < count {
+            (calls, line) = (0, String::new());
+            *round = Round { number: round.number + 1, ..Round::default() };
+            let trapping = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
+            round.processes = vec![
+                cx.spawn_monitor(Box::new(subject(&shared, far.clone()))).0,
+                cx.spawn(Box::new(prober(&shared, "near"))),
+                cx.spawn_with(Box::new(worker(&shared, |_, _| {})), trapping),
+                cx.spawn_with(Box::new(worker(&shared, |_, _| {})), round.named(0)),
+            ];
+            cx.call(round.processes[0].into(), "step".into(), None);
+        }
+    })
+}
+
+fn prober(shared: &Shared, sender: &'static str) -> Scripted {
+    let shared = Arc::clone(shared);
+    Scripted::on_input(move |cx, input| match input {
+        Input::Request { reply_to, .. } => cx.reply(reply_to, Ok(Bytes::new())),
+        _ => shared.lock().unwrap().probe(cx, sender),
+    })
+}
+
+/// Notes its inputs, and tells them by sender. Runs `act` at its start, or at the request `step`.
+fn worker(
+    shared: &Shared,
+    mut act: impl FnMut(&mut ActorContext<'_>, Option<&Input>) + Send + 'static,
+) -> Scripted {
+    let (shared, mut notes) = (Arc::clone(shared), Vec::<String>::new());
+    Scripted::new(move |cx, input| {
+        act(cx, input.as_ref());
+        match input {
+            Some(Input::Request { reply_to, .. }) => {
+                notes.sort_by_key(|note| note.split(':').next().map(str::to_owned));
+                cx.reply(reply_to, Ok(notes.join(", ").into()));
+            }
+            Some(input) => notes.push(shared.lock().unwrap().note(&input)),
+            None => {}
+        }
+    })
+}
+
+fn subject(shared: &Shared, far: Target) -> Scripted {
+    let own = Arc::clone(shared);
+    worker(shared, move |cx, input| {
+        if matches!(input, Some(Input::Request { payload, .. }) if payload == "step") {
+            let mut round = own.lock().unwrap();
+            let mut dice = Dice(round.number << 32);
+            for index in 0..2 + dice.below(9) {
+                effect(cx, &own, &mut round, &mut dice, &far, index);
+            }
+        }
+    })
+}
+
+fn effect(
+    cx: &mut ActorContext<'_>,
+    shared: &Shared,
+    round: &mut Round,
+    dice: &mut Dice,
+    far: &Target,
+    index: usize,
+) {
+    let nobody = ProcessId { serial: Serial(u64::MAX), ..cx.me() };
+    let (other, address) = (dice.pick(&round.processes[2..]), dice.pick(&round.addresses()));
+    let (text, handler) = (format!("step: {index}"), HandlerId::of(&"default".parse().unwrap()));
+    match dice.below(26) {
+        0 | 1 => cx.send(&round.processes[1].into(), Bytes::new()),
+        2 | 3 => cx.send(far, Bytes::new()),
+        4 | 5 => cx.send(&address, text.into()),
+        6 => cx.send(&other.into(), text.into()),
+        7..=11 => spawn(cx, shared, round, dice),
+        12 => round.named(dice.below(4).min(1)).name.into_iter().for_each(|it| cx.register(it)),
+        13 | 14 => round.aliases.push(cx.alias()),
+        15 => round.aliases.last().into_iter().for_each(|alias| cx.unalias(*alias)),
+        16 | 17 => cx.trap_exit(true),
+        18 => cx.link(dice.pick(&[round.processes[3], round.processes[3], nobody])),
+        19 => _ = cx.monitor(dice.pick(&[other, nobody])),
+        20 => cx.exit(other, ExitReason::Kill),
+        21 => cx.exit(address, ExitReason::Shutdown),
+        22 => {
+            cx.subscribe(handler);
+            let payload = "broadcast: one".into();
+            cx.broadcast(Broadcast { handler, key: Bytes::new(), payload });
+            cx.unsubscribe(handler);
+        }
+        23 => {
+            let timer = cx.send_after(Duration::ZERO, other, "canceled".into());
+            cx.cancel_timer(timer);
+        }
+        24 => _ = cx.await_members(None),
+        _ => cx.exit(dice.pick(&[cx.me(), other]), ExitReason::Kill),
+    }
+}
+
+/// Spawns a child that probes, or a linked one that crashes.
+fn spawn(cx: &mut ActorContext<'_>, shared: &Shared, round: &mut Round, dice: &mut Dice) {
+    let (own, index) = (Arc::clone(shared), round.processes.len());
+    let child = if dice.below(3) == 0 {
+        let crashes = Scripted::new(|cx, _| cx.end(ExitReason::from_text("crashed")));
+        round.crashing.push(cx.spawn_link(Box::new(crashes)));
+        round.crashing[round.crashing.len() - 1]
+    } else {
+        let probes = worker(shared, move |cx, input| {
+            if input.is_none() {
+                let mut round = own.lock().unwrap();
+                round.started.push(index);
+                round.probe(cx, &format!("child {index}"));
+            }
+        });
+        let options = dice.pick(&[SpawnOptions::default(), round.named(0), round.named(1)]);
+        cx.spawn_with(Box::new(probes), options)
+    };
+    round.processes.push(child);
+}
