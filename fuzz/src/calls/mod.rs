@@ -20,7 +20,7 @@ use self::model::Model;
 
 const ME: NodeId = NodeId::from_u64(0);
 const BIRTH: Incarnation = Incarnation(1);
-const LIMITS: CallConfig = CallConfig { max_asked: 4, max_served: 3 };
+const LIMITS: CallConfig = CallConfig { max_asked: 4, max_served: 3, max_waiting_bytes: 1 << 30 };
 /// Processes 0 to 2 take requests. This one has a full mailbox, and later ones do not exist.
 const BUSY: Serial = Serial(3);
 /// The longest frame that a peer accepts.

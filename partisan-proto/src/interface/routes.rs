@@ -398,6 +398,12 @@ impl Routes {
         self.has_feature(node, FEATURE_ORDER)
     }
 
+    /// Whether this peer has announced [`FEATURE_TIMEOUTS`](crate::wire::FEATURE_TIMEOUTS).
+    #[must_use]
+    pub fn reads_timeouts(&self, node: NodeId) -> bool {
+        self.has_feature(node, crate::wire::FEATURE_TIMEOUTS)
+    }
+
     /// Whether this peer has announced [`FEATURE_LEASES`].
     pub(crate) fn takes_lease_messages(&self, node: NodeId) -> bool {
         self.has_feature(node, FEATURE_LEASES)

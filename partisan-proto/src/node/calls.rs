@@ -38,7 +38,7 @@ pub(super) struct Step<'a, 'b> {
 
 impl NodeCalls {
     pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
-        Self { table: CallTable::new(config.calls.clone()), birth, timer: None }
+        Self { table: CallTable::of_node(config.calls.clone()), birth, timer: None }
     }
 }
 
@@ -89,6 +89,9 @@ impl OptionalParts {
     ) {
         let Self { processes, calls, .. } = self;
         rule(&mut Calls(Step { cx, connections, processes, calls }));
+        if calls.table.take_needs_flush() {
+            Calls(Step { cx, connections, processes, calls }).flush();
+        }
         let first = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
         if first == calls.timer {
             return;
@@ -134,6 +137,10 @@ impl CallDriver for Step<'_, '_> {
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
         let load = |connection| self.connections.load(connection);
         self.cx.routes.lane(to, lane.channel, lane.key, bytes, load)
+    }
+
+    fn reads_timeouts(&self, peer: NodeId) -> bool {
+        self.cx.routes.reads_timeouts(peer)
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -330,7 +330,7 @@ impl Node {
             membership: self.manager.counters(),
             broadcast: self.broadcast.counters(),
             relay: services.map(|parts| parts.relay.counters()).unwrap_or_default(),
-            calls: services.map(|parts| parts.calls.table.counters()).unwrap_or_default(),
+            calls: services.map(|parts| parts.calls.table.all_counters()).unwrap_or_default(),
             delivery: services.map(|parts| parts.deliveries.counters()).unwrap_or_default(),
             partitions_refused: services.map_or(0, |parts| parts.partitions.refused()),
             leases_lost: services.map_or(0, |parts| parts.processes.leases_lost()),

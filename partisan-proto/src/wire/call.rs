@@ -4,7 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use super::ProcessAt;
 use super::header::Header;
-use crate::types::{Failure, Incarnation, ProcessName, RequestId};
+use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId};
+
+/// The bit of [`Hello::features`](super::Hello::features) of nodes that read the remaining time of a
+/// request: see [`RequestHeader::with_timeout`].
+pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
+
+/// The high bits of the number of a request that carries its remaining time.
+const TIMED: u64 = 0x71AE;
+const NUMBER_BITS: u32 = 48;
+const OWNER_BITS: u32 = 40;
 
 /// The longest header of a request: three numbers, a kind, and a name with its length. Senders
 /// subtract it from the frame limit to get the longest payload.
@@ -48,6 +57,49 @@ pub struct ReplyHeader {
     pub request: RequestId,
     /// Why there is no answer. The payload is empty if this is set.
     pub failure: Option<Failure>,
+}
+
+impl RequestHeader {
+    /// Adds how long the caller still waits, for a peer with [`FEATURE_TIMEOUTS`]. With `None` the server
+    /// carries out the request in any case.
+    ///
+    /// Drivers and filters match on this header and its frame, so neither can grow. The time takes the
+    /// high bits of the identifier instead:
+    ///
+    /// ```text
+    /// owner  = time:24 owner:40      time: 0 for `None`, else 1 + the milliseconds, rounded up
+    /// number = 0x71AE  number:48
+    /// ```
+    ///
+    /// The header stays as it is if a value does not fit, such as a time above 4.6 hours. The server
+    /// then relies on the caller's withdrawal.
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Option<Duration>) -> Self {
+        let round_up = |left: Duration| u64::from(left.subsec_nanos().div_ceil(1_000_000));
+        let time =
+            timeout.map_or(0, |left| 1 + left.as_secs().min(1 << 32) * 1_000 + round_up(left));
+        let RequestId { owner, number } = &mut self.request;
+        if time >> (64 - OWNER_BITS) == 0
+            && owner.0 >> OWNER_BITS == 0
+            && *number >> NUMBER_BITS == 0
+        {
+            owner.0 |= time << OWNER_BITS;
+            *number |= TIMED << NUMBER_BITS;
+        }
+        self
+    }
+
+    /// Removes what [`RequestHeader::with_timeout`] has added, and returns it.
+    pub fn take_timeout(&mut self) -> Option<Option<Duration>> {
+        let RequestId { owner, number } = &mut self.request;
+        if *number >> NUMBER_BITS != TIMED {
+            return None;
+        }
+        let time = owner.0 >> OWNER_BITS;
+        owner.0 &= (1 << OWNER_BITS) - 1;
+        *number &= (1 << NUMBER_BITS) - 1;
+        Some(time.checked_sub(1).map(Duration::from_millis))
+    }
 }
 
 impl Header for RequestHeader {}

@@ -3,12 +3,14 @@
 //! Modeled on `partisan_rpc` and `partisan_erpc`, with the failure classes of Erlang's `erpc`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::built_in::{IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS};
-use partisan_proto::interface::Server;
+use partisan_proto::interface::{Call, Server};
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::types::{Failure, write_whole};
+use partisan_proto::processes::call::SharedCallers;
+use partisan_proto::types::{Failure, RequestId, write_whole};
 use partisan_proto::{ExitReason, NodeId, ProcessAct, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,7 +20,9 @@ use crate::api::calls::{CallOptions, RequestError, RequestHandle};
 use crate::api::process::spawn::run_to_exit;
 use crate::api::process::{IntoExitReason, Process, ProcessInfo, SpawnOptions};
 use crate::api::sending::Recipient;
+use crate::driver::calls::PendingCall;
 use crate::driver::rpc::functions::{Factory, typed};
+use crate::driver::rpc::runners::REQUEST;
 use crate::types::error::NodeError;
 
 /// The place of a supervised child on another node, which has registered its code with
@@ -109,6 +113,15 @@ impl Node {
         self.driver.functions.remove(name)
     }
 
+    /// In a function of this node: how long its caller still waits, or zero if it has gone. A function
+    /// that has begun is never canceled, so one that waits for a resource can ask before it goes on.
+    ///
+    /// `None` in any other task, for a call without a timeout, and for a caller on a node before 0.1.3.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        self.driver.time_left(&REQUEST.try_get().ok()?)
+    }
+
     /// Calls a function on a node and waits for its result (`rpc:call/5`).
     ///
     /// # Errors
@@ -152,7 +165,8 @@ impl Node {
         self.send_request(function(node, name)?, argument, options).await
     }
 
-    /// Calls a function and ignores its result (`rpc:cast/4`).
+    /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only the wait for
+    /// room on the lane.
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -165,7 +179,12 @@ impl Node {
     ) -> Result<(), RequestError> {
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
-        self.send_request_bytes(server, payload, options).await?.forget();
+        let (CallOptions { timeout, lane }, own) = (options.into(), &self.driver.own);
+        self.in_order().await;
+        own.gone().map_or(Ok(()), Err)?;
+        let request = RequestId { owner: own.id.serial, number: own.number() };
+        let call = Call { request, server, payload, timeout, lane };
+        PendingCall::any(Arc::clone(&self.driver), &self.order, call, true).await;
         Ok(())
     }
 

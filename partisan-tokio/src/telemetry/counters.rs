@@ -235,12 +235,16 @@ fn calls(all: &Counters) -> [Counter; 6] {
         ("calls_served", "Requests that this node passed to a process.", counters.served),
         (
             "calls_refused",
-            "Requests refused because too many were being served.",
+            "Requests refused because a server or a connection had too much to do.",
             counters.overloaded,
         ),
         ("calls_timed_out", "Calls without an answer in time.", counters.timeouts),
         ("call_answers_late", "Answers that arrived after the call had ended.", counters.late),
-        ("call_answers_unsent", "Answers that could not be sent.", counters.unsent),
+        (
+            "call_answers_unsent",
+            "Answers whose caller had gone, or that found no room.",
+            counters.unsent,
+        ),
     ]
 }
 

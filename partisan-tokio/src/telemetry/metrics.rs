@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::slice;
 use std::time::UNIX_EPOCH;
 
+use partisan_proto::processes::call::{CallCounters, ServerKind};
 use partisan_proto::processes::overview::Overview;
 
 use super::counters;
@@ -60,6 +61,7 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     all.extend(channels(sample));
     all.extend(peers(sample, named));
     all.extend(application::sums(overview));
+    all.extend(requests(&sample.counters.protocol.calls));
     let failures = counters::failures(&sample.counters);
     let reason = |(reason, _, count): (&'static str, _, u64)| {
         (vec![("reason", Cow::Borrowed(reason))], count as f64)
@@ -148,6 +150,27 @@ fn security(sample: &Sample) -> Vec<Metric> {
         ));
     }
     all
+}
+
+fn requests(counters: &CallCounters) -> [Metric; 2] {
+    let metric = |name, help, count: fn(&CallCounters, ServerKind) -> u64| {
+        let value = |kind: &ServerKind| {
+            (vec![("server", Cow::Borrowed(kind.name()))], count(counters, *kind) as f64)
+        };
+        Metric::new(Kind::Counter, name, help, ServerKind::ALL.iter().map(value).collect())
+    };
+    [
+        metric(
+            "requests_expired",
+            "Requests not begun, since the caller had gone.",
+            CallCounters::expired,
+        ),
+        metric(
+            "requests_refused",
+            "Requests that a server could not answer in time.",
+            CallCounters::refused,
+        ),
+    ]
 }
 
 fn channels(sample: &Sample) -> Vec<Metric> {

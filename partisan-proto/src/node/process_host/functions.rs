@@ -13,9 +13,10 @@ use super::mailboxes::{Entry, Key};
 use crate::interface::{Request, Servant};
 use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
+use crate::processes::call::Turn;
 use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
-use crate::types::{Bounded, Failure, ProcessName, ReplyTo};
+use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
 
 /// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
 /// work belongs in a process, which can answer later.
@@ -87,7 +88,9 @@ impl ProcessHost {
         let result = match servant {
             Servant::Process(process) => {
                 let request = Entry::Other(Input::Request { reply_to, payload });
-                if self.put_if_room(Key::Process(process), request) {
+                if self.copy_wait(node, process, reply_to)
+                    && self.put_if_room(Key::Process(process), request)
+                {
                     return None;
                 }
                 Err(Failure::Overloaded)
@@ -104,6 +107,39 @@ impl ProcessHost {
         };
         self.tell_node(built_in::reply(reply_to, result));
         None
+    }
+
+    /// Tells the processes which of their requests have ended.
+    pub(super) fn note_ended_requests(&mut self, node: &mut Node) {
+        let Some(parts) = node.services.get_mut() else { return };
+        for ended in parts.calls.table.take_ended() {
+            if let Some(process) = self.processes.get_mut(&ended.server) {
+                process.runner.callers.on_end(&ended);
+            }
+        }
+    }
+
+    /// Whether an attached process gets this input.
+    pub(super) fn admits(&mut self, process: Serial, input: &Input) -> bool {
+        let (Input::Request { reply_to, .. }, Some(entry)) =
+            (input, self.processes.get_mut(&process))
+        else {
+            return true;
+        };
+        let turn = entry.runner.callers.take(self.now, process, reply_to, false);
+        if turn == Turn::Refuse {
+            self.tell_node(built_in::reply(*reply_to, Err(Failure::Overloaded)));
+        }
+        matches!(turn, Turn::Begin(_))
+    }
+
+    /// Tells a process how long the caller of a new request waits. Returns `false` if it refuses the request.
+    fn copy_wait(&mut self, node: &Node, process: Serial, request: ReplyTo) -> bool {
+        let wait = node.services.get().and_then(|parts| parts.calls.table.wait_of(&request));
+        let both = self.processes.get_mut(&process).zip(wait);
+        both.is_none_or(|(process, (wait, tally))| {
+            process.runner.callers.admits((request, request.node == self.me.node), wait, tally)
+        })
     }
 
     /// Returns the answer, or `None` if it follows when the node has spawned a process.

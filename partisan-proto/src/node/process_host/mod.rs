@@ -257,6 +257,7 @@ impl ProcessHost {
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
         node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
+        self.note_ended_requests(node);
         if let Some(name) = name {
             self.mailboxes.update_name(node, &name);
         }
@@ -377,10 +378,14 @@ impl ProcessHost {
 
     /// Takes the next input of an [attached](ProcessHost::attach) process.
     pub fn receive(&mut self, process: Serial) -> Option<Input> {
-        let entry = self.processes.get_mut(&process).filter(|entry| entry.is_attached())?;
-        let input = self.mailboxes.take(Key::Process(process), 0)?.into();
-        entry.runner.output_mut().on_step(Some(&input));
-        Some(input)
+        loop {
+            let entry = self.processes.get_mut(&process).filter(|entry| entry.is_attached())?;
+            let input = self.mailboxes.take(Key::Process(process), 0)?.into();
+            entry.runner.output_mut().on_step(Some(&input));
+            if self.admits(process, &input) {
+                return Some(input);
+            }
+        }
     }
 
     /// Lets an [attached](ProcessHost::attach) process do what an actor can: send, call, reply,

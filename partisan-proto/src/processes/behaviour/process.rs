@@ -23,6 +23,7 @@ use super::envelope::{self, RequestKind};
 use super::report::{Report, cut, shown};
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
+use crate::processes::call::ServerKind;
 use crate::processes::description::Description;
 use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
@@ -31,6 +32,8 @@ use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Tar
 /// How many messages and requests may wait while a behaviour is suspended or has not started,
 /// unless [`Behaviour::max_held`] sets another limit.
 pub const DEFAULT_HELD: usize = 1_024;
+/// The bytes of their payloads. The one that crosses this limit still waits.
+const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// A behaviour as a process: an [`Actor`], which runs on tokio and in the simulator.
 ///
@@ -50,6 +53,7 @@ pub struct Behaviour<E> {
     held: VecDeque<Input>,
     /// How many of those inputs are requests.
     held_requests: u32,
+    held_bytes: usize,
     max_held: usize,
     /// Returns the answer to a request that does not decode.
     refusal: fn() -> Failure,
@@ -85,6 +89,7 @@ impl<E: Engine> Behaviour<E> {
             starter: None,
             held: VecDeque::new(),
             held_requests: 0,
+            held_bytes: 0,
             max_held: DEFAULT_HELD,
             refusal: || Failure::NotUnderstood,
             handling: None,
@@ -104,7 +109,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Sets how many messages and requests may wait while the process is suspended or has not
-    /// started. Further messages are dropped and counted ([`Statistics::dropped`]), and further
+    /// started. They may have 16 MiB together. Further messages are dropped and counted ([`Statistics::dropped`]), and further
     /// requests get [`Failure::Overloaded`]. Signals always wait.
     ///
     /// While a handler of an [`AsyncServer`](super::AsyncServer) waits, further inputs stay in the
@@ -146,7 +151,8 @@ impl<E: Engine> Behaviour<E> {
     pub(crate) fn take_held_requests(&mut self, wanted: impl Fn(&ReplyTo) -> bool) -> Vec<ReplyTo> {
         let mut requests = Vec::new();
         self.held.retain(|input| match input {
-            Input::Request { reply_to, .. } if wanted(reply_to) => {
+            Input::Request { reply_to, payload } if wanted(reply_to) => {
+                self.held_bytes -= payload.len();
                 requests.push(*reply_to);
                 false
             }
@@ -250,6 +256,7 @@ impl<E: Engine> Behaviour<E> {
             if !matches!(input, Input::Signal(_)) {
                 self.statistics.held -= 1;
             }
+            self.held_bytes -= bytes_of(&input);
             self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
             let mark = cx.mark();
             self.dispatch(cx, input);
@@ -269,6 +276,7 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
+            cx.take_exempt_request(reply_to);
             return match request {
                 Ok(request) => self.serve(cx, reply_to, request),
                 Err(_) => self.refuse(cx, reply_to),
@@ -290,23 +298,33 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let full = self.statistics.held >= self.max_held as u64;
+        let full = self.holds_most();
         match &input {
             Input::Request { reply_to, .. } if full => {
-                return cx.reply(*reply_to, Err(Failure::Overloaded));
+                return cx.refuse_request(*reply_to, Failure::Overloaded);
             }
             Input::Message { .. } if full => return self.statistics.dropped += 1,
             Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
             Input::Signal(_) => {}
         }
         self.held_requests += u32::from(matches!(input, Input::Request { .. }));
+        self.held_bytes += bytes_of(&input);
         self.held.push_back(input);
+    }
+
+    #[inline]
+    const fn holds_most(&self) -> bool {
+        self.statistics.held >= self.max_held as u64 || self.held_bytes >= HELD_BYTES_MAX
     }
 
     /// Handles an input. Keeps it meanwhile for the report of an end.
     #[inline]
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let is_call = matches!(input, Input::Request { .. });
+        cx.deadline = None;
+        let is_call = match &input {
+            Input::Request { reply_to, .. } if !cx.take_request(*reply_to) => return,
+            input => matches!(input, Input::Request { .. }),
+        };
         self.handling = Some(input);
         if is_call {
             self.on_call(cx);
@@ -471,6 +489,11 @@ impl<E: Engine> Behaviour<E> {
 
 impl<E: Engine> Actor for Behaviour<E> {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
+        cx.defer_requests(ServerKind::named(E::KIND));
+        // A supervisor must release a child even if the request comes late.
+        if E::STOPS_ITS_CHILDREN {
+            cx.carry_out_late_requests();
+        }
         if self.phase == Phase::Running {
             self.begin(cx, None);
         }
@@ -500,7 +523,7 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.engine.is_busy() && self.statistics.held >= self.max_held as u64
+        self.engine.is_busy() && self.holds_most()
     }
 
     fn awaits(&self, number: u64) -> bool {
@@ -547,6 +570,13 @@ impl<E: Engine> Actor for Behaviour<E> {
                 cx.end(reason);
             }
         }
+    }
+}
+
+const fn bytes_of(input: &Input) -> usize {
+    match input {
+        Input::Message { payload, .. } | Input::Request { payload, .. } => payload.len(),
+        Input::Signal(_) => 0,
     }
 }
 

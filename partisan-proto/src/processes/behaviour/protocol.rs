@@ -259,6 +259,13 @@ impl<R: Term> Caller<R> {
         self.reply_to
     }
 
+    /// Returns how long the caller still waits, in the process that has received the call. Zero if the
+    /// call has ended. See [`ActorContext::time_left`].
+    #[must_use]
+    pub fn time_left(&self, cx: &ActorContext<'_>) -> Option<Duration> {
+        cx.time_left_of(&self.reply_to)
+    }
+
     /// Answers the call from any actor (`gen_server:reply/2`). If the answer does not serialize,
     /// the caller gets [`Failure::NotUnderstood`].
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {

@@ -1,4 +1,8 @@
 //! Requests, answers and withdrawals that wait for room on their connection.
+//!
+//! A connection is *overloaded* from the time when a call expires here. It then has a [`Pace`], refuses new
+//! calls while its delay is above a quarter of their time, and drops the frames that have waited
+//! for longer than they have left. The overload ends one timeout after the last such failure.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,9 +11,17 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::CallRoute;
+use super::pace::Pace;
+use super::wait::Wait;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Failure, ReplyTo};
+use crate::types::{Duration, Failure, Instant, ReplyTo};
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
+
+/// The position of the answer to a probe. It passes all other frames and needs no room in the pace.
+/// Otherwise two nodes could wait for each other.
+const FRONT: u64 = 0;
+/// About the bytes of a frame without its payload.
+const HEADER: usize = 32;
 
 /// What one node tells another about the call with some address.
 #[derive(Clone, Debug, Hash)]
@@ -19,21 +31,12 @@ pub(super) enum CallMessage {
     Abandon,
 }
 
-impl CallMessage {
-    pub(super) fn to_frame(&self, ReplyTo { birth, request, .. }: ReplyTo) -> Frame {
-        let reply = |failure, payload| Frame::Reply {
-            header: Box::new(ReplyHeader { birth, request, failure }),
-            payload,
-        };
-        match self.clone() {
-            Self::Request(to, payload) => {
-                Frame::Request { header: Box::new(RequestHeader { birth, request, to }), payload }
-            }
-            Self::Reply(Ok(payload)) => reply(None, payload),
-            Self::Reply(Err(failure)) => reply(Some(failure), Bytes::new()),
-            Self::Abandon => Frame::Signal(Box::new(ProcessMessage::Abandon { birth, request })),
-        }
-    }
+/// A message with its call.
+#[derive(Clone, Debug)]
+pub(super) struct Outgoing {
+    pub(super) address: ReplyTo,
+    pub(super) message: CallMessage,
+    pub(super) wait: Wait,
 }
 
 /// One queue for each connection that has no room.
@@ -43,73 +46,218 @@ impl CallMessage {
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     queues: OrderedMap<CallRoute, Queue>,
-    /// Where each request stands in its queue.
-    positions: OrderedMap<ReplyTo, u64>,
+    /// Where each request and each answer stands.
+    positions: OrderedMap<ReplyTo, (CallRoute, u64)>,
     last_position: u64,
+    pub(super) paces: OrderedMap<CallRoute, Pace>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    messages: OrderedMap<u64, (ReplyTo, CallMessage)>,
-    replies: usize,
+    /// Each with the time at which it began to wait.
+    messages: OrderedMap<u64, (Instant, Outgoing)>,
+    load: Load,
+}
+
+/// What waits for one connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) replies: usize,
+    pub(super) reply_bytes: usize,
+    pub(super) request_bytes: usize,
+}
+
+/// What a connection does next.
+#[derive(Debug)]
+pub(super) enum Next {
+    /// Send this message, and then report its position to [`Backlog::on_sent`].
+    Send(u64, Outgoing),
+    /// Send the probe with this number.
+    Probe(u64),
+    /// Fail this call, whose request would come too late.
+    Refuse(ReplyTo),
+    /// An answer was dropped, which would come too late.
+    Dropped,
+}
+
+impl CallMessage {
+    /// The bytes that it keeps in memory besides its entry.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Request(_, payload) | Self::Reply(Ok(payload)) => payload.len(),
+            Self::Reply(Err(Failure::Thrown(reason))) => reason.as_bytes().len(),
+            Self::Reply(Err(_)) | Self::Abandon => 0,
+        }
+    }
+}
+
+impl Outgoing {
+    /// A message that waits for as long as it must.
+    pub(super) const fn exempt(address: ReplyTo, message: CallMessage) -> Self {
+        Self { address, message, wait: Wait::EXEMPT }
+    }
+
+    /// `timeout` is what a request says about its remaining time, if the peer reads that.
+    pub(super) fn to_frame(&self, timeout: Option<Option<Duration>>) -> Frame {
+        let ReplyTo { birth, request, .. } = self.address;
+        let reply = |failure, payload| Frame::Reply {
+            header: Box::new(ReplyHeader { birth, request, failure }),
+            payload,
+        };
+        match self.message.clone() {
+            CallMessage::Request(to, payload) => {
+                let header = RequestHeader { birth, request, to };
+                let header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
+                Frame::Request { header: Box::new(header), payload }
+            }
+            CallMessage::Reply(Ok(payload)) => reply(None, payload),
+            CallMessage::Reply(Err(failure)) => reply(Some(failure), Bytes::new()),
+            CallMessage::Abandon => {
+                Frame::Signal(Box::new(ProcessMessage::Abandon { birth, request }))
+            }
+        }
+    }
 }
 
 impl Backlog {
-    /// Whether something waits for this connection.
+    /// Whether new frames for this connection must pass the backlog.
     #[inline]
     pub(super) fn has(&self, route: CallRoute) -> bool {
-        !self.queues.is_empty() && self.queues.contains_key(&route)
+        (!self.queues.is_empty() && self.queues.contains_key(&route))
+            || (!self.paces.is_empty() && self.paces.contains_key(&route))
     }
 
     pub(super) fn routes(&self) -> impl Iterator<Item = CallRoute> {
         self.queues.keys().copied()
     }
 
-    /// How many answers wait for this connection.
-    pub(super) fn replies(&self, route: CallRoute) -> usize {
-        self.queues.get(&route).map_or(0, |queue| queue.replies)
+    #[inline]
+    pub(super) fn load(&self, route: CallRoute) -> Load {
+        self.queues.get(&route).map(|queue| queue.load).unwrap_or_default()
     }
 
-    pub(super) fn push(&mut self, route: CallRoute, address: ReplyTo, message: CallMessage) {
+    /// Whether a new call on this connection has a chance to be answered in time.
+    #[inline]
+    pub(super) fn admits(&mut self, route: CallRoute, wait: &Wait) -> bool {
+        let (Some(pace), Some(now)) = (self.paces.get_mut(&route), wait.since) else { return true };
+        let Some(queue) = self.queues.get(&route) else { return true };
+        let first = queue.messages.first_key_value();
+        let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
+        let delay = delay.max(pace.time_for(queue.load.request_bytes + queue.load.reply_bytes));
+        let is_late = wait.timeout_or(pace.timeout).is_some_and(|timeout| delay > timeout / 4);
+        if !is_late || pace.is_over(now) {
+            return true;
+        }
+        pace.prolong(now);
+        false
+    }
+
+    pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
-        let queue = self.queues.entry(route).or_default();
-        match message {
-            CallMessage::Request(..) => _ = self.positions.insert(address, self.last_position),
-            CallMessage::Reply(_) => queue.replies += 1,
+        let (queue, bytes) = (self.queues.entry(route).or_default(), outgoing.message.bytes());
+        match outgoing.message {
+            CallMessage::Request(..) => queue.load.request_bytes += bytes,
+            CallMessage::Reply(_) => {
+                queue.load.replies += 1;
+                queue.load.reply_bytes += bytes;
+            }
             CallMessage::Abandon => {}
         }
-        queue.messages.insert(self.last_position, (address, message));
-    }
-
-    /// The message that has waited longest for a connection, and its position.
-    pub(super) fn first(&self, route: CallRoute) -> Option<(u64, ReplyTo, CallMessage)> {
-        let (position, (address, message)) = self.queues.get(&route)?.messages.first_key_value()?;
-        Some((*position, *address, message.clone()))
-    }
-
-    /// Removes the message at a position, if it is still there.
-    pub(super) fn remove(&mut self, route: CallRoute, position: u64) {
-        let Some(queue) = self.queues.get_mut(&route) else { return };
-        match queue.messages.remove(&position) {
-            Some((address, CallMessage::Request(..))) => _ = self.positions.remove(&address),
-            Some((_, CallMessage::Reply(_))) => queue.replies -= 1,
-            Some((_, CallMessage::Abandon)) | None => {}
+        if !matches!(outgoing.message, CallMessage::Abandon) {
+            self.positions.entry(outgoing.address).or_insert((route, self.last_position));
         }
-        if queue.messages.is_empty() {
-            self.queues.remove(&route);
-        }
+        queue.messages.insert(self.last_position, (now, outgoing));
     }
 
-    /// Removes a request. Returns whether it was waiting.
-    pub(super) fn remove_request(&mut self, route: CallRoute, address: &ReplyTo) -> bool {
-        let Some(position) = self.positions.get(address).copied() else { return false };
+    /// Adds the answer to a probe. It stands for those to earlier probes.
+    pub(super) fn push_front(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
+        self.queues.entry(route).or_default().messages.insert(FRONT, (now, outgoing));
+    }
+
+    /// `None` if nothing waits, or if the connection must wait for the answer to a probe.
+    pub(super) fn next(&mut self, now: Instant, route: CallRoute) -> Option<Next> {
+        if self.paces.get(&route).is_some_and(|pace| pace.is_over(now)) {
+            self.paces.remove(&route);
+        }
+        let first = self.queues.get(&route).and_then(|queue| queue.messages.first_key_value());
+        let mut pace = self.paces.get_mut(&route);
+        if let Some(pace) = pace.as_mut().filter(|pace| pace.needs_probe()) {
+            self.last_position += 1;
+            pace.on_probe(now, self.last_position);
+            return Some(Next::Probe(self.last_position));
+        }
+        let (&position, (since, outgoing)) = first?;
+        let is_stale = outgoing.wait.left(now).is_some_and(|left| now.since(*since) > left);
+        let address = outgoing.address;
+        match (&outgoing.message, pace) {
+            (CallMessage::Reply(_), _) if outgoing.wait.is_over(now) => {
+                self.give_up(now, &address);
+            }
+            (CallMessage::Reply(Ok(_)), Some(pace)) if is_stale => pace.prolong(now),
+            (CallMessage::Request(..), Some(pace)) if is_stale => {
+                pace.prolong(now);
+                return Some(Next::Refuse(address));
+            }
+            (_, Some(pace)) if !pace.has_room() && position != FRONT => return None,
+            _ => return Some(Next::Send(position, outgoing.clone())),
+        }
         self.remove(route, position);
-        true
+        Some(Next::Dropped)
+    }
+
+    pub(super) fn on_sent(&mut self, route: CallRoute, position: u64) {
+        let sent = self.remove(route, position).filter(|_| position != FRONT);
+        if let Some((pace, sent)) = self.paces.get_mut(&route).zip(sent) {
+            pace.on_sent(HEADER + sent.message.bytes());
+        }
+    }
+
+    /// Removes the request or the answer of a call. Returns whether it was waiting.
+    #[inline]
+    pub(super) fn withdraw(&mut self, address: &ReplyTo) -> bool {
+        let place = self.positions.get(address).copied();
+        place.is_some_and(|(route, position)| self.remove(route, position).is_some())
+    }
+
+    /// As [`Backlog::withdraw`], for a caller that has gone. If its call has expired here, the connection
+    /// is overloaded.
+    pub(super) fn give_up(&mut self, now: Instant, address: &ReplyTo) -> bool {
+        let Some((route, position)) = self.positions.get(address).copied() else { return false };
+        let waiting = self.queues.get(&route).and_then(|queue| queue.messages.get(&position));
+        if let Some((since, outgoing)) = waiting
+            && let Some(timeout) = outgoing.wait.expiry(now).filter(|timeout| !timeout.is_zero())
+            && now.since(*since) > timeout / 4
+        {
+            self.paces.entry(route).or_insert_with(Pace::new).on_expired(now, timeout);
+        }
+        self.remove(route, position).is_some()
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         for (route, queue) in self.queues.iter() {
-            (route, queue.messages.values().collect::<Vec<_>>()).hash(hasher);
+            let messages = queue.messages.values().map(|(_, it)| (it.address, &it.message));
+            (route, messages.collect::<Vec<_>>()).hash(hasher);
         }
+    }
+
+    /// Removes the message at a position, if it is still there.
+    fn remove(&mut self, route: CallRoute, position: u64) -> Option<Outgoing> {
+        let queue = self.queues.get_mut(&route)?;
+        let (_, outgoing) = queue.messages.remove(&position)?;
+        match &outgoing.message {
+            request @ CallMessage::Request(..) => queue.load.request_bytes -= request.bytes(),
+            reply @ CallMessage::Reply(_) if position != FRONT => {
+                queue.load.replies -= 1;
+                queue.load.reply_bytes -= reply.bytes();
+            }
+            _ => {}
+        }
+        if queue.messages.is_empty() {
+            self.queues.remove(&route);
+        }
+        if self.positions.get(&outgoing.address) == Some(&(route, position)) {
+            self.positions.remove(&outgoing.address);
+        }
+        Some(outgoing)
     }
 }

@@ -18,6 +18,11 @@
 //! the same connection, so it cannot overtake the request. An answer that arrives after that is
 //! dropped and counted.
 //!
+//! **Work that no caller waits for is not done.** A request carries its remaining time. A server does
+//! not begin a request that has expired or was withdrawn, and its node does not send such an answer.
+//! Requests without a timeout are always begun. After calls have expired in the queue of a server or of
+//! a connection, that queue refuses those that it cannot pass in time, with [`Failure::Overloaded`].
+//!
 //! Answers are addressed to requests, not to processes. So no caller takes an answer for that of
 //! another call, and any process on any node that holds the [`ReplyTo`] may answer.
 //!
@@ -47,18 +52,27 @@
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;
+mod callers;
+mod counters;
 mod ended;
 mod open;
+mod pace;
+mod queue;
 mod rules;
 mod table;
 #[cfg(test)]
 mod tests;
+mod wait;
 
-use core::ops::{AddAssign, DerefMut};
+use core::ops::DerefMut;
 
 use bytes::Bytes;
 
+pub(crate) use self::callers::Callers;
+pub use self::callers::SharedCallers;
+pub use self::counters::{CallCounters, ServerKind};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
+pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
 pub use self::table::CallTable;
 use crate::interface::{Lane, Request};
@@ -111,6 +125,12 @@ pub trait CallDriver {
     /// As [`Routes::lane`](crate::Routes::lane).
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError>;
 
+    /// Whether requests to this peer carry their remaining time: see
+    /// [`Routes::reads_timeouts`](crate::Routes::reads_timeouts).
+    fn reads_timeouts(&self, _peer: NodeId) -> bool {
+        false
+    }
+
     /// Sends a frame.
     ///
     /// # Errors
@@ -118,7 +138,7 @@ pub trait CallDriver {
     /// [`Calls::flush`]. All other errors are final.
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError>;
 
-    /// A frame has begun to wait: see [`CallTable::blocked_routes`].
+    /// A frame has begun to wait, or those that wait may go on: see [`CallTable::blocked_routes`].
     fn on_blocked(&mut self, _route: CallRoute) {}
 
     /// A call with this deadline has begun: see [`CallTable::next_deadline`].
@@ -143,33 +163,4 @@ pub enum Deadline {
     After(Duration),
     /// At this time.
     At(Instant),
-}
-
-/// Counts the events of calls on a node since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub struct CallCounters {
-    /// Calls that processes of this node made.
-    pub asked: u64,
-    /// Requests that this node received and passed to a process or a function.
-    pub served: u64,
-    /// Requests that this node answered with [`Failure::Overloaded`].
-    pub overloaded: u64,
-    /// Calls that timed out.
-    pub timeouts: u64,
-    /// Answers that arrived after the call had ended.
-    pub late: u64,
-    /// Answers not sent, because there was no connection to the caller or no room.
-    pub unsent: u64,
-}
-
-impl AddAssign for CallCounters {
-    fn add_assign(&mut self, other: Self) {
-        self.asked += other.asked;
-        self.served += other.served;
-        self.overloaded += other.overloaded;
-        self.timeouts += other.timeouts;
-        self.late += other.late;
-        self.unsent += other.unsent;
-    }
 }

@@ -7,6 +7,7 @@
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::wait::Wait;
 use super::{CallRoute, Deadline};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Incarnation, Instant, NodeId, ProcessId, ReplyTo, RequestId, Serial};
@@ -31,6 +32,15 @@ pub(super) struct OpenCall<C> {
     /// `None` if a function or a peer serves the call.
     pub(super) server: Option<Serial>,
     pub(super) deadline: Option<Deadline>,
+    pub(super) wait: Wait,
+}
+
+impl<C> OpenCall<C> {
+    /// The queue in which the request waits, if this node serves it. All functions share one.
+    #[inline]
+    pub(super) fn queue(&self) -> Option<Serial> {
+        (self.caller.is_none() || self.route.is_none()).then(|| self.server.unwrap_or(Serial::NODE))
+    }
 }
 
 #[derive(Debug)]
@@ -56,6 +66,22 @@ impl<C> OpenCalls<C> {
     pub(super) fn contains(&self, address: &ReplyTo) -> bool {
         matches!(self.recent.get(self.slot(address)), Some(Some((other, _))) if other == address)
             || (!self.ordered.is_empty() && self.ordered.contains_key(address))
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, address: &ReplyTo) -> Option<&mut OpenCall<C>> {
+        let slot = self.slot(address);
+        match self.recent.get_mut(slot) {
+            Some(Some((other, call))) if other == address => Some(call),
+            _ => self.ordered.get_mut(address),
+        }
+    }
+
+    pub(super) fn get(&self, address: &ReplyTo) -> Option<&OpenCall<C>> {
+        match self.recent.get(self.slot(address)) {
+            Some(Some((other, call))) if other == address => Some(call),
+            _ => self.ordered.get(address),
+        }
     }
 
     /// Adds a call whose address is not in use.
@@ -109,6 +135,7 @@ impl<C> OpenCalls<C> {
             self.by_deadline.insert((deadline, address));
             if let Some(call) = self.ordered.get_mut(&address) {
                 call.deadline = Some(deadline);
+                call.wait.since.get_or_insert(now);
             }
         }
     }
@@ -204,7 +231,7 @@ mod tests {
                 } else {
                     prop_assert!(calls.remove(&address).is_none());
                     let caller = Some(address);
-                    calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None });
+                    calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None, wait: Wait::EXEMPT });
                     model.insert(address);
                 }
                 if chance == 0 {

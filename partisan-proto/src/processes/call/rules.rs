@@ -4,16 +4,18 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::backlog::CallMessage;
+use super::backlog::{CallMessage, Next, Outgoing};
 use super::open::OpenCall;
+use super::pace::{NOBODY, PROBER};
 use super::table::{Ended, Refused};
-use super::{CallDriver, CallRoute, Deadline, ended};
+use super::wait::{Limit, Stage, Wait};
+use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
 use crate::types::{
-    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, NodeId,
-    ProcessId, ReplyTo, RequestId, Serial,
+    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, Instant,
+    NodeId, ProcessId, ReplyTo, RequestId, Serial,
 };
-use crate::wire::{ReplyHeader, RequestHeader, ServerAt};
+use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
 /// The rules of calls, applied to the table of a driver.
 #[derive(Debug)]
@@ -23,36 +25,14 @@ impl<D: CallDriver> Calls<D> {
     /// Makes a call. The caller gets exactly one outcome, unless the call is abandoned. A call with
     /// the identifier of an open one is ignored.
     pub fn call(&mut self, call: Call, caller: D::Caller) {
-        let Call { request, server, payload, timeout, lane } = call;
-        let deadline = timeout.map(|timeout| Deadline::At(self.0.now() + timeout));
-        let (address, node, to) = (self.address(request), server.node(), server.address());
-        if node == address.node {
-            return match self.find(to) {
-                Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
-                    let answer = ended::answer(&payload, |request| self.0.is_open(request));
-                    self.0.complete(caller, address, Ok(answer));
-                }
-                Some(servant) => self.call_local(request, servant, payload, deadline, caller),
-                None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
-            };
-        }
-        let message = CallMessage::Request(to, payload);
-        let frame = message.to_frame(address);
-        let route = match self.route(node, lane, frame.payload_frame_len()) {
-            Ok(route) => route,
-            Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
-        };
-        let call = OpenCall { caller: Some(caller), route: Some(route), server: None, deadline };
-        let Some(is_blocked) = self.begin(address, call, None) else { return };
-        if is_blocked {
-            return self.defer(route, address, message);
-        }
-        match self.0.send(route, frame) {
-            Ok(()) => self.on_request_sent(route, address),
-            Err(error) if is_temporary(&error) => self.defer(route, address, message),
-            Err(CommandError::NoSuchConnection(_)) => self.fail(address, CallError::NoConnection),
-            Err(error) => self.fail(address, CallError::NotSent(error)),
-        }
+        let limit = call.timeout.into();
+        self.make(call, limit, caller);
+    }
+
+    /// As [`Calls::call`], for a caller that ignores the answer. A request that reaches its server is
+    /// carried out, however late.
+    pub fn cast(&mut self, call: Call, caller: D::Caller) {
+        self.make(call, Limit::Exempt, caller);
     }
 
     /// As [`Calls::call`], for a server of this node that the driver has found already.
@@ -65,28 +45,39 @@ impl<D: CallDriver> Calls<D> {
         deadline: Option<Deadline>,
         caller: D::Caller,
     ) {
-        let (reply_to, server) = (self.address(request), process_of(&servant));
-        let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
-        let call = OpenCall { caller: Some(caller), route: None, server, deadline };
-        if self.begin(reply_to, call, fault).is_some() {
-            self.serve(Request { reply_to, servant, payload });
-        }
+        let wait = match deadline {
+            None => Wait::EXEMPT,
+            Some(Deadline::After(timeout)) => Wait::new(None, Limit::Timeout(timeout)),
+            Some(Deadline::At(at)) => {
+                let now = self.0.now();
+                Wait::new(Some(now), Limit::Timeout(at.since(now)))
+            }
+        };
+        self.make_local((request, servant, payload), (deadline, wait), caller);
     }
 
     /// Handles a request of a peer. Of two open requests with one identifier, only the first is
     /// served.
-    pub fn on_request(&mut self, route: CallRoute, header: RequestHeader, payload: Bytes) {
+    pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, payload: Bytes) {
+        let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
         let reply_to = ReplyTo { node: route.peer, birth, request };
+        if request.owner == PROBER && to == NOBODY {
+            return self.on_probe(route, reply_to);
+        }
+        let is_for_library = is_of_library(&to);
+        let wait =
+            Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
         let servant = self.find(to);
         let server = servant.as_ref().and_then(process_of);
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
-        let call = OpenCall { caller: None, route: Some(route), server, deadline: None };
-        let begun = self.0.table().begin(reply_to, call, fault);
+        let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
+        let begun = self.0.table().begin(reply_to, call, fault, is_for_library);
         match (begun, servant) {
             (Ok(()), Some(servant)) => self.serve(Request { reply_to, servant, payload }),
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
-                self.send(route, reply_to, CallMessage::Reply(Err(failure)));
+                let message = CallMessage::Reply(Err(failure));
+                self.send(route, Outgoing { address: reply_to, message, wait });
             }
             _ => {}
         }
@@ -109,19 +100,25 @@ impl<D: CallDriver> Calls<D> {
         if reply_to.node == self.0.instance().node {
             return self.finish(reply_to, None, result);
         }
+        let now = self.0.now();
         let mut table = self.0.table();
-        let served = table.end(&reply_to).and_then(|call| call.route);
+        let served = table.end(&reply_to);
+        if served.as_ref().map_or_else(|| table.is_unheard(&reply_to), |it| it.wait.is_over(now)) {
+            table.counters.unsent += 1;
+            return;
+        }
+        let (served, wait) = served.map_or((None, Wait::EXEMPT), |call| (call.route, call.wait));
         table.counters.overloaded += u64::from(served.is_some() && is_overload(&result));
         let route = connection.map(|connection| CallRoute { peer: reply_to.node, connection });
         let route = route.or(served).map(|route| (route, table.backlog.has(route)));
         drop(table);
-        let message = CallMessage::Reply(result);
+        let answer = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
-            Some((route, true)) => self.defer(route, reply_to, message),
-            Some((route, false)) => self.send_unblocked(route, reply_to, message),
-            // Another node has received the request, or the caller has withdrawn it.
+            Some((route, true)) => self.defer(route, answer),
+            Some((route, false)) => self.send_unblocked(route, answer),
+            // Another node has received the request.
             None => match self.route(reply_to.node, Lane::default(), 0) {
-                Ok(route) => self.send(route, reply_to, message),
+                Ok(route) => self.send(route, answer),
                 Err(_) => self.0.table().counters.unsent += 1,
             },
         }
@@ -130,35 +127,51 @@ impl<D: CallDriver> Calls<D> {
     /// Handles an answer from a peer.
     pub fn on_reply(&mut self, route: CallRoute, header: ReplyHeader, payload: Bytes) {
         let ReplyHeader { birth, request, failure } = header;
+        if (birth, request.owner) == (Incarnation::NONE, PROBER) {
+            return self.on_probe_answered(route, request.number);
+        }
         let address = ReplyTo { node: self.0.instance().node, birth, request };
         self.finish(address, Some(route), failure.map_or(Ok(payload), Err));
     }
 
     /// Ends a call whose caller gave up. The caller gets no outcome.
     pub fn abandon(&mut self, request: RequestId) {
-        let address = self.address(request);
-        let ended = self.0.table().end(&address);
+        let (address, now) = (self.address(request), self.0.now());
+        let ended = self.0.table().give_up(now, &address);
         if let Some(route) = ended.and_then(|call| call.route) {
-            self.send(route, address, CallMessage::Abandon);
+            self.withdraw(route, address);
         }
     }
 
     /// Handles the withdrawal of a request by a peer.
     pub fn on_abandon(&mut self, peer: NodeId, birth: Incarnation, request: RequestId) {
-        self.0.table().end(&ReplyTo { node: peer, birth, request });
+        let now = self.0.now();
+        self.0.table().give_up(now, &ReplyTo { node: peer, birth, request });
     }
 
     /// Ends the calls whose deadline has come.
     pub fn on_timer(&mut self) {
         let now = self.0.now();
+        let mut table = self.0.table();
+        let paces = table.backlog.paces.iter_mut();
+        let lost: Vec<_> =
+            paces.filter_map(|(route, it)| it.on_timer(now).then_some(*route)).collect();
+        drop(table);
+        lost.into_iter().for_each(|route| self.flush_soon(route));
         loop {
             let mut table = self.0.table();
             let due = table.open.first_deadline().filter(|(at, _)| *at <= now);
             let Some((_, address)) = due else { return };
-            let Some(call) = table.end(&address) else { return };
-            table.counters.timeouts += 1;
+            let Some(call) = table.give_up(now, &address) else { return };
+            let is_refused = call.wait.stage == Stage::Refused;
+            table.counters.timeouts += u64::from(!is_refused);
             drop(table);
-            self.complete(address, call, None, Err(CallError::Timeout));
+            let error = if is_refused {
+                CallError::Failed(Failure::Overloaded)
+            } else {
+                CallError::Timeout
+            };
+            self.complete(address, call, None, Err(error));
         }
     }
 
@@ -175,6 +188,7 @@ impl<D: CallDriver> Calls<D> {
         for reply_to in served {
             self.reply(reply_to, Err(Failure::Exited(reason.clone())));
         }
+        self.0.table().forget_server(process);
     }
 
     /// Ends the calls on connections that have closed. The next [`Calls::flush`] drops the answers
@@ -182,6 +196,7 @@ impl<D: CallDriver> Calls<D> {
     pub fn on_closed(&mut self, is_closed: impl Fn(CallRoute) -> bool) {
         let lost = self.0.table().open.filter(|call| call.route.is_some_and(&is_closed));
         lost.into_iter().for_each(|address| self.fail(address, CallError::NoConnection));
+        self.0.table().backlog.paces.retain(|route, _| !is_closed(*route));
     }
 
     /// Sends the frames that wait, as far as their connections take them. The driver calls this when
@@ -190,19 +205,126 @@ impl<D: CallDriver> Calls<D> {
     pub fn flush(&mut self) {
         let blocked: Vec<CallRoute> = self.0.table().blocked_routes().collect();
         for route in blocked {
-            loop {
-                // The message stays in the backlog until it is sent, so that no later one passes it.
-                let first = self.0.table().backlog.first(route);
-                let Some((position, address, message)) = first else { break };
-                if !self.try_send(route, address, &message) {
-                    break;
+            while self.flush_one(route) {}
+        }
+    }
+
+    /// Returns whether the connection may take more.
+    fn flush_one(&mut self, route: CallRoute) -> bool {
+        let now = self.0.now();
+        // A message stays in the backlog until it is sent, so that no later one passes it.
+        let next = self.0.table().backlog.next(now, route);
+        match next {
+            None => return false,
+            Some(Next::Send(position, outgoing)) => {
+                if !self.try_send(route, &outgoing) {
+                    return false;
                 }
-                self.0.table().backlog.remove(route, position);
-                if matches!(message, CallMessage::Request(..)) {
-                    self.on_request_sent(route, address);
+                self.0.table().backlog.on_sent(route, position);
+                if matches!(outgoing.message, CallMessage::Request(..)) {
+                    self.on_request_sent(route, outgoing.address);
                 }
             }
+            Some(Next::Probe(number)) => return self.send_probe(route, number),
+            Some(Next::Refuse(address)) => {
+                self.0.table().counters.overloaded += 1;
+                self.fail(address, CallError::Failed(Failure::Overloaded));
+            }
+            Some(Next::Dropped) => self.0.table().counters.unsent += 1,
         }
+        true
+    }
+
+    fn make(&mut self, call: Call, limit: Limit, caller: D::Caller) {
+        let (Call { request, server, payload, timeout, lane }, now) = (call, self.0.now());
+        let deadline = timeout.map(|timeout| Deadline::At(now + timeout));
+        let (address, node, to) = (self.address(request), server.node(), server.address());
+        if node == address.node {
+            let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
+            return match self.find(to) {
+                Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
+                    let answer = ended::answer(&payload, |request| self.0.is_open(request));
+                    self.0.complete(caller, address, Ok(answer));
+                }
+                Some(servant) => {
+                    self.make_local((request, servant, payload), (deadline, wait), caller)
+                }
+                None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
+            };
+        }
+        let (wait, is_for_library) = (Wait::new(Some(now), limit), is_of_library(&to));
+        let outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
+        let frame = self.frame(node, &outgoing, || now);
+        let route = match self.route(node, lane, frame.payload_frame_len()) {
+            Ok(route) => route,
+            Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
+        };
+        let call =
+            OpenCall { caller: Some(caller), route: Some(route), server: None, deadline, wait };
+        let Some(is_blocked) = self.begin(address, call, None, is_for_library) else { return };
+        if is_blocked {
+            return self.defer(route, outgoing);
+        }
+        match self.0.send(route, frame) {
+            Ok(()) => self.on_request_sent(route, address),
+            Err(error) if is_temporary(&error) => self.defer(route, outgoing),
+            Err(CommandError::NoSuchConnection(_)) => self.fail(address, CallError::NoConnection),
+            Err(error) => self.fail(address, CallError::NotSent(error)),
+        }
+    }
+
+    #[inline]
+    fn make_local(
+        &mut self,
+        (request, servant, payload): (RequestId, Servant, Bytes),
+        (deadline, wait): (Option<Deadline>, Wait),
+        caller: D::Caller,
+    ) {
+        let (reply_to, server) = (self.address(request), process_of(&servant));
+        let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
+        let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
+        if self.begin(reply_to, call, fault, false).is_some() {
+            self.serve(Request { reply_to, servant, payload });
+        }
+    }
+
+    /// Returns `false` if the probe must wait for room.
+    fn send_probe(&mut self, route: CallRoute, number: u64) -> bool {
+        let (birth, request) = (Incarnation::NONE, RequestId { owner: PROBER, number });
+        let header = RequestHeader { birth, request, to: NOBODY }.into();
+        let sent = self.0.send(route, Frame::Request { header, payload: Bytes::new() });
+        let must_wait = sent.is_err_and(|error| is_temporary(&error));
+        let deadline = self.0.table().backlog.paces.get_mut(&route).and_then(|pace| {
+            if must_wait {
+                pace.on_probe_unsent();
+            }
+            pace.deadline()
+        });
+        deadline.into_iter().for_each(|at| self.0.on_deadline(Deadline::At(at)));
+        !must_wait
+    }
+
+    fn on_probe(&mut self, route: CallRoute, address: ReplyTo) {
+        let answer = Outgoing::exempt(address, CallMessage::Reply(Err(Failure::NoProcess)));
+        if !self.try_send(route, &answer) {
+            let now = self.0.now();
+            self.0.table().backlog.push_front(now, route, answer);
+            self.0.on_blocked(route);
+        }
+    }
+
+    fn on_probe_answered(&mut self, route: CallRoute, number: u64) {
+        let now = self.0.now();
+        if let Some(pace) = self.0.table().backlog.paces.get_mut(&route) {
+            pace.on_answer(now, number);
+        }
+        self.flush_soon(route);
+    }
+
+    /// Only the driver knows on which thread it may flush.
+    fn flush_soon(&mut self, route: CallRoute) {
+        self.0.table().set_needs_flush();
+        self.0.on_blocked(route);
     }
 
     fn address(&self, request: RequestId) -> ReplyTo {
@@ -227,12 +349,18 @@ impl<D: CallDriver> Calls<D> {
     fn begin(
         &mut self,
         address: ReplyTo,
-        call: OpenCall<D::Caller>,
+        mut call: OpenCall<D::Caller>,
         fault: Option<CallError>,
+        is_for_library: bool,
     ) -> Option<bool> {
         let (mut table, deadline) = (self.0.table(), call.deadline);
+        if call.wait.since.is_none() && table.has_queues() {
+            drop(table);
+            call.wait.since = Some(self.0.now());
+            table = self.0.table();
+        }
         let is_blocked = call.route.is_some_and(|route| table.backlog.has(route));
-        let begun = table.begin(address, call, fault);
+        let begun = table.begin(address, call, fault, is_for_library);
         drop(table);
         match begun {
             Ok(()) => {
@@ -242,6 +370,7 @@ impl<D: CallDriver> Calls<D> {
             Err(Refused::Failed(Some(caller), error)) => {
                 self.0.complete(caller, address, Err(error));
             }
+            Err(Refused::Later(deadline)) => self.0.on_deadline(deadline),
             Err(_) => {}
         }
         None
@@ -249,8 +378,9 @@ impl<D: CallDriver> Calls<D> {
 
     /// Counts a call that cannot be made, and tells its caller.
     fn reject(&mut self, address: ReplyTo, caller: D::Caller, error: CallError) {
-        let call = OpenCall { caller: Some(caller), route: None, server: None, deadline: None };
-        self.begin(address, call, Some(error));
+        let (caller, wait) = (Some(caller), Wait::EXEMPT);
+        let call = OpenCall { caller, route: None, server: None, deadline: None, wait };
+        self.begin(address, call, Some(error), false);
     }
 
     #[inline]
@@ -276,9 +406,10 @@ impl<D: CallDriver> Calls<D> {
         self.complete(address, call, by, result.map_err(CallError::Failed));
     }
 
-    /// Ends a call whose route carries nothing any more.
+    /// Ends a call without telling the other node.
     fn fail(&mut self, address: ReplyTo, error: CallError) {
-        let ended = self.0.table().end(&address);
+        let now = self.0.now();
+        let ended = self.0.table().give_up(now, &address);
         if let Some(caller) = ended.and_then(|call| call.caller) {
             self.0.complete(caller, address, Err(error));
         }
@@ -289,39 +420,53 @@ impl<D: CallDriver> Calls<D> {
     fn complete(
         &mut self,
         address: ReplyTo,
-        Ended { caller, route }: Ended<D::Caller>,
+        Ended { caller, route, .. }: Ended<D::Caller>,
         by: Option<CallRoute>,
         outcome: Result<Bytes, CallError>,
     ) {
         if let Some(route) = route.filter(|route| Some(*route) != by) {
-            self.send(route, address, CallMessage::Abandon);
+            self.withdraw(route, address);
         }
         if let Some(caller) = caller {
             self.0.complete(caller, address, outcome);
         }
     }
 
-    /// Sends a message behind those that wait on its route.
-    fn send(&mut self, route: CallRoute, address: ReplyTo, message: CallMessage) {
-        if self.0.table().backlog.has(route) {
-            return self.defer(route, address, message);
-        }
-        self.send_unblocked(route, address, message);
+    fn withdraw(&mut self, route: CallRoute, address: ReplyTo) {
+        self.send(route, Outgoing::exempt(address, CallMessage::Abandon));
     }
 
-    fn send_unblocked(&mut self, route: CallRoute, address: ReplyTo, message: CallMessage) {
-        if !self.try_send(route, address, &message) {
-            self.defer(route, address, message);
+    /// Sends a message behind those that wait on its route.
+    fn send(&mut self, route: CallRoute, outgoing: Outgoing) {
+        if self.0.table().backlog.has(route) {
+            return self.defer(route, outgoing);
         }
+        self.send_unblocked(route, outgoing);
+    }
+
+    fn send_unblocked(&mut self, route: CallRoute, outgoing: Outgoing) {
+        if !self.try_send(route, &outgoing) {
+            self.defer(route, outgoing);
+        }
+    }
+
+    /// A request carries the time that is left, if its peer reads that.
+    fn frame(&self, peer: NodeId, outgoing: &Outgoing, now: impl FnOnce() -> Instant) -> Frame {
+        let is_request = matches!(outgoing.message, CallMessage::Request(..));
+        let has_time = is_request && self.0.reads_timeouts(peer);
+        outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())))
     }
 
     /// Returns `false` if the message must wait. Otherwise it is sent, or can never be sent.
-    fn try_send(&mut self, route: CallRoute, address: ReplyTo, message: &CallMessage) -> bool {
-        let mut sent = self.0.send(route, message.to_frame(address));
+    fn try_send(&mut self, route: CallRoute, outgoing: &Outgoing) -> bool {
+        let (address, message) = (outgoing.address, &outgoing.message);
+        let frame = self.frame(route.peer, outgoing, || self.0.now());
+        let mut sent = self.0.send(route, frame);
         let is_reply = matches!(message, CallMessage::Reply(_));
         if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
-            let failure = CallMessage::Reply(Err(Failure::AnswerTooLarge));
-            sent = self.0.send(route, failure.to_frame(address));
+            let failure =
+                Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
+            sent = self.0.send(route, failure.to_frame(None));
         }
         match sent {
             Err(error) if is_temporary(&error) => return false,
@@ -342,15 +487,25 @@ impl<D: CallDriver> Calls<D> {
     /// came too early, or not at all.
     fn on_request_sent(&mut self, route: CallRoute, address: ReplyTo) {
         if !self.0.table().open.contains(&address) {
-            self.send(route, address, CallMessage::Abandon);
+            self.withdraw(route, address);
         }
     }
 
-    fn defer(&mut self, route: CallRoute, address: ReplyTo, message: CallMessage) {
-        if self.0.table().defer(route, address, message) {
+    fn defer(&mut self, route: CallRoute, outgoing: Outgoing) {
+        let now = self.0.now();
+        if self.0.table().defer(now, route, outgoing) {
             self.0.on_blocked(route);
         }
     }
+}
+
+/// Whether the library has this name. Its servers get their requests under any load of the application.
+fn is_of_library(server: &ServerAt) -> bool {
+    matches!(server, ServerAt::Name(name) | ServerAt::Function(name) if callers::is_of_library(name))
+}
+
+fn is_built_in(server: &ServerAt) -> bool {
+    matches!(server, ServerAt::Function(name) if name.is_reserved())
 }
 
 const fn process_of(servant: &Servant) -> Option<Serial> {

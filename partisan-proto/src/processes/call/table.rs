@@ -1,14 +1,30 @@
 //! The state of a node's calls, and the limits on it.
 
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::hash::Hasher;
+use core::mem;
 
-use super::backlog::{Backlog, CallMessage};
+use super::backlog::{Backlog, CallMessage, Outgoing};
+use super::callers::EndedRequest;
+use super::counters::Tally;
 use super::open::{OpenCall, OpenCalls};
-use super::{CallCounters, CallRoute};
+use super::pace::PROBER;
+use super::queue::{ServerQueue, Serving, Turn};
+use super::wait::{Stage, Wait};
+use super::{CallCounters, CallRoute, Deadline};
 use crate::config::CallConfig;
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
-use crate::types::{CallError, Failure, Instant, NodeId, ReplyTo};
+use crate::types::{
+    CallError, Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial,
+};
+
+/// The table remembers at least this many requests of peers whose callers have gone, and at most twice as
+/// many. The answer to an older one is sent, and the peer drops it.
+const UNHEARD_MIN: usize = 1 << 14;
+/// The longest time before a caller of this node learns of a refusal.
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The calls that a node makes and serves, one entry for each. [`Calls`](super::Calls) changes it.
 ///
@@ -25,15 +41,37 @@ pub struct CallTable<C> {
     local: usize,
     /// How many open calls each peer has made.
     incoming: OrderedMap<NodeId, usize>,
+    queues: Queues,
+    tally: Arc<Tally>,
+    /// The requests of peers whose callers have gone, the newer ones first. Any other answer without an
+    /// open call may be for a request that another node has received.
+    unheard: [OrderedSet<ReplyTo>; 2],
+    /// Frames wait that no event of their connection will release.
+    needs_flush: bool,
 }
 
-/// Why a call did not enter the table.
+/// Where the queues of the servers are judged.
+#[derive(Debug)]
+enum Queues {
+    /// Nowhere, and connections are not judged either. The driver knows nothing of expiry.
+    Off,
+    /// Nowhere: the driver of a `Node` runs the servers in its own way.
+    Unknown,
+    /// In this table. A server without an entry has nothing to skip or to refuse.
+    Here(OrderedMap<Serial, ServerQueue>),
+    /// In a `ProcessHost`, which has yet to learn of these ends.
+    InHost(Vec<EndedRequest>),
+}
+
+/// Why a call does not go to its server.
 #[derive(Debug)]
 pub(super) enum Refused<C> {
     /// Another call has this address.
     Duplicate,
     /// The call has ended with this error. Contains its caller.
     Failed(Option<C>, CallError),
+    /// The call goes to no server, and fails at this deadline.
+    Later(Deadline),
 }
 
 /// A call that has left the table.
@@ -43,6 +81,7 @@ pub(super) struct Ended<C> {
     pub(super) caller: Option<C>,
     /// `None` if no other node knows of the call.
     pub(super) route: Option<CallRoute>,
+    pub(super) wait: Wait,
 }
 
 impl<C> CallTable<C> {
@@ -57,7 +96,45 @@ impl<C> CallTable<C> {
             made: 0,
             local: 0,
             incoming: OrderedMap::new(),
+            queues: Queues::Off,
+            tally: Arc::default(),
+            unheard: [OrderedSet::new(), OrderedSet::new()],
+            needs_flush: false,
         }
+    }
+
+    /// An empty table that drops the work which no caller waits for. Its driver calls
+    /// [`CallTable::take_request`] for each request, and [`Calls::flush`](super::Calls::flush) after each
+    /// [`CallDriver::on_blocked`](super::CallDriver::on_blocked).
+    #[must_use]
+    pub fn with_expiry(limits: CallConfig) -> Self {
+        Self { queues: Queues::Here(OrderedMap::new()), ..Self::new(limits) }
+    }
+
+    /// The table of a `Node`.
+    pub(crate) fn of_node(limits: CallConfig) -> Self {
+        Self { queues: Queues::Unknown, ..Self::new(limits) }
+    }
+
+    /// Decides about a request that its server has taken from its queue. The server of all functions is
+    /// [`Serial::NODE`].
+    #[inline]
+    pub fn take_request(
+        &mut self,
+        request: &ReplyTo,
+        (server, serving): (Serial, Serving),
+        now: impl FnOnce() -> Instant,
+    ) -> Turn {
+        let Queues::Here(queues) = &mut self.queues else { return Turn::Begin(None) };
+        let request = (request, self.open.get_mut(request).map(|call| &mut call.wait));
+        with_queue(queues, server, |queue| queue.take(request, serving, &self.tally, now))
+    }
+
+    /// How long the caller of a request that this node has received still waits. Zero if the call has
+    /// ended; `None` if it has no timeout, or if the caller's node does not tell.
+    #[must_use]
+    pub fn time_left(&self, request: &ReplyTo, now: Instant) -> Option<Duration> {
+        self.open.get(request).map_or(Some(Duration::ZERO), |call| call.wait.left(now))
     }
 
     /// How many calls of this node wait for answers, and how many requests it has not answered.
@@ -72,10 +149,16 @@ impl<C> CallTable<C> {
         self.open.contains(call)
     }
 
-    /// What has happened so far.
+    /// What has happened so far, without the counts for each kind of server.
     #[must_use]
     pub const fn counters(&self) -> CallCounters {
         self.counters
+    }
+
+    /// What has happened so far.
+    #[must_use]
+    pub fn all_counters(&self) -> CallCounters {
+        self.tally.added_to(self.counters)
     }
 
     /// The connections for which requests, answers or withdrawals wait. Messages must not overtake
@@ -88,7 +171,14 @@ impl<C> CallTable<C> {
     /// then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
-        self.open.first_deadline()
+        let request = RequestId { owner: PROBER, number: 0 };
+        let probes = self.backlog.paces.iter().filter_map(|(route, pace)| {
+            Some((
+                pace.deadline()?,
+                ReplyTo { node: route.peer, birth: Incarnation::NONE, request },
+            ))
+        });
+        probes.chain(self.open.first_deadline()).min()
     }
 
     /// Ends all calls without an outcome, because the node has stopped. This drops their callers.
@@ -104,13 +194,44 @@ impl<C> CallTable<C> {
         self.backlog.fingerprint(hasher);
     }
 
-    /// Adds a call within the limits, and counts it. `fault` is a reason why it cannot be made.
+    /// What a host copies for the server of an open request.
+    pub(crate) fn wait_of(&self, request: &ReplyTo) -> Option<(Wait, &Arc<Tally>)> {
+        Some((self.open.get(request)?.wait, &self.tally))
+    }
+
+    /// Takes the requests of processes that have ended since the last call of this method.
+    pub(crate) fn take_ended(&mut self) -> impl Iterator<Item = EndedRequest> {
+        if !matches!(self.queues, Queues::InHost(_)) {
+            self.queues = Queues::InHost(Vec::new());
+        }
+        let Queues::InHost(ended) = &mut self.queues else { return None.into_iter().flatten() };
+        Some(ended.drain(..)).into_iter().flatten()
+    }
+
+    /// Whether frames can go on although no connection has got room.
+    pub(crate) const fn take_needs_flush(&mut self) -> bool {
+        mem::replace(&mut self.needs_flush, false)
+    }
+
+    pub(super) const fn set_needs_flush(&mut self) {
+        self.needs_flush = true;
+    }
+
+    /// Whether a server may be overloaded. A new request then needs the time of its arrival.
+    #[inline]
+    pub(super) const fn has_queues(&self) -> bool {
+        matches!(&self.queues, Queues::Here(queues) if !queues.is_empty())
+    }
+
+    /// Adds a call within the limits, and counts it. `fault` is a reason why it cannot be made. A call
+    /// `is_for_library` if no overload of its connection refuses it.
     #[inline]
     pub(super) fn begin(
         &mut self,
         address: ReplyTo,
-        call: OpenCall<C>,
+        mut call: OpenCall<C>,
         fault: Option<CallError>,
+        is_for_library: bool,
     ) -> Result<(), Refused<C>> {
         let (is_made, is_remote) = (call.caller.is_some(), call.route.is_some());
         if self.open.contains(&address) {
@@ -120,6 +241,9 @@ impl<C> CallTable<C> {
         if let Some(error) = fault.or_else(|| self.excess(address.node, is_made, is_remote)) {
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
+        }
+        if !((is_for_library || self.route_admits(&call)) && self.admits(&mut call)) {
+            return Err(self.refuse(address, call));
         }
         self.open.insert(address, call);
         if is_made {
@@ -132,10 +256,27 @@ impl<C> CallTable<C> {
         Ok(())
     }
 
+    /// Refuses a call for an overload. A caller of this node learns that after a pause. Otherwise one that
+    /// repeats at once would take the thread from the server, and would stop a simulated clock.
+    #[cold]
+    fn refuse(&mut self, address: ReplyTo, call: OpenCall<C>) -> Refused<C> {
+        self.counters.overloaded += 1;
+        let (Some(now), true) = (call.wait.since, call.caller.is_some()) else {
+            return Refused::Failed(call.caller, CallError::Failed(Failure::Overloaded));
+        };
+        let timeout = call.wait.left(now).unwrap_or(Duration::MAX);
+        let deadline = Deadline::At(now + REFUSAL_PAUSE_MAX.min(timeout / 16));
+        let wait = Wait { stage: Stage::Refused, ..Wait::EXEMPT };
+        let call = OpenCall { route: None, server: None, deadline: Some(deadline), wait, ..call };
+        self.open.insert(address, call);
+        (self.made, self.local) = (self.made + 1, self.local + 1);
+        Refused::Later(deadline)
+    }
+
     /// The error for one more call of this node, if it would exceed a limit.
     #[inline]
     fn excess(&self, node: NodeId, is_made: bool, is_remote: bool) -> Option<CallError> {
-        let CallConfig { max_asked, max_served } = self.limits;
+        let CallConfig { max_asked, max_served, .. } = self.limits;
         let served = match (is_made, is_remote) {
             (true, _) if self.made >= max_asked => {
                 return Some(CallError::TooManyCalls { limit: max_asked });
@@ -147,21 +288,88 @@ impl<C> CallTable<C> {
         (served >= max_served).then_some(CallError::Failed(Failure::Overloaded))
     }
 
+    /// Whether the connection of a new call has room for its request or its answer.
+    #[inline]
+    fn route_admits(&mut self, call: &OpenCall<C>) -> bool {
+        let Some(route) = call.route.filter(|route| self.backlog.has(*route)) else { return true };
+        let load = self.backlog.load(route);
+        let bytes = if call.caller.is_some() { load.request_bytes } else { load.reply_bytes };
+        bytes < self.limits.max_waiting_bytes && self.backlog.admits(route, &call.wait)
+    }
+
+    /// Whether the server of a new call takes it.
+    #[inline]
+    fn admits(&mut self, call: &mut OpenCall<C>) -> bool {
+        match (&mut self.queues, call.queue()) {
+            (Queues::Here(queues), Some(server)) if !queues.is_empty() => {
+                with_queue(queues, server, |queue| queue.admits(&mut call.wait, &self.tally))
+            }
+            _ => true,
+        }
+    }
+
     /// Removes a call, and its request if that still waits for room.
     #[inline]
     pub(super) fn end(&mut self, address: &ReplyTo) -> Option<Ended<C>> {
-        let OpenCall { caller, mut route, .. } = self.open.remove(address)?;
+        self.remove(address, None)
+    }
+
+    /// As [`CallTable::end`], for a caller that has gone. Its server does not begin the request, and no
+    /// answer is sent.
+    pub(super) fn give_up(&mut self, now: Instant, address: &ReplyTo) -> Option<Ended<C>> {
+        if matches!(self.queues, Queues::Off) {
+            return self.end(address);
+        }
+        let was_waiting = self.backlog.give_up(now, address);
+        let ended = self.remove(address, Some(now));
+        match &ended {
+            None => self.counters.unsent += u64::from(was_waiting),
+            Some(Ended { caller: None, .. }) => {
+                if self.unheard[0].len() == UNHEARD_MIN {
+                    self.unheard[1] = mem::take(&mut self.unheard[0]);
+                }
+                self.unheard[0].insert(*address);
+            }
+            Some(_) => {}
+        }
+        ended.map(|call| Ended { route: call.route.filter(|_| !was_waiting), ..call })
+    }
+
+    /// Whether the caller of a request that is not open is known to have gone.
+    pub(super) fn is_unheard(&self, address: &ReplyTo) -> bool {
+        self.unheard.iter().any(|requests| requests.contains(address))
+    }
+
+    pub(super) fn forget_server(&mut self, server: Serial) {
+        if let Queues::Here(queues) = &mut self.queues {
+            queues.remove(&server);
+        }
+    }
+
+    #[inline]
+    fn remove(&mut self, address: &ReplyTo, gone: Option<Instant>) -> Option<Ended<C>> {
+        let call = self.open.remove(address)?;
+        match (&mut self.queues, call.queue()) {
+            (Queues::Here(queues), Some(server)) if gone.is_some() || !queues.is_empty() => {
+                with_queue(queues, server, |queue| queue.on_end(*address, &call.wait, gone));
+            }
+            (Queues::InHost(ended), Some(server)) => {
+                ended.push(EndedRequest { server, request: *address, gone });
+            }
+            _ => {}
+        }
+        let OpenCall { caller, mut route, wait, .. } = call;
         if caller.is_some() {
             self.made -= 1;
             self.local -= usize::from(route.is_none());
-            route.take_if(|route| self.backlog.remove_request(*route, address));
+            route.take_if(|_| self.backlog.withdraw(address));
         } else if let Some(count) = self.incoming.get_mut(&address.node) {
             *count -= 1;
             if *count == 0 {
                 self.incoming.remove(&address.node);
             }
         }
-        Some(Ended { caller, route })
+        Some(Ended { caller, route, wait })
     }
 
     /// Removes the call of this node that an answer is for, or counts the answer as late.
@@ -176,21 +384,50 @@ impl<C> CallTable<C> {
     }
 
     /// Lets a message wait for room. Returns `false` if it is dropped instead.
-    pub(super) fn defer(
-        &mut self,
-        route: CallRoute,
-        address: ReplyTo,
-        message: CallMessage,
-    ) -> bool {
-        match message {
+    pub(super) fn defer(&mut self, now: Instant, route: CallRoute, mut outgoing: Outgoing) -> bool {
+        let load = self.backlog.load(route);
+        let is_full = load.reply_bytes / 2 >= self.limits.max_waiting_bytes;
+        match &outgoing.message {
             // Another thread has ended the call meanwhile.
-            CallMessage::Request(..) if !self.open.contains(&address) => return false,
-            CallMessage::Reply(_) if self.backlog.replies(route) >= self.limits.max_served => {
+            CallMessage::Request(..) if !self.open.contains(&outgoing.address) => return false,
+            CallMessage::Reply(_) if load.replies >= self.limits.max_served => {
                 self.counters.unsent += 1;
                 return false;
             }
-            _ => self.backlog.push(route, address, message),
+            // The request was carried out, so its caller must not get `Overloaded`.
+            reply @ CallMessage::Reply(_) if is_full && reply.bytes() > 0 => {
+                self.counters.unsent += 1;
+                outgoing.message = CallMessage::Reply(Err(Failure::AnswerTooLarge));
+            }
+            _ => {}
         }
+        if matches!(self.queues, Queues::Off) {
+            outgoing.wait = Wait::EXEMPT;
+        }
+        self.needs_flush |= self.backlog.paces.contains_key(&route);
+        self.backlog.push(now, route, outgoing);
         true
     }
+}
+
+/// Calls `change` with the queue of a server. Only queues that are not idle take memory.
+#[inline]
+fn with_queue<R>(
+    queues: &mut OrderedMap<Serial, ServerQueue>,
+    server: Serial,
+    change: impl FnOnce(&mut ServerQueue) -> R,
+) -> R {
+    let Some(queue) = queues.get_mut(&server) else {
+        let mut queue = ServerQueue::default();
+        let result = change(&mut queue);
+        if !queue.is_idle() {
+            queues.insert(server, queue);
+        }
+        return result;
+    };
+    let result = change(queue);
+    if queue.is_idle() {
+        queues.remove(&server);
+    }
+    result
 }

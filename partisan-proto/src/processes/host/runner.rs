@@ -8,11 +8,13 @@
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::task::Context;
 use core::{fmt, mem};
 
 use super::{Catch, Output, Queued, caught, urgent_signal};
+use crate::processes::call::{Callers, SharedCallers};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial};
 
@@ -32,6 +34,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     /// What the actor said at the end of its last step.
     is_waiting: bool,
     backlog: usize,
+    pub(crate) callers: Callers,
 }
 
 /// Stands in for an actor that has ended.
@@ -76,7 +79,23 @@ impl<A: Actor + ?Sized> Runner<A> {
         let (takes_runs, is_keyed_server) =
             caught(|| (actor.takes_runs(), actor.is_keyed_server())).unwrap_or_default();
         let (output, is_waiting, backlog) = (Output::new(me, name), false, 0);
-        Self { actor, me, numbers: 0, output, takes_runs, is_keyed_server, is_waiting, backlog }
+        Self {
+            actor,
+            me,
+            numbers: 0,
+            output,
+            takes_runs,
+            is_keyed_server,
+            is_waiting,
+            backlog,
+            callers: Callers::new(name),
+        }
+    }
+
+    /// Lets the actor skip the requests whose callers have gone, on a driver that keeps the tables of
+    /// calls itself.
+    pub fn share_callers(&mut self, callers: Arc<dyn SharedCallers>) {
+        self.callers.share(callers);
     }
 
     /// See [`Actor::label`].
@@ -166,7 +185,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     pub fn handle(&mut self, step: Step<'_>, input: Input) {
         self.output.on_step(Some(&input));
-        self.run(step, |actor, cx| actor.handle(cx, input));
+        self.run(step, |actor, cx| {
+            if cx.admits(&input) {
+                actor.handle(cx, input);
+            }
+        });
     }
 
     /// Whether the driver may call [`Runner::handle_run`] now. An actor that is full gets its urgent
@@ -185,7 +208,9 @@ impl<A: Actor + ?Sized> Runner<A> {
                 && !actor.is_full()
                 && let Some(input) = next()
             {
-                actor.handle(cx, input);
+                if cx.admits(&input) {
+                    actor.handle(cx, input);
+                }
             }
         });
     }
@@ -220,7 +245,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     ) -> R {
         self.output.on_step(None);
         let Step { now, serials, effects, .. } = step;
-        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects);
+        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
+            .serving(&mut self.callers);
         code(&mut self.actor, &mut cx)
     }
 
@@ -229,7 +255,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
         let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
-        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects);
+        let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
+            .serving(&mut self.callers);
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

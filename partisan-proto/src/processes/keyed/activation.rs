@@ -14,7 +14,7 @@ use super::work::Work;
 use super::{Activation, HANG_WARNING, KEYED_PREFIX};
 use crate::interface::{ProcessAct, Send, Server, Signal};
 use crate::processes::behaviour::{Report, SystemRequest};
-use crate::processes::call::{ask_which_ended, read_ended};
+use crate::processes::call::{ServerKind, ask_which_ended, read_ended};
 use crate::processes::description::Description;
 use crate::processes::leases::Offset;
 use crate::processes::{Actor, ActorContext, Effect, Input};
@@ -156,7 +156,7 @@ impl KeyedProcess {
             Input::Request { reply_to, payload } => {
                 let nested = as_nested(payload).map(|it| payload.slice_ref(it));
                 if !self.activity().gate().admits(nested.is_some()) {
-                    return cx.reply(*reply_to, Err(Failure::NoProcess));
+                    return cx.refuse_request(*reply_to, Failure::NoProcess);
                 }
                 self.activity().on_arrival(reply_to.node);
                 self.work.on_request(*reply_to, nested.is_some());
@@ -192,6 +192,7 @@ impl KeyedProcess {
         run(&mut **server, cx);
         let ((handler, held), now) = (server.progress(), cx.now());
         let end = self.read_effects(me, now, cx.effects_since(mark));
+        cx.skipped.drain(..).for_each(|request| self.work.close(request));
         self.work.on_step(now, held, handler);
         self.publish(now);
         let Some((place, reason)) = end else { return };
@@ -326,7 +327,7 @@ impl KeyedProcess {
         let Some(server) = self.server.as_mut().filter(|_| gate != Gate::Open) else { return };
         for request in server.take_held_requests(self.work.queued(|nested| !gate.admits(nested))) {
             self.work.close(request);
-            cx.reply(request, Err(Failure::NoProcess));
+            cx.refuse_request(request, Failure::NoProcess);
         }
     }
 
@@ -348,6 +349,7 @@ impl KeyedProcess {
 
 impl Actor for KeyedProcess {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
+        cx.defer_requests(ServerKind::Keyed);
         self.monitor = cx.monitor(self.shard);
         if self.check_tenure(cx) {
             self.create(cx);
@@ -360,7 +362,7 @@ impl Actor for KeyedProcess {
         match (&self.phase, &input) {
             (Phase::Crashed(reason), _) if is_timer => return cx.end((**reason).clone()),
             (Phase::Crashed(_), Input::Request { reply_to, .. }) => {
-                return cx.reply(*reply_to, Err(Failure::NoProcess));
+                return cx.refuse_request(*reply_to, Failure::NoProcess);
             }
             (Phase::Crashed(_) | Phase::Ended, _) => return,
             _ if input.is_about(self.monitor) => return self.end(cx, ExitReason::Killed),

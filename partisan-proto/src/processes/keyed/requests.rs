@@ -1,16 +1,19 @@
 //! The requests of a router: they wait until the server of their key is found, and then go there.
 
+mod route;
+
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use self::route::{Route, ask};
 use super::agenda::Agenda;
 use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, QUESTION_TIMEOUT, Question, answer_call, read_found};
+use super::messages::{Found, KeyedCall, Question, answer_call, read_found};
 use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
@@ -27,8 +30,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(2);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before a key that is kept running is looked for again.
 const KEEP_PAUSE: Duration = Duration::from_millis(100);
-/// A question that is open for this long is the cause for which a request waits.
-const SILENCE: Duration = Duration::from_secs(2);
+
+/// How often the router looks for calls whose callers have gone.
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// The requests that a router has taken and not answered.
 ///
@@ -50,6 +54,8 @@ pub(super) struct Requests {
     agenda: Agenda<Task>,
     /// A shard that has just found no host with a majority.
     wait: Option<ShardId>,
+    /// Whether the agenda has a [`Task::Sweep`].
+    is_sweeping: bool,
 }
 
 #[derive(Debug)]
@@ -67,34 +73,9 @@ struct Call {
     reply_to: ReplyTo,
     payload: Bytes,
     deadline: Instant,
+    /// The number of the last call to the server.
+    sent: Option<u64>,
     _permit: Permit,
-}
-
-/// The way to one shard.
-#[derive(Debug, Default)]
-struct Route {
-    /// The process of the shard, if it is known to serve.
-    process: Option<ProcessId>,
-    /// Whether a question about the shard is open or planned.
-    is_searching: bool,
-    tries: u32,
-    /// Why the search fails, if it is for more than a move.
-    error: Option<KeyedError>,
-    /// When the open question about the shard was asked, and what it means if no answer comes.
-    question: Option<(Instant, KeyedError)>,
-    keys: BTreeMap<String, Waiting>,
-}
-
-/// The entries that wait for the server of one key.
-#[derive(Debug, Default)]
-struct Waiting {
-    entries: BTreeSet<u64>,
-    /// When the open question was asked, and at which node.
-    question: Option<(Instant, NodeId)>,
-    /// Whether one of the entries was nested.
-    is_nested: bool,
-    /// Why the last question has not found the server, if it is for more than a move.
-    error: Option<KeyedError>,
 }
 
 /// Each with the process that was asked.
@@ -111,6 +92,7 @@ enum Task {
     Expire(u64),
     Dispatch(u64),
     Search(ShardId),
+    Sweep,
 }
 
 impl Requests {
@@ -127,6 +109,7 @@ impl Requests {
             open: BTreeMap::new(),
             agenda: Agenda::new(),
             wait: None,
+            is_sweeping: false,
         }
     }
 
@@ -154,6 +137,9 @@ impl Requests {
         KeyedCall { key, timeout, call: payload }: KeyedCall<Bytes>,
         is_nested: bool,
     ) {
+        if has_gone(cx, &reply_to) {
+            return;
+        }
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
@@ -161,8 +147,9 @@ impl Requests {
             Ok(_permit) => {
                 (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());
                 let deadline = cx.now() + timeout;
-                let call = Some(Call { reply_to, payload, deadline, _permit });
+                let call = Some(Call { reply_to, payload, deadline, sent: None, _permit });
                 self.add(cx.now(), Entry { key, call, tries: 0, is_nested });
+                self.sweep_later(cx);
             }
         }
     }
@@ -236,6 +223,7 @@ impl Requests {
                 Task::Expire(id) => self.expire(cx, id),
                 Task::Dispatch(id) => self.dispatch(cx, &placement.peers, id),
                 Task::Search(shard) => self.search(cx, placement, shard),
+                Task::Sweep => self.sweep(cx),
             }
         }
     }
@@ -380,19 +368,20 @@ impl Requests {
     }
 
     fn send(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64, server: ProcessId) {
-        let Some(entry) = self.entries.get(&id) else { return };
-        let number = match &entry.call {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        let number = match &mut entry.call {
             None => cx.monitor(server),
             // It expires in this step, and is certain not to have run.
             Some(call) if call.deadline <= cx.now() => return,
-            Some(Call { payload, deadline, .. }) => {
+            Some(call) if has_gone(cx, &call.reply_to) => return self.forget(cx, id),
+            Some(Call { payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
                 // Only a server that has refused the call needs the mark, or one whose node leaves.
                 let needs_mark = entry.tries > 0 || peers.is_leaving(server.node);
                 let is_marked = entry.is_nested && needs_mark && peers.takes_nested(server.node);
                 let payload = if is_marked { nested_request(payload) } else { payload.clone() };
-                cx.call(Server::Process(server.into()), payload, timeout)
+                *sent.insert(cx.call(Server::Process(server.into()), payload, timeout))
             }
         };
         self.open.insert(number, Open::Entry(id, server));
@@ -434,26 +423,63 @@ impl Requests {
     /// Fails a call that has not left, with the reason why it had to wait.
     fn expire(&mut self, cx: &mut ActorContext<'_>, id: u64) {
         let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
-        let mut error = None;
-        if let Some(route) = self.routes.get_mut(&shard_of(key)) {
-            error = route.cause_of_wait(cx.now(), key);
-            if let Some(waiting) = route.keys.get_mut(key)
-                && waiting.entries.remove(&id)
-                && waiting.entries.is_empty()
-                && waiting.question.is_none()
-            {
-                route.keys.remove(key);
-            }
-        }
+        let route = self.routes.get(&shard_of(key));
+        let error = route.and_then(|route| route.cause_of_wait(cx.now(), key));
+        self.stop_waiting(id);
         self.finish(cx, id, Err(error.unwrap_or(KeyedError::NotRunning)));
     }
 
+    fn sweep_later(&mut self, cx: &ActorContext<'_>) {
+        if self.has_calls()
+            && cx.knows_callers()
+            && !core::mem::replace(&mut self.is_sweeping, true)
+        {
+            self.agenda.add(cx.now() + SWEEP_PAUSE, Task::Sweep);
+        }
+    }
+
+    fn sweep(&mut self, cx: &mut ActorContext<'_>) {
+        let calls = self.entries.iter().filter_map(|(id, it)| Some((*id, it.call.as_ref()?)));
+        let gone = calls.filter(|(_, call)| has_gone(cx, &call.reply_to));
+        let gone: Vec<u64> = gone.map(|(id, _)| id).collect();
+        gone.into_iter().for_each(|id| self.forget(cx, id));
+        self.is_sweeping = false;
+        self.sweep_later(cx);
+    }
+
+    /// Drops a call whose caller has gone, and withdraws it from its server.
+    fn forget(&mut self, cx: &mut ActorContext<'_>, id: u64) {
+        self.stop_waiting(id);
+        let sent = self.remove(id).and_then(|call| call.sent);
+        if let Some(number) = sent.filter(|number| self.open.remove(number).is_some()) {
+            cx.abandon(number);
+        }
+    }
+
+    /// Takes an entry from those that wait for the server of its key.
+    fn stop_waiting(&mut self, id: u64) {
+        if let Some(Entry { key, .. }) = self.entries.get(&id)
+            && let Some(route) = self.routes.get_mut(&shard_of(key))
+            && let Some(waiting) = route.keys.get_mut(key)
+            && waiting.entries.remove(&id)
+            && waiting.entries.is_empty()
+            && waiting.question.is_none()
+        {
+            route.keys.remove(key);
+        }
+    }
+
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
-        if let Some(Entry { call: Some(call), .. }) = self.entries.remove(&id) {
-            (self.calls, self.bytes) = (self.calls - 1, self.bytes - call.payload.len());
-            self.agenda.remove(call.deadline, Task::Expire(id));
+        if let Some(call) = self.remove(id) {
             self.answer(cx, call.reply_to, outcome);
         }
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Call> {
+        let call = self.entries.remove(&id)?.call?;
+        (self.calls, self.bytes) = (self.calls - 1, self.bytes - call.payload.len());
+        self.agenda.remove(call.deadline, Task::Expire(id));
+        Some(call)
     }
 
     fn answer(
@@ -467,75 +493,8 @@ impl Requests {
     }
 }
 
-impl Route {
-    /// Returns why the server of a key is not found yet, if it is for more than a move.
-    fn cause_of_wait(&self, now: Instant, key: &str) -> Option<KeyedError> {
-        let waiting = self.keys.get(key);
-        let of_key = waiting.and_then(|waiting| waiting.question);
-        let of_key = of_key.map(|(asked, node)| (asked, KeyedError::Unreachable(node)));
-        let mut questions = self.question.clone().into_iter().chain(of_key);
-        let silence = questions.find(|(asked, _)| now.since(*asked) >= SILENCE);
-        silence
-            .map(|(_, cause)| cause)
-            .or_else(|| self.error.clone())
-            .or_else(|| waiting?.error.clone())
-    }
-
-    fn search_later(
-        &mut self,
-        now: Instant,
-        agenda: &mut Agenda<Task>,
-        shard: ShardId,
-        error: KeyedError,
-    ) {
-        self.is_searching = true;
-        // An attempt that has just ended does not hide why it failed.
-        if error != KeyedError::NotRunning {
-            self.error = Some(error);
-        }
-        agenda.add(now + pause(&mut self.tries), Task::Search(shard));
-    }
-}
-
-impl Waiting {
-    fn take_nested(&mut self, all: &BTreeMap<u64, Entry>) -> Vec<u64> {
-        let is_nested = |id: &u64| all.get(id).is_some_and(|entry| entry.is_nested);
-        let nested = self.entries.iter().copied().filter(is_nested).collect();
-        self.entries.retain(|id| !is_nested(id));
-        self.is_nested = false;
-        nested
-    }
-
-    /// Asks a shard for the server of the key, unless a question is open.
-    fn ask(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        peers: &Peers,
-        open: &mut BTreeMap<u64, Open>,
-        key: &str,
-        shard: ProcessId,
-    ) {
-        if self.question.is_none() {
-            self.question = Some((cx.now(), shard.node));
-            let number = ask(cx, peers, shard, &Question::Locate(key.into()), self.is_nested);
-            open.insert(number, Open::Locate(key.into(), shard));
-        }
-    }
-}
-
-/// Asks a router or a shard. Returns the number of the call.
-fn ask(
-    cx: &mut ActorContext<'_>,
-    peers: &Peers,
-    process: ProcessId,
-    question: &Question,
-    is_nested: bool,
-) -> u64 {
-    if !is_nested || !peers.takes_nested(process.node) {
-        return question.ask(cx, process);
-    }
-    let request = nested_request(&question.write());
-    cx.call(Server::Process(process.into()), request, Some(QUESTION_TIMEOUT))
+fn has_gone(cx: &ActorContext<'_>, caller: &ReplyTo) -> bool {
+    cx.time_left_of(caller) == Some(Duration::ZERO)
 }
 
 /// Reads the outcome of a question.

@@ -51,8 +51,8 @@ impl Work {
             self.queued.pop_front();
         } else if let Some(began) = self.begun.remove(&request) {
             self.by_age.remove(&(began, request));
-        } else {
-            self.queued.retain(|(other, _)| *other != request);
+        } else if let Some(place) = self.queued.iter().position(|(other, _)| *other == request) {
+            self.queued.remove(place);
         }
     }
 

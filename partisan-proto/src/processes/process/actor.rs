@@ -14,6 +14,7 @@ use crate::interface::{
 };
 use crate::processes::Offer;
 use crate::processes::behaviour::Report;
+use crate::processes::call::Callers;
 use crate::processes::description::Description;
 use crate::processes::overview::Overview;
 use crate::types::{
@@ -131,7 +132,8 @@ pub enum Input {
         payload: Bytes,
     },
     /// A request. Answer it with [`ActorContext::reply`], now or later; any other process may
-    /// answer it instead.
+    /// answer it instead. An actor gets no request whose caller has gone: see
+    /// [`ActorContext::carry_out_late_requests`].
     Request {
         /// The receiver of the answer.
         reply_to: ReplyTo,
@@ -188,6 +190,11 @@ pub struct ActorContext<'a> {
     serials: &'a mut dyn FnMut() -> Serial,
     effects: &'a mut Vec<Effect>,
     mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
+    pub(super) callers: Option<&'a mut Callers>,
+    /// When the caller of the request that is being handled gives up.
+    pub(crate) deadline: Option<Instant>,
+    /// The requests that this step has dropped without an answer.
+    pub(crate) skipped: Vec<ReplyTo>,
 }
 
 impl fmt::Debug for ActorContext<'_> {
@@ -210,7 +217,8 @@ impl<'a> ActorContext<'a> {
         serials: &'a mut dyn FnMut() -> Serial,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { now, me, numbers, serials, effects, mailboxes: None }
+        let (mailboxes, callers, deadline, skipped) = (None, None, None, Vec::new());
+        Self { now, me, numbers, serials, effects, mailboxes, callers, deadline, skipped }
     }
 
     /// Gives the context the mailboxes of its node; for drivers. `mailboxes` adds a message to one

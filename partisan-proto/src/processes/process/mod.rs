@@ -9,6 +9,7 @@ mod membership;
 mod monitoring;
 mod naming;
 mod order;
+mod serving;
 mod sessions;
 mod solo;
 mod subscriptions;

@@ -1,1 +1,116 @@
-//! Servers and functions that get more requests than they can answer.
+//! Servers, functions and links that get more requests than they can answer.
+
+mod late;
+mod links;
+mod servers;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use partisan_sim::services::Sweep;
+use partisan_sim::tier;
+use partisan_tokio::{CallError, Failure, RequestError};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// How calls have ended.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    answered: u32,
+    refused: u32,
+    timed_out: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Answered,
+    Refused,
+    TimedOut,
+}
+
+/// Calls that begin at a fixed rate, whatever becomes of the earlier ones.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    per_second: u32,
+    lasts: Duration,
+    /// How often a caller tries. It repeats a failed call at once, while the load lasts.
+    tries: u32,
+}
+
+impl Load {
+    /// Returns when the load ends. Its last calls go on in the set.
+    async fn offer<F>(self, call: impl Fn() -> F + Clone + Send + 'static) -> Calls
+    where
+        F: Future<Output = Outcome> + Send,
+    {
+        let (began, tally, mut tasks) =
+            (Instant::now(), Arc::<Mutex<Tally>>::default(), JoinSet::new());
+        let end = began + self.lasts;
+        let times = (0..).map(|number| began + Duration::from_secs(number) / self.per_second);
+        for time in times.take_while(|time| *time < end) {
+            if time > Instant::now() {
+                sleep_until(time).await;
+            }
+            let (call, tally) = (call.clone(), Arc::clone(&tally));
+            tasks.spawn(async move {
+                for _ in 0..self.tries {
+                    let outcome = call().await;
+                    tally.lock().unwrap().add(outcome);
+                    if outcome == Outcome::Answered || Instant::now() >= end {
+                        break;
+                    }
+                }
+            });
+        }
+        sleep_until(end).await;
+        Calls { tally, tasks }
+    }
+}
+
+struct Calls {
+    tally: Arc<Mutex<Tally>>,
+    tasks: JoinSet<()>,
+}
+
+impl Calls {
+    fn so_far(&self) -> Tally {
+        *self.tally.lock().unwrap()
+    }
+
+    async fn ended(self) -> Tally {
+        self.tasks.join_all().await;
+        *self.tally.lock().unwrap()
+    }
+}
+
+impl Tally {
+    const fn add(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Answered => self.answered += 1,
+            Outcome::Refused => self.refused += 1,
+            Outcome::TimedOut => self.timed_out += 1,
+        }
+    }
+
+    const fn failed(&self) -> u32 {
+        self.refused + self.timed_out
+    }
+}
+
+impl<T> From<Result<T, RequestError>> for Outcome {
+    fn from(result: Result<T, RequestError>) -> Self {
+        match result {
+            Ok(_) => Self::Answered,
+            Err(RequestError::Call(CallError::Failed(Failure::Overloaded))) => Self::Refused,
+            Err(RequestError::Call(CallError::Timeout)) => Self::TimedOut,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+fn sweep() -> Sweep {
+    Sweep::new(0..tier::pick(1, 3)).once()
+}

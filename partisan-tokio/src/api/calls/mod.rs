@@ -92,7 +92,8 @@ impl Node {
     /// answer are serialized with postcard.
     ///
     /// While the lane is full, the call waits for room, within the timeout. When the wait is
-    /// canceled, the call is abandoned.
+    /// canceled, the call is abandoned. A server does not begin a request that has timed out or was
+    /// abandoned, unless it has no timeout.
     ///
     /// # Errors
     /// [`RequestError`].

@@ -18,8 +18,9 @@ use crate::driver::calls::{Outcome, PendingCall};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
 
-/// A request in progress. Dropping it cancels the request, if it is not answered yet. A late answer
-/// is never mistaken for the answer to another request.
+/// A request in progress. Dropping it cancels the request: a server that has not begun it never does,
+/// unless the request has no timeout. A late answer is never mistaken for the answer to another
+/// request.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the request"]
 pub struct RequestHandle<R> {
@@ -80,7 +81,7 @@ impl<R> RequestHandle<R> {
             None => {
                 let request = RequestId { owner, number: caller.number() };
                 let call = Call { request, server: server(), payload, timeout, lane };
-                PendingCall::any(driver, &node.order, call).await
+                PendingCall::any(driver, &node.order, call, false).await
             }
         };
         Ok(Self { call, read })
@@ -113,11 +114,6 @@ impl<R> RequestHandle<R> {
     pub fn check(&mut self) -> Option<Result<R, RequestError>> {
         let Poll::Ready(outcome) = self.call.check() else { return None };
         Some(answer_of(outcome).and_then(self.read))
-    }
-
-    /// Lets the request go on and ignores its answer.
-    pub(crate) fn forget(self) {
-        self.call.detach();
     }
 
     /// The outcome, which is returned once. Cancel safe: nothing is lost.

@@ -101,7 +101,8 @@ pub(crate) fn actor_task(
         false => actor,
     };
     let about = (process.id(), process.operations().clone());
-    let (runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
+    let (mut runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
+    runner.share_callers(Arc::clone(&process.node().driver) as _);
     let mut actor =
         Box::new(ActorTask { process, runner, effects, waits: None, needs_loop: false, end: None });
     let code = async move {

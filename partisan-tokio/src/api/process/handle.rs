@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
 use partisan_proto::processes::Actor;
+use partisan_proto::processes::call::{ServerKind, Serving};
 use partisan_proto::types::{TimerId, write_whole};
 use partisan_proto::{
     Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Target,
@@ -52,11 +53,14 @@ pub struct Process {
     passed: VecDeque<Input>,
     /// For a process without a task: the process ends when this handle is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
+    serving: Serving,
 }
 
 impl Process {
     pub(crate) const fn new(node: Node, state: Arc<ProcessState>) -> Self {
-        Self { node, state, taken: VecDeque::new(), passed: VecDeque::new(), exit_notifier: None }
+        let taken = VecDeque::new();
+        let serving = Serving::new(ServerKind::Process, false);
+        Self { node, state, taken, passed: VecDeque::new(), exit_notifier: None, serving }
     }
 
     /// Lets the process end when this handle is dropped.
@@ -87,18 +91,40 @@ impl Process {
 
     /// The next input. `None` once this process was ended by another one, or its node has stopped.
     /// Cancel safe: no input is lost.
+    ///
+    /// A process gets no request whose caller has gone: see [`Process::carry_out_late_requests`].
     pub async fn receive(&mut self) -> Option<Input> {
-        if let Some(input) = self.passed.pop_front() {
-            return Some(input);
-        }
         loop {
-            if let Some(input) = self.next_input() {
+            if let Some(input) = self.next_wanted() {
                 return Some(input);
             }
             if !poll_fn(|cx| self.poll_refill(cx)).await {
                 return None;
             }
         }
+    }
+
+    /// Lets this process receive every request from now on, as in Erlang, even if the caller has gone.
+    /// The process then refuses no request for its delay, so its queue outlasts an overload.
+    pub const fn carry_out_late_requests(&mut self) {
+        self.serving.begins_all = true;
+    }
+
+    /// The next input that needs no look into the mailbox, without the requests that come too late.
+    #[inline]
+    fn next_wanted(&mut self) -> Option<Input> {
+        loop {
+            let input = self.passed.pop_front().or_else(|| self.next_input())?;
+            if self.begins(&input) {
+                return Some(input);
+            }
+        }
+    }
+
+    #[inline]
+    fn begins(&self, input: &Input) -> bool {
+        let Input::Request(request) = input else { return true };
+        self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving)
     }
 
     /// The next input, if it was taken from the mailbox together with earlier ones.
@@ -142,28 +168,30 @@ impl Process {
 
     /// The next input, if one waits.
     pub fn try_receive(&mut self) -> Option<Input> {
-        if let Some(input) = self.passed.pop_front() {
-            return Some(input);
-        }
-        if self.taken.is_empty() {
+        self.next_wanted().or_else(|| {
             self.state.mailbox.take(&mut self.taken, Load::default(), None);
-        }
-        self.next_input()
+            self.next_wanted()
+        })
     }
 
     /// The next input that `wanted` accepts (selective receive). Earlier inputs are kept for later.
     /// They still count as waiting: when they fill the mailbox, it accepts no more messages, but
     /// still accepts every signal.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
-        if let Some(place) = self.passed.iter().position(&mut wanted) {
-            return self.passed.remove(place);
+        let mut place = 0;
+        while let Some(skipped) = self.passed.range(place..).position(&mut wanted) {
+            place += skipped;
+            if let Some(input) = self.passed.remove(place).filter(|input| self.begins(input)) {
+                return Some(input);
+            }
         }
         loop {
             while let Some(input) = self.next_input() {
-                if wanted(&input) {
+                if !wanted(&input) {
+                    self.passed.push_back(input);
+                } else if self.begins(&input) {
                     return Some(input);
                 }
-                self.passed.push_back(input);
             }
             if !poll_fn(|cx| self.poll_refill(cx)).await {
                 return None;

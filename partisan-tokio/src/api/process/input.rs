@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::Signal;
+use partisan_proto::processes::call::SharedCallers;
 use partisan_proto::types::{Failure, ReplyTo, write_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -69,6 +71,13 @@ impl Request {
     /// When the payload is not a valid `T` in the postcard format.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
         partisan_proto::types::read_whole(&self.payload)
+    }
+
+    /// How long the caller still waits, or zero if it has gone. `None` for a call without a timeout, and
+    /// for a caller on a node before 0.1.3.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        self.driver.time_left(&self.reply_to)
     }
 
     /// Sends the answer, serialized with postcard.

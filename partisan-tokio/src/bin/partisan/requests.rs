@@ -315,6 +315,12 @@ pub(crate) struct CallRow {
     pub(crate) timeouts: u64,
     pub(crate) late: u64,
     pub(crate) unsent: u64,
+    /// For each kind of server, the requests that it did not begin because their callers had gone.
+    #[serde(default)]
+    pub(crate) expired: BTreeMap<String, u64>,
+    /// For each kind of server, the requests that it refused because it could not answer in time.
+    #[serde(default)]
+    pub(crate) refused: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

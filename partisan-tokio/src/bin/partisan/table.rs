@@ -77,9 +77,14 @@ fn processes(rows: &[ProcessRow]) -> String {
     )
 }
 
-fn call_rows(calls: &CallRow) -> [[String; 2]; 8] {
+fn call_rows(calls: &CallRow) -> impl Iterator<Item = [String; 2]> {
     let row = |name: &str, count: u64| [name.to_owned(), count.to_string()];
-    [
+    let by_kind = [("expired", &calls.expired), ("refused early", &calls.refused)];
+    let by_kind = by_kind.into_iter().flat_map(move |(what, counts)| {
+        let counts = counts.iter().filter(|(_, count)| **count > 0);
+        counts.map(move |(kind, count)| row(&format!("{what}: {kind}"), *count))
+    });
+    let totals = [
         row("waiting for answers", calls.waiting as u64),
         row("being answered here", calls.answering as u64),
         row("asked", calls.asked),
@@ -88,7 +93,8 @@ fn call_rows(calls: &CallRow) -> [[String; 2]; 8] {
         row("timed out", calls.timeouts),
         row("answered too late", calls.late),
         row("answers not sent", calls.unsent),
-    ]
+    ];
+    totals.into_iter().chain(by_kind)
 }
 
 fn health_rows(health: &HealthRow) -> impl Iterator<Item = [String; 2]> {

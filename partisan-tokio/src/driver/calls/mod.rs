@@ -12,9 +12,10 @@ mod port;
 mod tables;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::processes::call::{CallRoute, Calls};
+use partisan_proto::processes::call::{CallRoute, Calls, Serving, SharedCallers, Turn};
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 use partisan_proto::{ProcessAct, Serial};
@@ -24,6 +25,7 @@ pub(crate) use self::pending::{Outcome, PendingCall};
 pub(crate) use self::port::Caller;
 use self::port::Port;
 pub(crate) use self::tables::CallTables;
+use self::tables::Shard;
 use super::Driver;
 use super::connections::Connection;
 use super::processes::{Sender, Stopped};
@@ -74,6 +76,41 @@ impl Driver {
     #[inline]
     pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         Calls(Port::new(self).at(&reply_to)).reply(reply_to, result);
+    }
+
+    /// Whether a task begins the request that it has taken from the queue of this server.
+    #[inline]
+    pub(crate) fn begins(
+        self: &Arc<Self>,
+        request: ReplyTo,
+        server: Serial,
+        serving: Serving,
+    ) -> bool {
+        let turn = self.take_request(&request, server, serving);
+        if turn == Turn::Refuse {
+            self.reply_now(request, Err(Failure::Overloaded));
+        }
+        matches!(turn, Turn::Begin(_))
+    }
+
+    /// The table of a call that any node has made.
+    #[inline]
+    fn table_of(&self, call: &ReplyTo) -> &Shard {
+        if call.node == self.me { self.calls.of_request(call.request) } else { &self.calls.main }
+    }
+}
+
+impl SharedCallers for Driver {
+    #[inline]
+    fn take_request(&self, request: &ReplyTo, server: Serial, serving: Serving) -> Turn {
+        self.table_of(request)
+            .table
+            .lock()
+            .take_request(request, (server, serving), || self.clock())
+    }
+
+    fn time_left(&self, request: &ReplyTo) -> Option<Duration> {
+        self.table_of(request).table.lock().time_left(request, self.clock())
     }
 }
 

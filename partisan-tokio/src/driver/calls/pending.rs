@@ -62,8 +62,8 @@ impl<'a> PendingCall<'a> {
     }
 
     /// Makes a call to any server. Only a call to a built-in function of this node waits, for room in
-    /// the event loop.
-    pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call) -> Self {
+    /// the event loop. A cast goes on without this value, and is carried out however late.
+    pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let (request, timeout) = (call.request, call.timeout);
         let (caller, outcome) = oneshot::channel();
         match &call.server {
@@ -73,9 +73,12 @@ impl<'a> PendingCall<'a> {
                 // This fails when the node has stopped. It drops the caller, which is the outcome.
                 _ = permit.in_order(order.sender(), call);
             }
+            _ if is_cast => Calls(Port::new(&driver)).cast(call, Caller::Task(caller)),
             _ => Calls(Port::new(&driver)).call(call, Caller::Task(caller)),
         }
-        Self::new(Cow::Owned(driver), request, outcome, timeout)
+        let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
+        pending.outcome.take_if(|_| is_cast);
+        pending
     }
 
     #[inline]
@@ -111,11 +114,6 @@ impl<'a> PendingCall<'a> {
         };
         self.outcome = None;
         Poll::Ready(Some(outcome))
-    }
-
-    /// Lets the call go on and ignores its outcome.
-    pub(crate) fn detach(mut self) {
-        self.outcome = None;
     }
 
     fn calls(&self) -> Calls<Port<'_>> {

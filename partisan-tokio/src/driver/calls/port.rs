@@ -63,7 +63,8 @@ impl<'a> Port<'a> {
     /// For the table of a call that any node has made.
     #[inline]
     pub(super) fn at(self, reply_to: &ReplyTo) -> Self {
-        if reply_to.node == self.driver.me { self.of(reply_to.request) } else { self }
+        let shard = self.driver.table_of(reply_to);
+        self.on(shard)
     }
 }
 
@@ -128,6 +129,10 @@ impl CallDriver for Port<'_> {
 
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
         Ok(self.driver.published.load().lane(to, lane.channel, lane.key, bytes)?.id)
+    }
+
+    fn reads_timeouts(&self, peer: NodeId) -> bool {
+        self.driver.published.load().view.routes().reads_timeouts(peer)
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -53,12 +53,12 @@ pub(super) struct Shard {
 impl CallTables {
     pub(crate) fn new(limits: CallConfig) -> Self {
         let shard = |limits, index| Shard {
-            table: Mutex::new(CallTable::new(limits)),
+            table: Mutex::new(CallTable::with_expiry(limits)),
             next_number: AtomicU64::new(FIRST_SHARDED + index as u64 * NUMBERS),
         };
-        let unlimited = || CallConfig { max_asked: usize::MAX, max_served: usize::MAX };
+        let unlimited = || CallConfig { max_asked: usize::MAX, max_served: usize::MAX, ..limits };
         Self {
-            main: shard(limits, 0),
+            main: shard(limits.clone(), 0),
             shards: Box::new(array::from_fn(|index| shard(unlimited(), index))),
             wake_at: AtomicU64::new(u64::MAX),
             is_ticking: AtomicBool::new(false),
@@ -74,7 +74,7 @@ impl CallTables {
 
     pub(crate) fn counters(&self) -> CallCounters {
         let mut sum = CallCounters::default();
-        self.all().for_each(|shard| sum += shard.table.lock().counters());
+        self.all().for_each(|shard| sum += shard.table.lock().all_counters());
         sum
     }
 

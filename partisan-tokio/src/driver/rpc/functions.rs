@@ -23,6 +23,9 @@ use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
 
+/// The bytes of the arguments of all functions that run.
+const ARGUMENT_BYTES: u64 = 256 << 20;
+
 type ByName<T> = HashMap<ProcessName, T, RandomState>;
 
 /// A running function, which returns its answer.
@@ -38,8 +41,10 @@ pub(crate) type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + S
 pub(crate) struct Functions {
     functions: Mutex<ByName<Function>>,
     factories: Mutex<ByName<Factory>>,
-    /// One permit for each function that may run. Closed when the node has stopped.
+    /// One permit for each function that may run; a long argument takes several. Closed when the node
+    /// has stopped.
     permits: Arc<Semaphore>,
+    permits_max: u64,
     runners: Runners,
 }
 
@@ -55,6 +60,7 @@ impl Functions {
             functions: Mutex::default(),
             factories: Mutex::default(),
             permits: Arc::new(Semaphore::new(permits)),
+            permits_max: permits as u64,
             runners: Runners::new(),
         }
     }
@@ -114,8 +120,11 @@ impl Functions {
         reply_to: ReplyTo,
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
-        let permit =
-            Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::Overloaded)?;
+        let share =
+            (payload.len() as u64).saturating_mul(self.permits_max).div_ceil(ARGUMENT_BYTES);
+        let need = u32::try_from(share.min(self.permits_max).max(1)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.permits).try_acquire_many_owned(need);
+        let permit = permit.map_err(|_| Failure::Overloaded)?;
         self.runners.run(Job {
             name: name.clone(),
             function,

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::processes::call::{ServerKind, Serving};
 use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{ExitReason, ProcessName};
+use partisan_proto::{ExitReason, ProcessName, Serial};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
@@ -25,6 +26,11 @@ use crate::types::sync::Mutex;
 
 /// How many tasks wait for a function at most. The others end.
 const MAX_IDLE: usize = 64;
+
+tokio::task_local! {
+    /// The request for which a function runs.
+    pub(crate) static REQUEST: ReplyTo;
+}
 
 /// One call of a function.
 pub(crate) struct Job {
@@ -103,7 +109,11 @@ async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
 impl Job {
     async fn run(self, sender: &Sender) {
         let Self { name, function, payload, reply_to, driver, permit } = self;
-        let result = catch_panic(async move { function(payload).await }).await;
+        if !driver.begins(reply_to, Serial::NODE, Serving::new(ServerKind::Function, false)) {
+            return;
+        }
+        let running = catch_panic(async move { function(payload).await });
+        let result = REQUEST.scope(reply_to, running).await;
         let result = result.unwrap_or_else(|text| {
             tracing::error!(function = %name, panic = text, "a function panicked");
             Err(Failure::Exited(ExitReason::panicked(&text)))

@@ -31,6 +31,8 @@ pub struct AsyncContext {
 #[derive(Default)]
 pub(super) struct Link {
     now: Instant,
+    /// When the caller of the present handler gives up.
+    deadline: Option<Instant>,
     /// What the engine does as soon as the handler waits.
     acts: Vec<Act>,
     /// The signals that the handler waits for, by number.
@@ -145,6 +147,20 @@ impl AsyncContext {
         self.link().now
     }
 
+    /// Returns how long the caller of the present handler still waits, counted from
+    /// [`AsyncContext::now`]. See [`ActorContext::time_left`].
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        let link = self.link();
+        link.deadline.map(|deadline| deadline.since(link.now))
+    }
+
+    /// Lets the server begin every request, as in Erlang: see
+    /// [`ActorContext::carry_out_late_requests`].
+    pub fn carry_out_late_requests(&self) {
+        self.act(|cx| cx.carry_out_late_requests());
+    }
+
     /// Returns the identifier of this process.
     #[must_use]
     pub const fn me(&self) -> ProcessId {
@@ -254,6 +270,11 @@ impl AsyncContext {
     pub fn end(&self, reason: ExitReason) {
         self.link().end.get_or_insert(reason);
         self.alarm.wake_by_ref();
+    }
+
+    /// Tells a new handler when its caller gives up.
+    pub(super) fn set_deadline(&self, deadline: Option<Instant>) {
+        self.link().deadline = deadline;
     }
 
     /// Tells the handler the time, before it runs.

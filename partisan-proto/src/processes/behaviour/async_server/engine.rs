@@ -54,7 +54,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         F: Future<Output = (S, Option<Reply<S>>)> + Send + 'static,
     {
         let shared = self.cx.get_or_insert_with(|| AsyncContext::new(cx.me())).clone();
-        shared.set_now(cx.now());
+        shared.set_deadline(cx.deadline.take());
         if let Some(server) = self.server.take() {
             self.handler = Some(Box::pin(begin(server, shared)));
         }

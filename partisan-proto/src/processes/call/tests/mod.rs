@@ -160,7 +160,7 @@ fn a_call_that_times_out_is_withdrawn() {
     reply(&mut net, 1, request.reply_to, "late");
     net.settle();
     assert_eq!(answers(&mut net, 0), []);
-    assert_eq!(net.node(0).counters().calls.late, 1);
+    assert_eq!((net.node(0).counters().calls.late, net.node(1).counters().calls.unsent), (0, 1));
     let request = served(&mut net, 1).pop().unwrap();
     reply(&mut net, 1, request.reply_to, "in time");
     net.settle();

@@ -1,5 +1,6 @@
 //! Requests about processes and calls.
 
+use partisan_proto::processes::call::{CallCounters, ServerKind};
 use std::time::Duration;
 
 use partisan_tokio::{Node, NodeName, ProcessName, Reference};
@@ -39,6 +40,9 @@ pub(super) async fn whereis(node: &Node, of: &NodeName, name: &str) -> Result<St
 pub(super) async fn calls(node: &Node) -> Result<CallRow, String> {
     let under_way = node.calls_under_way().await.map_err(|error| error.to_string())?;
     let counters = node.counters().protocol.calls;
+    let by_kind = |count: fn(&CallCounters, ServerKind) -> u64| {
+        ServerKind::ALL.iter().map(|kind| (kind.name().into(), count(&counters, *kind))).collect()
+    };
     Ok(CallRow {
         waiting: under_way.0,
         answering: under_way.1,
@@ -48,5 +52,7 @@ pub(super) async fn calls(node: &Node) -> Result<CallRow, String> {
         timeouts: counters.timeouts,
         late: counters.late,
         unsent: counters.unsent,
+        expired: by_kind(CallCounters::expired),
+        refused: by_kind(CallCounters::refused),
     })
 }

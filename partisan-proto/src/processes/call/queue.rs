@@ -1,0 +1,222 @@
+//! Which of its requests one server begins.
+//!
+//! A server skips the requests whose callers have gone. That alone does not end an overload: the first
+//! request of a long queue is always about to expire, so each answer comes too late. A server whose
+//! requests have expired in its queue is therefore *overloaded*, and judges requests by their delay, as
+//! CoDel does with packets. It refuses a request at once if the queue is too long for its timeout, and at
+//! its turn if too little time is left. The overload ends soon after the last refusal.
+//!
+//! Only the time in the queue counts. So a server that begins each request at once and answers late, as for
+//! a long poll, refuses nothing.
+
+use super::counters::{ServerKind, Tally};
+use super::wait::{Limit, Stage, Wait};
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, Instant, ReplyTo};
+
+/// The most queued requests of one server that are known to have no caller. It begins further ones.
+/// This is four times the default limit of a mailbox.
+const UNWANTED_MAX: usize = 1 << 18;
+
+/// How a server treats its requests; for drivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Serving {
+    /// The kind under which its requests are counted.
+    pub kind: ServerKind,
+    /// If true, it begins every request, as in Erlang.
+    pub begins_all: bool,
+    /// If true, it begins this one request in any case.
+    pub is_exempt: bool,
+}
+
+/// What a server does with the request that it has taken from its queue; for drivers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// Begin it. Contains how long the caller still waits, if that is known.
+    Begin(Option<Duration>),
+    /// Drop it without an answer.
+    Skip,
+    /// Answer it with [`Failure::Overloaded`](crate::types::Failure::Overloaded).
+    Refuse,
+}
+
+/// What is known about the queue of one server. Usually that is nothing.
+#[derive(Debug, Default)]
+pub(super) struct ServerQueue {
+    /// The queued requests whose callers have gone.
+    unwanted: OrderedSet<ReplyTo>,
+    overload: Option<Overload>,
+}
+
+#[derive(Debug, Default)]
+struct Overload {
+    until: Instant,
+    /// The longest timeout that has expired. It stands in for those that are not known.
+    timeout: Duration,
+    /// The requests at [`Stage::Counted`].
+    queued: u32,
+    /// The mean time from the begin of one request to that of the next, while requests wait.
+    interval: Option<Duration>,
+    last_begin: Option<Instant>,
+    kind: ServerKind,
+}
+
+impl Serving {
+    /// Creates the description of a server.
+    #[must_use]
+    pub const fn new(kind: ServerKind, begins_all: bool) -> Self {
+        Self { kind, begins_all, is_exempt: false }
+    }
+}
+
+impl ServerQueue {
+    #[inline]
+    pub(super) const fn is_idle(&self) -> bool {
+        self.overload.is_none() && self.unwanted.is_empty()
+    }
+
+    /// Whether a request that arrives may enter the queue. An empty queue takes each.
+    pub(super) fn admits(&mut self, wait: &mut Wait, tally: &Tally) -> bool {
+        let Some(now) = wait.since else { return true };
+        let Some(overload) = self.overload(now) else { return true };
+        // The server first finishes its present request, and then needs time for this one.
+        let delay = overload.interval().saturating_mul(overload.queued.saturating_add(2));
+        if let Some(timeout) = wait.timeout_or(overload.timeout)
+            && overload.queued > 0
+            && delay > timeout - timeout / 3
+        {
+            overload.on_refused(now, tally);
+            return false;
+        }
+        (overload.queued, wait.stage) = (overload.queued.saturating_add(1), Stage::Counted);
+        true
+    }
+
+    /// The server takes a request. `wait` is `None` if the call is not open.
+    #[inline]
+    pub(super) fn take(
+        &mut self,
+        (request, wait): (&ReplyTo, Option<&mut Wait>),
+        serving: Serving,
+        tally: &Tally,
+        now: impl FnOnce() -> Instant,
+    ) -> Turn {
+        match wait {
+            // Most calls within a node come this way, which does not read the clock.
+            Some(wait) if wait.since.is_none() && self.is_idle() => {
+                wait.stage = Stage::Taken(Duration::ZERO);
+                Turn::Begin(wait.left(Instant::ZERO))
+            }
+            wait => {
+                let turn = self.judge(now(), (request, wait), serving, tally);
+                if turn == Turn::Skip {
+                    tally.on_expired(serving.kind);
+                }
+                turn
+            }
+        }
+    }
+
+    /// A call has ended. `gone` is the time, if it has ended without an answer.
+    pub(super) fn on_end(&mut self, request: ReplyTo, wait: &Wait, gone: Option<Instant>) {
+        self.uncount(wait);
+        let Some(now) = gone.filter(|_| wait.limit != Limit::Exempt) else { return };
+        let delay = match wait.stage {
+            Stage::Taken(delay) => delay,
+            Stage::Refused => return,
+            Stage::Queued | Stage::Counted => {
+                if self.unwanted.len() < UNWANTED_MAX {
+                    self.unwanted.insert(request);
+                }
+                wait.age(now)
+            }
+        };
+        if let Some(timeout) = wait.expiry(now).filter(|timeout| delay > *timeout / 4) {
+            self.on_expired(now, timeout);
+        }
+    }
+
+    fn judge(
+        &mut self,
+        now: Instant,
+        (request, wait): (&ReplyTo, Option<&mut Wait>),
+        Serving { kind, begins_all, is_exempt }: Serving,
+        tally: &Tally,
+    ) -> Turn {
+        if begins_all {
+            self.overload = None;
+        }
+        let is_exempt = is_exempt || begins_all;
+        if self.unwanted.remove(request) && !is_exempt {
+            return Turn::Skip;
+        }
+        // The request is exempt, and its caller has gone.
+        let Some(wait) = wait else { return Turn::Begin(Some(Duration::ZERO)) };
+        self.uncount(wait);
+        let (delay, left) = (wait.age(now), wait.left(now));
+        wait.stage = Stage::Taken(delay);
+        if is_exempt {
+            return Turn::Begin(left);
+        }
+        if let (Limit::Timeout(timeout), Some(Duration::ZERO)) = (wait.limit, left) {
+            self.on_expired(now, timeout);
+            return Turn::Skip;
+        }
+        let Some(overload) = self.overload(now) else { return Turn::Begin(left) };
+        overload.kind = kind;
+        // A request that has hardly waited is begun, however slow the server seems. So the server
+        // notices when it has become faster.
+        if let Some(timeout) = wait.timeout_or(overload.timeout)
+            && delay > timeout / 8
+            && delay.saturating_add(overload.interval()) > timeout - timeout / 4
+        {
+            overload.on_refused(now, tally);
+            return Turn::Refuse;
+        }
+        overload.on_begin(now, delay);
+        Turn::Begin(left)
+    }
+
+    fn overload(&mut self, now: Instant) -> Option<&mut Overload> {
+        self.overload.take_if(|overload| overload.until <= now);
+        self.overload.as_mut()
+    }
+
+    fn on_expired(&mut self, now: Instant, timeout: Duration) {
+        self.overload(now);
+        let overload = self.overload.get_or_insert_default();
+        overload.timeout = overload.timeout.max(timeout);
+        overload.prolong(now);
+    }
+
+    fn uncount(&mut self, wait: &Wait) {
+        if let (Some(overload), Stage::Counted) = (&mut self.overload, wait.stage) {
+            overload.queued = overload.queued.saturating_sub(1);
+        }
+    }
+}
+
+impl Overload {
+    fn interval(&self) -> Duration {
+        self.interval.unwrap_or_default()
+    }
+
+    fn prolong(&mut self, now: Instant) {
+        self.until = now + self.timeout / 2 + self.interval();
+    }
+
+    fn on_refused(&mut self, now: Instant, tally: &Tally) {
+        tally.on_refused(self.kind);
+        self.prolong(now);
+    }
+
+    fn on_begin(&mut self, now: Instant, delay: Duration) {
+        let Some(last) = self.last_begin.replace(now) else { return };
+        let interval = now.since(last);
+        // A request that has not waited tells only that the server is at least this fast.
+        if delay >= interval || interval < self.interval() {
+            self.interval = Some(self.interval.map_or(interval, |it| it - it / 8 + interval / 8));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What an actor knows about its callers during a step.
+
+use super::{ActorContext, Input};
+use crate::processes::call::{Callers, ServerKind, Turn};
+use crate::types::{Duration, Failure, ReplyTo};
+
+impl<'a> ActorContext<'a> {
+    /// Returns how long the caller of the request that is being handled still waits. A handler can
+    /// pass this on as the timeout of its own calls.
+    ///
+    /// `None` for other inputs, for a call without a timeout, and for a caller on a node before 0.1.3.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.since(self.now()))
+    }
+
+    /// Lets this process begin every request from now on, as in Erlang, even if the caller has gone.
+    /// The process then refuses no request for its delay, so its queue outlasts an overload.
+    pub const fn carry_out_late_requests(&mut self) {
+        if let Some(callers) = &mut self.callers {
+            callers.serving.begins_all = true;
+        }
+    }
+
+    #[inline]
+    pub(crate) const fn serving(mut self, callers: &'a mut Callers) -> Self {
+        self.callers = Some(callers);
+        self
+    }
+
+    /// Says that this actor calls [`ActorContext::take_request`] itself, once for each request. The first
+    /// kind stays.
+    pub(crate) fn defer_requests(&mut self, kind: ServerKind) {
+        if let Some(callers) = self.callers.as_mut().filter(|callers| !callers.is_deferring) {
+            (callers.is_deferring, callers.serving.kind) = (true, kind);
+        }
+    }
+
+    /// Whether the actor gets this input.
+    #[inline]
+    pub(crate) fn admits(&mut self, input: &Input) -> bool {
+        self.deadline = None;
+        match (input, &self.callers) {
+            (Input::Request { reply_to, .. }, Some(callers)) if !callers.is_deferring => {
+                self.take_request(*reply_to)
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether the actor begins a request now. If not, the request needs no answer.
+    #[inline]
+    pub(crate) fn take_request(&mut self, request: ReplyTo) -> bool {
+        match self.turn(&request, false) {
+            Turn::Begin(left) => {
+                self.deadline = left.map(|left| self.now() + left);
+                return true;
+            }
+            Turn::Skip => self.skipped.push(request),
+            Turn::Refuse => self.reply(request, Err(Failure::Overloaded)),
+        }
+        false
+    }
+
+    /// As [`ActorContext::take_request`], for a request that the actor handles in any case.
+    pub(crate) fn take_exempt_request(&mut self, request: ReplyTo) {
+        self.turn(&request, true);
+    }
+
+    /// Fails a request that the actor has not taken.
+    pub(crate) fn refuse_request(&mut self, request: ReplyTo, failure: Failure) {
+        self.take_exempt_request(request);
+        self.reply(request, Err(failure));
+    }
+
+    /// As [`ActorContext::time_left`], for any request that this process has received. Zero if its call
+    /// has ended.
+    pub(crate) fn time_left_of(&self, request: &ReplyTo) -> Option<Duration> {
+        self.callers.as_ref()?.time_left(self.now(), request)
+    }
+
+    /// Whether the driver tells when a caller has gone.
+    pub(crate) fn knows_callers(&self) -> bool {
+        self.callers.as_ref().is_some_and(|callers| callers.are_known())
+    }
+
+    #[inline]
+    fn turn(&mut self, request: &ReplyTo, is_exempt: bool) -> Turn {
+        let (now, me) = (self.now(), self.me().serial);
+        self.callers.as_mut().map_or(Turn::Begin(None), |it| it.take(now, me, request, is_exempt))
+    }
+}

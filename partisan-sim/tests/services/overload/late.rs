@@ -1,0 +1,98 @@
+//! Which requests a process or a function begins, and what it knows of its callers.
+
+use std::time::Duration;
+
+use partisan_proto::processes::call::ServerKind;
+use partisan_sim::services::Simulation;
+use partisan_tokio::{CallOptions, Input, Node, Process, SpawnOptions};
+
+use super::{MILLISECOND, TIMEOUT, sweep};
+use crate::{cluster, pass};
+
+/// Leaves three requests in a mailbox whose callers have gone, and one whose caller waits.
+async fn leave_requests(caller: &Node, server: &Process) -> impl Sized + use<> {
+    let send = async |text: &str, options: CallOptions| {
+        caller.send_request::<_, ()>(server.id(), text, options).await.unwrap()
+    };
+    assert!(send("expired", TIMEOUT.into()).await.answer().await.unwrap_err().is_timeout());
+    drop(send("dropped", TIMEOUT.into()).await);
+    drop(send("untimed", CallOptions::default().no_timeout()).await);
+    let awaited = send("awaited", (10 * TIMEOUT).into()).await;
+    pass(TIMEOUT).await;
+    awaited
+}
+
+fn received(server: &mut Process) -> Vec<(String, Option<u64>)> {
+    let describe = |input| {
+        let Input::Request(request) = input else { panic!("{input:?}") };
+        let seconds = request.time_left().map(|left| left.as_secs_f64().round() as u64);
+        (request.decode().unwrap(), seconds)
+    };
+    std::iter::from_fn(|| server.try_receive()).map(describe).collect()
+}
+
+#[test]
+fn a_process_gets_no_request_whose_caller_has_gone_unless_it_asks_or_the_call_has_no_timeout() {
+    sweep().run(async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        for caller in [cluster.node(0), cluster.node(1)] {
+            let mut server = cluster.node(1).attach(SpawnOptions::default()).await.unwrap();
+            let _awaited = leave_requests(caller, &server).await;
+            let expected = [("untimed".into(), Some(0)), ("awaited".into(), Some(9))];
+            assert_eq!(received(&mut server), expected);
+
+            server.carry_out_late_requests();
+            let _awaited = leave_requests(caller, &server).await;
+            assert_eq!(received(&mut server).len(), 4);
+        }
+        assert_eq!(cluster.node(1).counters().protocol.calls.expired(ServerKind::Process), 4);
+        Ok::<_, String>(())
+    });
+}
+
+#[test]
+fn a_request_that_a_selective_receive_has_passed_expires_too() {
+    sweep().run(async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 1).await.unwrap();
+        let node = cluster.node(0);
+        let mut server = node.attach(SpawnOptions::default()).await.unwrap();
+        let asked = node.send_request::<_, ()>(server.id(), &(), TIMEOUT).await.unwrap();
+        tokio::time::timeout(2 * TIMEOUT, server.receive_match(|_| false)).await.unwrap_err();
+        assert!(asked.answer().await.unwrap_err().is_timeout());
+        tokio::time::timeout(TIMEOUT, server.receive_match(|_| true)).await.unwrap_err();
+        Ok::<_, String>(())
+    });
+}
+
+#[test]
+fn a_function_knows_its_time_and_a_late_answer_is_not_sent() {
+    sweep().run(async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        let (caller, node) = (cluster.node(0), cluster.node(1).clone());
+        let to = node.id();
+        let wait = move |span: Duration| {
+            let node = node.clone();
+            async move {
+                pass(span).await;
+                Ok::<_, ()>(node.time_left())
+            }
+        };
+        cluster.node(1).register_function("wait", wait).unwrap();
+        let call = async |span: Duration, options: CallOptions| {
+            caller.rpc::<_, Option<Duration>>(to, "wait", &span, options).await
+        };
+        let left = call(300 * MILLISECOND, TIMEOUT.into()).await.unwrap().unwrap();
+        assert!(left.abs_diff(700 * MILLISECOND) <= MILLISECOND, "{left:?}");
+        assert_eq!(call(TIMEOUT, CallOptions::default().no_timeout()).await, Ok(None));
+
+        // A function that answers late by itself has no queue, so nothing is refused.
+        for _ in 0..3 {
+            assert!(call(2 * TIMEOUT, TIMEOUT.into()).await.unwrap_err().is_timeout());
+        }
+        pass(2 * TIMEOUT).await;
+        let counters = |index| cluster.node(index).counters().protocol.calls;
+        assert_eq!((counters(0).late, counters(1).unsent), (0, 3));
+        cluster.node(1).unregister_function("wait");
+        Ok::<_, String>(())
+    });
+}

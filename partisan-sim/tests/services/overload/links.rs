@@ -1,0 +1,95 @@
+//! A link that carries 50 long requests or answers a second, under a rush.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use partisan_proto::Config;
+use partisan_sim::services::Simulation;
+use partisan_sim::tier;
+use partisan_tokio::{CallOptions, Failure, LocalCluster};
+
+use super::{Load, Outcome, TIMEOUT, sweep};
+use crate::{MINUTE, pass};
+
+const CAPACITY: u32 = 50;
+static LONG: [u8; 10_000] = [7; 10_000];
+
+/// Node 1 has a function whose answer is long if its argument is empty.
+async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
+    let builder = LocalCluster::builder(2).config(config).driver(simulation.driver());
+    let cluster = builder.start().await.unwrap();
+    cluster.join_all(MINUTE).await.unwrap();
+    let answer =
+        async |asked: Bytes| Ok(Bytes::from_static(if asked.is_empty() { &LONG } else { b"" }));
+    cluster.node(1).register_function_bytes("f", answer).unwrap();
+    let (a, b) = (cluster.node(0).id(), cluster.node(1).id());
+    for (from, to) in [(a, b), (b, a)] {
+        simulation.network().slow(from, to, Some(u64::from(CAPACITY) * LONG.len() as u64));
+    }
+    cluster
+}
+
+/// The queue of the lane alone holds two timeouts of this link. It drains once, at the start of the rush.
+fn check_rush(request: &'static [u8], times: u32) {
+    sweep().run(move |simulation: Simulation| async move {
+        let cluster = slow_link(&simulation, Config::default()).await;
+        let (caller, to) = (cluster.node(0).clone(), cluster.node(1).id());
+        let call = move || {
+            let (caller, request) = (caller.clone(), Bytes::from_static(request));
+            async move { caller.rpc_bytes(to, "f", request, TIMEOUT).await.into() }
+        };
+        let seconds = tier::pick(3, 20);
+        let tries = if times < 10 { 2 } else { 1 };
+        let rush = |lasts| Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone());
+        let start = rush(5 * TIMEOUT).await;
+        let rest = rush(seconds * TIMEOUT).await;
+        let during = rest.so_far();
+        assert!(during.answered >= (seconds - 1) * CAPACITY * 8 / 10, "{during:?}");
+        pass(TIMEOUT).await;
+        let calm = Load { per_second: CAPACITY * 8 / 10, lasts: 3 * TIMEOUT, tries: 1 };
+        let after = calm.offer(call).await.ended().await;
+        assert_eq!(after.failed(), 0, "{after:?}");
+        assert!(start.ended().await.refused + rest.ended().await.refused > 0);
+        Ok::<_, String>(())
+    });
+}
+
+#[test]
+fn a_link_with_too_many_long_answers_does_useful_work_and_recovers_within_a_timeout() {
+    check_rush(b"", 3);
+    check_rush(b"", tier::pick(10, 50));
+}
+
+#[test]
+fn a_link_with_too_many_long_requests_does_useful_work_and_recovers_within_a_timeout() {
+    check_rush(&LONG, 3);
+    check_rush(&LONG, tier::pick(10, 50));
+}
+
+/// Calls without a timeout never expire, so only the bound limits them.
+#[test]
+fn the_requests_and_the_answers_that_wait_for_a_lane_are_bounded_in_bytes() {
+    sweep().run(async |simulation: Simulation| {
+        let mut config = Config::default();
+        config.calls.max_waiting_bytes = 20 * LONG.len();
+        let cluster = slow_link(&simulation, config).await;
+        let (caller, to) = (cluster.node(0), cluster.node(1).id());
+        let options = CallOptions::default().no_timeout();
+        let calls = |request| {
+            join_all(
+                (0..500)
+                    .map(move |_| caller.rpc_bytes(to, "f", Bytes::from_static(request), options)),
+            )
+        };
+        let outcomes = calls(&LONG).await.into_iter().map(Outcome::from);
+        let answered = outcomes.filter(|outcome| *outcome == Outcome::Answered).count();
+        assert!((20..250).contains(&answered), "{answered}");
+
+        let outcomes = calls(b"").await;
+        let mut failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        assert!((250..=460).contains(&failures.clone().count()), "{}", failures.count());
+        assert!(failures.all(|error| {
+            matches!(error.failure(), Some(Failure::Overloaded | Failure::AnswerTooLarge))
+        }));
+        Ok::<_, String>(())
+    });
+}
