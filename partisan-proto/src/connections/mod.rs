@@ -31,8 +31,10 @@ mod moved;
 mod pending;
 mod proof;
 mod queue;
+mod room;
 mod round_trips;
 mod session;
+mod shares;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -45,6 +47,7 @@ pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use pending::{Overflow, Pending};
 pub use queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits};
 pub use round_trips::RoundTrips;
+pub use shares::LaneShares;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -88,6 +91,8 @@ pub struct Connections {
     encryption: Option<Arc<Encryption>>,
     /// The node that was last found or reported silent, and when.
     last_silent: Option<(NodeId, Instant)>,
+    /// How many bytes the present flush has sent. `None` outside of one.
+    flushed: Option<u32>,
 }
 
 /// One lane of one channel to one node.
@@ -115,7 +120,11 @@ impl Slot {
 #[derive(Debug)]
 struct Connection {
     stage: Stage,
-    congested: bool,
+    /// The shares that the driver has reported as full, and those whose flush pauses.
+    full: u8,
+    paused: u8,
+    /// The size of a share, in KiB. 0 if the driver does not tell it.
+    share_kib: u16,
     /// Application messages sent on this lane since a lane of its channel last opened.
     sent: u32,
 }
@@ -125,13 +134,13 @@ const _: () = assert!(size_of::<Connection>() <= 56);
 
 impl Connection {
     const fn opening(origin: Origin) -> Self {
-        Self { stage: Stage::Opening(origin), congested: false, sent: 0 }
+        Self { stage: Stage::Opening(origin), full: 0, paused: 0, share_kib: 0, sent: 0 }
     }
 
     fn handshaking(origin: Origin, step: Step) -> Self {
         let shown = Shown::default();
         let stage = Stage::Handshaking(Box::new(Handshaking { origin, step, shown }));
-        Self { stage, congested: false, sent: 0 }
+        Self { stage, full: 0, paused: 0, share_kib: 0, sent: 0 }
     }
 
     /// Why the connection was opened; `None` once it is part of a session.
@@ -233,6 +242,7 @@ impl Connections {
             counters: Counts::default(),
             encryption: None,
             last_silent: None,
+            flushed: None,
         }
     }
 
@@ -422,12 +432,6 @@ impl Connections {
         self.close(cx, id, CloseReason::Misbehaved(misbehaviour), false);
     }
 
-    pub(crate) fn set_congested(&mut self, id: ConnectionId, congested: bool) {
-        if let Some(connection) = self.table.get_mut(&id) {
-            connection.congested = congested && !Bug::IgnoresFullQueue.is_planted();
-        }
-    }
-
     /// The peer at the other end of an open connection.
     pub(crate) fn peer_of(&self, id: ConnectionId) -> Option<NodeId> {
         self.open(id).map(|open| open.slot.node)
@@ -436,26 +440,6 @@ impl Connections {
     /// The peer and the channel of an open connection.
     pub(crate) fn lane_of(&self, id: ConnectionId) -> Option<(NodeId, ChannelId)> {
         self.open(id).map(|open| (open.slot.node, open.slot.channel))
-    }
-
-    /// How many messages this lane has carried lately; the greatest number when the lane is
-    /// congested.
-    pub(crate) fn load(&self, id: ConnectionId) -> usize {
-        match self.table.get(&id) {
-            Some(connection) if !connection.congested => connection.sent as usize,
-            Some(_) | None => usize::MAX,
-        }
-    }
-
-    /// Counts another message on a lane. Returns `false` if the lane is congested or not open.
-    pub(crate) fn admit_message(&mut self, id: ConnectionId) -> bool {
-        match self.table.get_mut(&id) {
-            Some(connection) if !connection.congested => {
-                connection.sent = connection.sent.saturating_add(1);
-                true
-            }
-            Some(_) | None => false,
-        }
     }
 
     /// Closes all connections to a node at the request of the application.

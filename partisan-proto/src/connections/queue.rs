@@ -2,9 +2,12 @@
 //!
 //! A driver keeps the frames, and a [`QueueGauge`] beside them. It writes control frames first.
 //!
-//! Frames with payloads are never refused. The node is told [`Event::Congested`] while an eighth of
-//! the queue is free, and sends no more until [`Event::Drained`]. Control frames cannot wait, so a
-//! connection whose peer does not read them is closed as [`CloseReason::Stalled`].
+//! Control frames cannot wait, so a connection whose peer does not read them is closed as
+//! [`CloseReason::Stalled`].
+//!
+//! The node's frames with payloads are never refused. [`LaneShares`](super::LaneShares) tells it which
+//! kinds must wait. A simpler driver uses the gauge for that too: it reports [`Event::Congested`] while
+//! an eighth of the queue is free, and then [`Event::Drained`]. One kind can then starve the others.
 //!
 //! [`Event::Congested`]: crate::Event::Congested
 //! [`Event::Drained`]: crate::Event::Drained

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Endpoint;
-use crate::interface::Event;
+use crate::interface::{Event, Share};
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
@@ -193,20 +193,26 @@ impl Endpoint {
         if let Err(reason) = connection.enqueue(&frame, may_compress, self.encryptor.as_ref()) {
             return self.fail(id, reason);
         }
-        let load = connection.queue.load();
-        if connection.queue.gauge.congests(load) {
-            self.feedback.push_back(Event::Congested { connection: id });
+        self.report_room(id);
+        self.announce_write(id);
+    }
+
+    /// Tells the node and the senders if the shares of a connection have changed.
+    pub(super) fn report_room(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        if let Some(room) = connection.queue.shares.report() {
+            self.feedback.push_back(Event::Room { connection: id, room });
         }
         self.update_signal_room(id);
-        self.announce_write(id);
     }
 
     /// Lets the signals of processes wait while the queue of this connection is full. Signals take the
     /// membership connection and the lanes of the default channel.
     pub(super) fn update_signal_room(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let gauge = &connection.queue.gauge;
-        let is_full = connection.is_open() && (gauge.is_congested() || !gauge.has_signal_room());
+        let queue = &connection.queue;
+        let has_room = queue.gauge.has_signal_room() && !queue.shares.is_full(Share::Signals);
+        let is_full = connection.is_open() && !has_room;
         let lane = is_full.then(|| self.node.connections.lane_of(id)).flatten();
         let peer = lane.and_then(|(peer, channel)| {
             matches!(channel, ChannelId::MEMBERSHIP | ChannelId::DEFAULT).then_some(peer)

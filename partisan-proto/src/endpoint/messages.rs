@@ -23,6 +23,10 @@ pub(super) struct Senders {
     routes_version: u64,
     /// A broadcast waits for a neighbor's confirmation.
     is_paced: bool,
+    /// For each share, whether it was the application's turn when that share last got room.
+    went_first: u8,
+    /// The actors go on in the next turn, after the application has had its chance.
+    pub(super) actors_wait: bool,
 }
 
 impl Senders {
@@ -180,6 +184,20 @@ impl Endpoint {
         self.senders.on_room();
     }
 
+    /// These shares of a lane have room again. The application and the actors take turns at going first. Actors
+    /// go on at once, so they would otherwise take all the room before the application learns of it.
+    pub(super) fn on_lane_room(&mut self, shares: u8) {
+        let Senders { wake_at, went_first, actors_wait, .. } = &mut self.senders;
+        if !*actors_wait {
+            *went_first ^= shares;
+        }
+        match *actors_wait || wake_at.is_some() && *went_first & shares != 0 {
+            true => (*actors_wait, self.has_made_room) = (true, true),
+            false => self.host.retry_blocked(),
+        }
+        self.senders.on_room();
+    }
+
     /// Begins the wait for [`EndpointEvent::Writable`], if waiting helps against this error.
     pub(super) fn on_refused(&mut self, error: &CommandError) {
         use CommandError::{LaneDown, QueueFull, TooManyOutstanding, TooManyOutstandingBytes};
@@ -188,9 +206,8 @@ impl Endpoint {
             QueueFull(_) | LaneDown(_) | TooManyOutstanding { .. } | TooManyOutstandingBytes { .. }
         );
         if helps && self.senders.wake_at.is_none() {
-            let routes_version = self.node.routes().version();
-            self.senders =
-                Senders { wake_at: Some(self.now + RETRY), routes_version, is_paced: false };
+            self.senders.routes_version = self.node.routes().version();
+            (self.senders.wake_at, self.senders.is_paced) = (Some(self.now + RETRY), false);
         }
     }
 

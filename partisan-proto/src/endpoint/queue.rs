@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::connections::{QueueGauge, QueueLimits};
+use crate::connections::{LaneShares, QueueGauge, QueueLimits};
+use crate::interface::Share;
 use crate::wire::{self, Frame};
 
 /// The capacity, in bytes, that a buffer of an empty queue keeps.
@@ -13,6 +14,7 @@ const KEEP: usize = 16 << 10;
 #[derive(Debug)]
 pub(super) struct SendQueue {
     pub(super) gauge: QueueGauge,
+    pub(super) shares: LaneShares,
     control: Vec<u8>,
     payloads: Vec<u8>,
     /// The frames that are being written: all that were in one of the two buffers above.
@@ -26,18 +28,13 @@ impl SendQueue {
     pub(super) const fn new(limits: QueueLimits) -> Self {
         Self {
             gauge: QueueGauge::new(limits),
+            shares: LaneShares::new(limits.payload_bytes),
             control: Vec::new(),
             payloads: Vec::new(),
             batch: Vec::new(),
             batch_has_payloads: false,
             written: 0,
         }
-    }
-
-    /// The bytes of frames with payloads that are not written yet.
-    pub(super) const fn load(&self) -> usize {
-        let begun = if self.batch_has_payloads { self.batch.len() - self.written } else { 0 };
-        begun + self.payloads.len()
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -60,6 +57,7 @@ impl SendQueue {
             self.payloads.truncate(start);
             self.payloads.extend_from_slice(&compressed);
         }
+        self.shares.on_queued(Share::of(frame), self.payloads.len() - start);
         true
     }
 
@@ -83,13 +81,18 @@ impl SendQueue {
 
     /// The first `count` bytes of [`SendQueue::front`] are written.
     pub(super) fn consume(&mut self, count: usize) {
-        self.written += count.min(self.batch.len() - self.written);
+        let count = count.min(self.batch.len() - self.written);
+        self.written += count;
+        if self.batch_has_payloads {
+            self.shares.on_written(count);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Instant;
     use crate::wire::{ControlMessage, Decoded, Destination};
     use bytes::BytesMut;
 
@@ -106,7 +109,6 @@ mod tests {
         queue.consume(3);
         queue.enqueue(&message("waits"), false);
         queue.enqueue(&ping, false);
-        assert_eq!(queue.load(), 2 * 11 - 3);
         while let Some(&byte) = queue.front().first() {
             wire.extend_from_slice(&[byte]);
             queue.consume(1);
@@ -114,6 +116,6 @@ mod tests {
         for frame in [message("begun"), ping, message("waits")] {
             assert_eq!(wire::decode(&mut wire, 1 << 10), Ok(Decoded::Frame(frame)));
         }
-        assert_eq!((queue.load(), wire.len()), (0, 0));
+        assert_eq!((queue.shares.idle_since(Instant::ZERO), wire.len()), (None, 0));
     }
 }

@@ -113,12 +113,11 @@ impl Endpoint {
         if !connection.is_open() {
             return self.end_flush(id);
         }
-        let load = connection.queue.load();
-        if connection.queue.gauge.drains(load) {
-            self.feedback.push_back(Event::Drained { connection: id });
-            self.senders.on_room();
+        let freed = connection.queue.shares.freed();
+        if freed != 0 {
+            self.on_lane_room(freed);
         }
-        self.update_signal_room(id);
+        self.report_room(id);
         self.settle();
     }
 

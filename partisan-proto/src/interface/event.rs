@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use core::net::IpAddr;
 
-use crate::interface::{Command, ProcessAct, QuestionId, Response};
+use crate::interface::{Command, ProcessAct, QuestionId, Response, Room};
 use crate::types::{CloseReason, ConnectionId, NodeId, OpenError, Seed, Serial, Ticket};
 use crate::wire::{Frame, ReceiverId};
 
@@ -141,5 +141,15 @@ pub enum Event {
         connection: ConnectionId,
         /// The address of the peer.
         source: IpAddr,
+    },
+    /// Some shares of the send queue are full, and the others have room: see
+    /// [`LaneShares`](crate::connections::LaneShares). A driver that reports this in place of
+    /// [`Event::Congested`] and [`Event::Drained`] shares its lanes fairly.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Room {
+        /// The connection.
+        connection: ConnectionId,
+        /// Which shares are full.
+        room: Room,
     },
 }

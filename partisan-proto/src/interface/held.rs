@@ -1,10 +1,12 @@
 //! The receivers on peers that asked their senders to wait.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::Routes;
 use crate::types::NodeId;
-use crate::wire::ReceiverId;
+use crate::wire::{Destination, ReceiverId};
 
 /// The greatest number of remembered receivers per peer. The node ignores further requests to wait.
 /// The peer then has to slow the node down as if the node had no flow control: it stops reading.
@@ -21,6 +23,10 @@ impl HeldReceivers {
 
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    fn as_slice(&self) -> &[(NodeId, ReceiverId)] {
+        self.0.as_ref().map_or(&[], |held| held)
     }
 
     pub(super) fn contains(&self, node: NodeId, receiver: ReceiverId) -> bool {
@@ -69,6 +75,62 @@ impl HeldReceivers {
     fn free_if_empty(&mut self) {
         if self.0.as_ref().is_some_and(|held| held.is_empty()) {
             self.0 = None;
+        }
+    }
+}
+
+/// The senders that wait for held receivers, so that a resume wakes only its own. For drivers.
+///
+/// `W` stands for all senders of one receiver. An entry lasts until the receiver resumes or its session
+/// ends, so the bound on held receivers bounds this too.
+#[derive(Debug)]
+pub struct HeldSenders<W> {
+    known: HeldReceivers,
+    waiting: BTreeMap<(NodeId, ReceiverId), W>,
+    /// Entries whose receivers have resumed, until the driver takes them.
+    resumed: Vec<W>,
+}
+
+impl<W> Default for HeldSenders<W> {
+    fn default() -> Self {
+        Self { known: HeldReceivers::new(), waiting: BTreeMap::new(), resumed: Vec::new() }
+    }
+}
+
+impl<W: Default> HeldSenders<W> {
+    /// The senders that wait for a destination. `None` if it is not held.
+    pub fn entry(&mut self, routes: &Routes, node: NodeId, to: &Destination) -> Option<&mut W> {
+        self.update(routes.held());
+        let receiver = ReceiverId::of(to);
+        self.known
+            .contains(node, receiver)
+            .then(|| self.waiting.entry((node, receiver)).or_default())
+    }
+
+    /// Removes the senders whose receivers are no longer held. Call it after each change of the routes.
+    pub fn take_resumed(&mut self, routes: &Routes) -> Vec<W> {
+        self.update(routes.held());
+        if self.waiting.is_empty() {
+            // A change copies the list for as long as this shares it.
+            self.known = HeldReceivers::new();
+        }
+        core::mem::take(&mut self.resumed)
+    }
+
+    fn update(&mut self, held: &HeldReceivers) {
+        let known = core::mem::replace(&mut self.known, held.clone());
+        let (before, mut now) = (known.as_slice(), held.as_slice());
+        if self.waiting.is_empty() || core::ptr::eq(before, now) {
+            return;
+        }
+        for receiver in before {
+            while now.first().is_some_and(|first| first < receiver) {
+                now = &now[1..];
+            }
+            match now.split_first() {
+                Some((first, rest)) if first == receiver => now = rest,
+                _ => self.resumed.extend(self.waiting.remove(receiver)),
+            }
         }
     }
 }

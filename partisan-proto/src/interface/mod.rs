@@ -14,6 +14,7 @@ mod neighbors;
 mod notification;
 mod process;
 mod question;
+mod room;
 mod routes;
 mod snapshot;
 #[cfg(test)]
@@ -28,12 +29,14 @@ pub use change::{Change, ContactId, Parcel};
 pub use command::{Broadcast, Command, Contact, ExchangeSelector, Send, SendReliable};
 pub use context::{Context, Me, Receivers};
 pub use event::{Event, TlsBinding};
+pub use held::HeldSenders;
 pub use neighbors::Neighbors;
 pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
+pub use room::{Room, Share};
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
 pub use timers::{BroadcastTimer, Timer, Timers};

@@ -415,6 +415,10 @@ impl Routes {
         !self.held.is_empty() && self.held.contains(node, ReceiverId::of(destination))
     }
 
+    pub(super) const fn held(&self) -> &HeldReceivers {
+        &self.held
+    }
+
     /// Whether the receiver of this frame asked its senders to wait.
     pub(crate) fn holds(&self, node: NodeId, frame: &Frame) -> bool {
         !self.held.is_empty()

@@ -65,6 +65,8 @@ pub enum Timer {
     Lease,
     /// The node looks at the progress of its hand-over.
     HandOver,
+    /// Go on with the frames that have waited for room on a connection.
+    Flush(ConnectionId),
 }
 
 /// The timers for broadcasts.

@@ -6,5 +6,6 @@ pub mod fast_path;
 pub mod interposition;
 pub mod partitions;
 pub mod relay;
+mod share;
 
 pub(crate) use partitions::Partitions;

@@ -9,7 +9,7 @@ use super::parts::Parts;
 use super::services::OptionalParts;
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::interface::{Action, Change, Context, Lane, Request, Signal, Timer};
+use crate::interface::{Action, Change, Context, Lane, Request, Share, Signal, Timer};
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
@@ -135,7 +135,7 @@ impl CallDriver for Step<'_, '_> {
     }
 
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
-        let load = |connection| self.connections.load(connection);
+        let load = |connection| self.connections.load(connection, Share::Calls);
         self.cx.routes.lane(to, lane.channel, lane.key, bytes, load)
     }
 
@@ -149,7 +149,7 @@ impl CallDriver for Step<'_, '_> {
             return Err(CommandError::NoSuchConnection(connection));
         }
         self.cx.routes.fits(peer, frame.payload_frame_len())?;
-        if !self.connections.admit_message(connection) {
+        if !self.connections.admit_frame(self.cx, connection, &frame) {
             return Err(CommandError::QueueFull(peer));
         }
         self.cx.send_on(connection, frame);

@@ -226,6 +226,6 @@ impl Parts<'_> {
         let mut connections = cx.routes.peers().flat_map(|peer| peer.connections());
         let calls = self.services.get().map(|parts| &parts.calls.table);
         calls.is_some_and(|calls| calls.blocked_routes().next().is_some())
-            || connections.any(|it| self.transport.connections.load(it) == usize::MAX)
+            || connections.any(|it| self.transport.connections.is_congested(it))
     }
 }

@@ -7,7 +7,7 @@ use super::transport::NodeTransport;
 use crate::connections::Source;
 use crate::interface::{
     Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Notification, Parcel,
-    ProcessAct, QuestionId, Response, Send, Timer, Transport,
+    ProcessAct, QuestionId, Response, Room, Send, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
@@ -15,8 +15,8 @@ use crate::processes::Late;
 use crate::processes::call::CallRoute;
 use crate::processes::host::Notice;
 use crate::types::{
-    ChannelId, CommandError, ExitReason, Instance, Misbehaviour, NodeId, RequestId, Serial, Ticket,
-    TimerId,
+    ChannelId, CommandError, ConnectionId, ExitReason, Instance, Misbehaviour, NodeId, RequestId,
+    Serial, Ticket, TimerId,
 };
 use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessage, RelayedFrame};
 
@@ -74,20 +74,9 @@ impl Parts<'_> {
             Event::Closed { connection, reason } => {
                 self.transport.connections.closed(cx, connection, reason)
             }
-            Event::Congested { connection } => {
-                self.transport.connections.set_congested(connection, true);
-                self.broadcast.set_congested(connection, true);
-            }
-            Event::Drained { connection } => {
-                self.transport.connections.set_congested(connection, false);
-                self.broadcast.set_congested(connection, false);
-                if let Some(node) = self.transport.connections.peer_of(connection) {
-                    self.drained(cx, node);
-                    if self.services.get().is_some() {
-                        self.calls(cx, |calls| calls.flush());
-                    }
-                }
-            }
+            Event::Congested { connection } => self.on_room(cx, connection, Room::NONE),
+            Event::Drained { connection } => self.on_room(cx, connection, Room::ALL),
+            Event::Room { connection, room } => self.on_room(cx, connection, room),
             Event::ReceiverFull { node, receiver } => {
                 self.transport.connections.tell_flow(cx, node, FlowMessage::Hold(receiver));
             }
@@ -105,10 +94,30 @@ impl Parts<'_> {
         }
     }
 
+    fn on_room(&mut self, cx: &mut Context<'_>, connection: ConnectionId, room: Room) {
+        self.broadcast.set_room(connection, room);
+        if self.transport.connections.set_room(connection, room) {
+            self.flush(cx, connection);
+        }
+    }
+
+    /// Sends what has waited for room on a connection.
+    fn flush(&mut self, cx: &mut Context<'_>, connection: ConnectionId) {
+        let Some(node) = self.transport.connections.peer_of(connection) else { return };
+        self.drained(cx, node);
+        if self.services.get().is_some() {
+            self.transport.connections.set_flushing(true);
+            self.calls(cx, |calls| calls.flush());
+            self.transport.connections.set_flushing(false);
+        }
+    }
+
     /// The way to this peer, or to one of its receivers, has room again: sends what waited for it.
     fn drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(services) = self.services.get_mut() {
+            self.transport.connections.set_flushing(true);
             services.deliveries.drained(cx, &mut self.transport, node);
+            self.transport.connections.set_flushing(false);
             services.processes.drained(cx, &mut self.transport, node);
         }
     }
@@ -373,6 +382,11 @@ impl Parts<'_> {
                 self.services.deliveries(cx).fire(cx, &mut self.transport, timer);
             }
             Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
+            Timer::Flush(connection) => {
+                if self.transport.connections.end_pause(connection) {
+                    self.flush(cx, connection);
+                }
+            }
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::connections::Connections;
-use crate::interface::{Context, Lane, Transport};
+use crate::interface::{Context, Lane, Share, Transport};
 use crate::membership::Manager;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
@@ -23,9 +23,9 @@ impl Transport for NodeTransport<'_> {
         Lane { channel, key }: Lane,
         frame: Frame,
     ) -> Result<ConnectionId, CommandError> {
-        let load = |connection| self.connections.load(connection);
+        let load = |connection| self.connections.load(connection, Share::of(&frame));
         let connection = cx.routes.lane(to, channel, key, frame.payload_frame_len(), load)?;
-        if cx.routes.holds(to, &frame) || !self.connections.admit_message(connection) {
+        if cx.routes.holds(to, &frame) || !self.connections.admit_frame(cx, connection, &frame) {
             return Err(CommandError::QueueFull(to));
         }
         cx.send_on(connection, frame);

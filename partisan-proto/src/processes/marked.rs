@@ -5,7 +5,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::host::Service;
 use crate::types::read_flat;
+use crate::wire::Destination;
 
 /// The first bytes of one kind of message. No UTF-8 text begins with them, and another payload does
 /// by chance only once in 2^64.
@@ -41,5 +43,23 @@ impl Mark {
     /// Decodes the beginning of a message, and returns the rest too.
     pub(super) fn split<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<(T, &'a [u8])> {
         postcard::take_from_bytes(payload.strip_prefix(&self.0)?).ok()
+    }
+}
+
+/// Whether a message is news from one [`Service`] to another, and carries nothing of the application.
+#[inline]
+pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> bool {
+    /// The servers of topics address each other by their identifiers.
+    const TOPIC_NEWS: Mark = Mark::new(*b"tn");
+    /// Behind this mark, the variant `OFFER` carries a message of the application.
+    const MEMBER_NEWS: Mark = Mark::new(*b"gn");
+    const OFFER: u8 = 2;
+    match destination {
+        Destination::Inbox => false,
+        Destination::Process(_) => payload.starts_with(&TOPIC_NEWS.0),
+        Destination::Name(_) => {
+            destination.as_name().is_some_and(|name| Service::NAMES.contains(&name))
+                && MEMBER_NEWS.split(payload).is_none_or(|(variant, _): (u8, _)| variant != OFFER)
+        }
     }
 }

@@ -79,5 +79,6 @@ pub mod streams;
 mod testing;
 pub mod topics;
 
+pub(crate) use marked::is_between_servers;
 pub use offer::Offer;
 pub use process::*;

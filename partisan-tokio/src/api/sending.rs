@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::types::append;
 use partisan_proto::wire::{AppHeader, Destination};
@@ -13,12 +14,14 @@ use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target}
 use serde::Serialize;
 
 use crate::api::Node;
-use crate::driver::connections::{Outgoing, Payload};
-use crate::driver::sending::{Envelope, SendBlocked};
+use crate::driver::connections::{Admit, Outgoing, Payload};
+use crate::driver::sending::{Awaited, Envelope, SendBlocked};
 use crate::types::error::{NodeError, SendError};
 
 /// The capacity, in bytes, that the serialization buffer of a thread keeps.
 const KEEP: usize = 64 << 10;
+/// The usual length of the frame of a signal.
+const SIGNAL_BYTES: usize = 32;
 
 /// The receiver of a message: a node, given by its identifier or by its name. A name costs one
 /// hash.
@@ -288,12 +291,42 @@ impl Node {
         })
     }
 
+    /// As [`Node::send_bytes`], but fails with `QueueFull` while the lane is full and has written nothing
+    /// for `patience`.
+    #[allow(dead_code, reason = "topics use it")]
+    pub(crate) async fn send_while_draining(
+        &self,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+        patience: Duration,
+    ) -> Result<(), SendError> {
+        let Envelope { channel, key, .. } = options.envelope;
+        let stalled = async {
+            loop {
+                let idle = self.driver.idle_since(to, channel, key);
+                let idle = idle.map_or(Duration::ZERO, |since| self.driver.clock().since(since));
+                if idle >= patience {
+                    return Err(CommandError::QueueFull(to).into());
+                }
+                tokio::time::sleep(patience - idle).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            sent = self.send_bytes(to, payload, options) => sent,
+            stalled = stalled => stalled,
+        }
+    }
+
     async fn send_with_retries(
         &self,
         to: NodeId,
         payload: Bytes,
         options: &SendOptions,
     ) -> Result<(), SendError> {
+        let Envelope { channel, header, .. } = &options.envelope;
+        let (share, mut place) = (Share::of_message(&header.destination, &payload), None);
         loop {
             // Subscribed before the attempt, so that a change after the attempt is noticed.
             let mut version = self.driver.version.subscribe();
@@ -301,37 +334,39 @@ impl Node {
                 Ok(()) => return Ok(()),
                 Err(blocked) if blocked.is_final(options) => return Err(refused(to, blocked)),
                 Err(SendBlocked::Failed(error)) => return Err(error),
-                Err(SendBlocked::Paused) => {
-                    version.changed().await.map_err(|_| SendError::Stopped)?;
-                }
-                Err(SendBlocked::LaneDown) if !options.relay => {
-                    version.changed().await.map_err(|_| SendError::Stopped)?;
-                }
                 Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
                 // Another node may have the connection that is missing here.
-                Err(SendBlocked::NotConnected(_) | SendBlocked::LaneDown) => {
+                Err(SendBlocked::NotConnected(_) | SendBlocked::LaneDown) if options.relay => {
                     match self.relay(to, payload.clone(), options).await {
-                        Err(SendError::Command(CommandError::QueueFull(hop))) => {
-                            self.relieved(hop, options).await;
+                        Err(SendError::Command(CommandError::QueueFull(hop)))
+                            if place.is_none() =>
+                        {
+                            let line = self.driver.line(Awaited::Relay(hop, *channel, share));
+                            place = Some(line.lock_owned().await);
                         }
-                        Err(SendError::Command(CommandError::LaneDown(_))) => {
-                            version.changed().await.map_err(|_| SendError::Stopped)?;
-                        }
+                        Err(SendError::Command(
+                            CommandError::QueueFull(_) | CommandError::LaneDown(_),
+                        )) => version.changed().await.map_err(|_| SendError::Stopped)?,
                         result => return result,
                     }
                 }
-                Err(SendBlocked::MailboxFull(mailbox)) => mailbox.room().await,
-                Err(SendBlocked::Full(connection)) => {
-                    let bytes = options.envelope.frame_bytes(payload.len());
-                    // A closed connection disappears from the routes soon; then the next attempt
-                    // decides.
-                    if let Ok(room) = connection.queue.reserve(bytes).await {
-                        let payload = Payload::Shared(&payload);
-                        let frame =
-                            Outgoing::App { header: &options.envelope.header, payload, room };
-                        if self.driver.enqueue(&connection, frame).is_ok() {
-                            return Ok(());
+                Err(blocked) => {
+                    place = None;
+                    match blocked {
+                        SendBlocked::Held => self.driver.resumed(to, &header.destination).await,
+                        SendBlocked::MailboxFull(mailbox) => mailbox.room().await,
+                        SendBlocked::Full(lane) => {
+                            let bytes = options.envelope.frame_bytes(payload.len());
+                            let mut turn = lane.queue.turn(share, bytes);
+                            (&mut turn).await;
+                            let frame =
+                                Outgoing::App { header, payload: Payload::Shared(&payload) };
+                            // A closed lane leaves the routes soon; then the next attempt decides.
+                            if self.driver.enqueue(&lane, frame, Admit::Always).is_ok() {
+                                return Ok(());
+                            }
                         }
+                        _ => version.changed().await.map_err(|_| SendError::Stopped)?,
                     }
                 }
             }
@@ -369,21 +404,6 @@ impl Node {
         }
     }
 
-    /// Waits until the full queue to a neighbor has room.
-    pub(crate) async fn relieved(&self, hop: NodeId, options: &SendOptions) {
-        let published = self.driver.published.load_full();
-        let id = published.view.routes().lane(
-            hop,
-            options.envelope.channel,
-            options.envelope.key,
-            0,
-            |_| 0,
-        );
-        if let Some(connection) = id.ok().and_then(|id| published.connections.get(&id)) {
-            connection.queue.relieved().await;
-        }
-    }
-
     /// Whether [`Node::signal_room`] would return without a wait for the peer.
     pub(crate) async fn has_signal_room(&self, node: NodeId) -> bool {
         self.own_calls_passed().await;
@@ -405,8 +425,15 @@ impl Node {
         self.own_calls_passed().await;
         let published = self.driver.published.load_full();
         let routes = published.view.routes();
-        if routes.orders_signals(node) {
-            self.relieved(node, &SendOptions::default()).await;
+        if routes.orders_signals(node)
+            && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, None, 0)
+        {
+            let mut version = self.driver.version.subscribe();
+            while lane.queue.has_calls_waiting()
+                && version.changed().await.is_ok()
+                && !self.driver.has_stopped()
+            {}
+            lane.queue.turn(Share::Signals, SIGNAL_BYTES).await;
         }
         let membership = routes.membership_connection(node);
         if let Some(connection) = membership.and_then(|id| published.connections.get(&id)) {
@@ -454,6 +481,7 @@ impl SendBlocked {
             Self::Full(_)
             | Self::MailboxFull(_)
             | Self::LaneDown
+            | Self::Held
             | Self::Paused
             | Self::Monotonic => false,
         }
@@ -462,9 +490,10 @@ impl SendBlocked {
 
 fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
     match blocked {
-        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Paused => {
-            CommandError::QueueFull(to).into()
-        }
+        SendBlocked::Full(_)
+        | SendBlocked::MailboxFull(_)
+        | SendBlocked::Held
+        | SendBlocked::Paused => CommandError::QueueFull(to).into(),
         SendBlocked::LaneDown => CommandError::LaneDown(to).into(),
         SendBlocked::NotConnected(error) => error.into(),
         SendBlocked::Monotonic => {

@@ -89,8 +89,8 @@ pub(crate) enum LoopEvent {
     },
     /// Bytes arrived that the core does not see. They show that the peer is alive.
     Heard(ConnectionId),
-    Congested(ConnectionId),
-    Drained(ConnectionId),
+    /// A share of the connection's queue has filled, or got room.
+    Room(ConnectionId),
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;

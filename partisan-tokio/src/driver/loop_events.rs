@@ -74,10 +74,10 @@ impl EventLoop {
             }
             LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
             LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
-            LoopEvent::Congested(connection) => self.feed(Event::Congested { connection }),
-            LoopEvent::Drained(connection) => {
-                self.feed(Event::Drained { connection });
-                // Broadcasts wait for room on any lane.
+            LoopEvent::Room(connection) => {
+                let room = self.connections.get(&connection).and_then(|it| it.queue.report());
+                room.into_iter().for_each(|room| self.feed(Event::Room { connection, room }));
+                // Broadcasts and relayed messages wait for room on any lane.
                 self.driver.version.send_modify(|version| *version += 1);
             }
         }

@@ -8,7 +8,7 @@ use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notific
 use tracing::Instrument;
 
 use crate::driver::calls::Ended;
-use crate::driver::connections::{Congestion, EnqueueError, Outgoing, PeerLane, QueuePermit};
+use crate::driver::connections::{Admit, EnqueueError, Outgoing, PeerLane};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::ReplySink;
@@ -89,10 +89,12 @@ impl EventLoop {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
-        let outgoing = Outgoing::Frame(frame, QueuePermit::NONE);
-        match self.driver.intercept_and_enqueue(connection, outgoing) {
-            Ok(Congestion::Unchanged) | Err(EnqueueError::Closed) => {}
-            Ok(Congestion::Congested) => self.feedback.push(Event::Congested { connection: id }),
+        match self.driver.enqueue(connection, Outgoing::Frame(frame), Admit::Always) {
+            Ok(false) | Err(EnqueueError::Closed) => {}
+            Ok(true) => {
+                let room = connection.queue.report();
+                self.feedback.extend(room.map(|room| Event::Room { connection: id, room }));
+            }
             Err(EnqueueError::Full) => {
                 let reason = CloseReason::Stalled;
                 self.driver.counters.stalled.fetch_add(1, Ordering::Relaxed);

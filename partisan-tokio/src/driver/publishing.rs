@@ -54,8 +54,7 @@ impl EventLoop {
         let find = |id| Some((id, Arc::clone(self.connections.get(&id)?)));
         let connections = lanes.filter_map(find).collect();
         self.members_moved = false;
-        self.driver.published.store(Arc::new(Published::new(view, connections)));
-        self.driver.version.send_modify(|version| *version += 1);
+        self.driver.publish(Published::new(view, connections));
     }
 
     /// Tells every connection whether an injected partition separates this node from the peer.
@@ -70,7 +69,7 @@ impl EventLoop {
     /// Publishes that no peer is connected, even if the core never reported it.
     pub(super) fn publish_disconnected(&self) {
         let view = self.driver.published.load().view.alone();
-        self.driver.published.store(Arc::new(Published::new(view, HashMap::default())));
+        self.driver.publish(Published::new(view, HashMap::default()));
     }
 
     /// Tells every connection that has become a lane its peer and channel. From now on the core may

@@ -6,13 +6,13 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::{LanePicker, SendPath};
-use partisan_proto::wire::{AppHeader, FRAME_PREFIX};
-use partisan_proto::{ChannelId, CommandError, NodeId};
+use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
+use partisan_proto::{ChannelId, CommandError, HandlerId, Instant, NodeId};
 
 use super::Driver;
-use super::connections::{Congestion, Connection, EnqueueError, Outgoing, Payload, PeerLane};
-use super::event_loop::LoopEvent;
+use super::connections::{Admit, Connection, EnqueueError, Outgoing, Payload, PeerLane};
 use super::messaging::mailbox::MailboxQueue;
 use super::view::Published;
 use crate::types::error::SendError;
@@ -45,7 +45,9 @@ pub(crate) enum SendBlocked {
     MailboxFull(Arc<MailboxQueue>),
     /// The lane is being dialed again.
     LaneDown,
-    /// The receiver has asked its senders to wait, or earlier calls wait for the lane.
+    /// The receiver has asked its senders to wait.
+    Held,
+    /// Earlier calls wait for the lane.
     Paused,
     /// The message must be relayed, and only the event loop knows the next hop.
     NotConnected(CommandError),
@@ -106,12 +108,13 @@ impl Driver {
         // The peer's limit does not count the four bytes of the length prefix.
         let pick = || published.lane(to, *channel, *key, bytes - 4);
         let enqueue = |lane: &Arc<Connection>| {
-            self.enqueue(lane, Outgoing::App { header, payload, room: lane.queue.room_for(bytes) })
+            self.enqueue(lane, Outgoing::App { header, payload }, Admit::IfRoom).map(drop)
         };
         let mut lane = pick()?;
-        if published.view.routes().is_held(to, &header.destination)
-            || lane.queue.has_calls_waiting()
-        {
+        if published.view.routes().is_held(to, &header.destination) {
+            return Err(SendBlocked::Held);
+        }
+        if lane.queue.has_calls_waiting() {
             return Err(SendBlocked::Paused);
         }
         let mut result = enqueue(lane);
@@ -128,32 +131,74 @@ impl Driver {
         })
     }
 
-    /// Queues a frame that does not come from the event loop, and tells that loop if the queue is
-    /// almost full.
+    /// Every frame that the node sends passes here. Returns whether the queue has a report for the core.
+    #[inline]
     pub(crate) fn enqueue(
         &self,
         connection: &Arc<Connection>,
         frame: Outgoing<'_>,
-    ) -> Result<(), EnqueueError> {
-        if self.intercept_and_enqueue(connection, frame)? == Congestion::Congested {
-            let congested = LoopEvent::Congested(connection.id);
-            connection.queue.report_congestion(|| self.events.try_send(congested).is_ok());
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
+        match self.interception.is_active() {
+            false => connection.compress_and_enqueue(frame, admit),
+            true => self.interception.outgoing(connection, frame, admit),
         }
-        Ok(())
     }
 
-    /// Every frame that the node sends passes here.
-    #[inline]
-    pub(crate) fn intercept_and_enqueue(
+    /// Since when the lane for this key has had frames and written none.
+    pub(crate) fn idle_since(
         &self,
-        connection: &Arc<Connection>,
-        frame: Outgoing<'_>,
-    ) -> Result<Congestion, EnqueueError> {
-        match self.interception.is_active() {
-            false => connection.compress_and_enqueue(frame),
-            true => self.interception.outgoing(connection, frame, &self.events),
+        to: NodeId,
+        channel: ChannelId,
+        key: Option<u64>,
+    ) -> Option<Instant> {
+        self.published.load().lane(to, channel, key, 0).ok()?.queue.idle_since(self.clock())
+    }
+
+    /// Waits until a receiver on a peer lets its senders go on, or its session ends.
+    pub(crate) async fn resumed(&self, to: NodeId, destination: &Destination) {
+        let resumed = {
+            // The routes are read under this lock, so no resume falls between the two.
+            let (mut held, published) = (self.held_senders.lock(), self.published.load());
+            let senders = held.entry(published.view.routes(), to, destination);
+            senders.map(|senders| Arc::clone(senders).notified_owned())
+        };
+        if let Some(resumed) = resumed {
+            resumed.await;
         }
     }
+
+    /// Gives the senders new routes, and wakes those that wait for them.
+    pub(super) fn publish(&self, published: Published) {
+        let (mut held, published) = (self.held_senders.lock(), Arc::new(published));
+        self.published.store(Arc::clone(&published));
+        let resumed = held.take_resumed(published.view.routes());
+        drop(held);
+        resumed.into_iter().for_each(|senders| senders.notify_waiters());
+        self.version.send_modify(|version| *version += 1);
+    }
+
+    /// The line of the senders that wait until the core takes their commands. Only the first of them
+    /// tries again, and so they keep their order.
+    pub(crate) fn line(&self, awaited: Awaited) -> Arc<tokio::sync::Mutex<()>> {
+        let mut lines = self.lines.lock();
+        lines.retain(|(_, line)| Arc::strong_count(line) > 1);
+        if let Some((_, line)) = lines.iter().find(|(other, _)| *other == awaited) {
+            return Arc::clone(line);
+        }
+        let line = Arc::default();
+        lines.push((awaited, Arc::clone(&line)));
+        line
+    }
+}
+
+/// What the senders in one [`Driver::line`] wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// Room for a broadcast of this handler at any neighbor.
+    Broadcast(HandlerId),
+    /// Room for a relayed message of this share at this neighbor.
+    Relay(NodeId, ChannelId, Share),
 }
 
 impl Published {

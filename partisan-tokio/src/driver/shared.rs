@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use partisan_proto::built_in::Tags;
+use partisan_proto::interface::HeldSenders;
 use partisan_proto::readiness::Readiness;
 use partisan_proto::{
     CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
     Serial,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Answerers, Bursts, Subscriptions};
@@ -28,6 +29,7 @@ use crate::driver::overview::Overviews;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
 use crate::driver::rpc::Functions;
+use crate::driver::sending::Awaited;
 use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::{Published, View};
@@ -115,6 +117,10 @@ pub(crate) struct Driver {
     pub(crate) published: ArcSwap<Published>,
     /// Incremented with every publication, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,
+    /// Wakes the senders of each receiver that a peer holds.
+    pub(super) held_senders: Mutex<HeldSenders<Arc<Notify>>>,
+    /// See [`Driver::line`].
+    pub(super) lines: Mutex<Vec<(Awaited, Arc<tokio::sync::Mutex<()>>)>>,
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
     pub(crate) is_over: AtomicBool,
@@ -195,6 +201,8 @@ impl Driver {
         let driver = Self {
             published: ArcSwap::from_pointee(published),
             version: watch::Sender::new(0),
+            held_senders: Mutex::default(),
+            lines: Mutex::default(),
             stopped: watch::Sender::new(false),
             is_over: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),

@@ -77,7 +77,7 @@ fn messages_without_a_key_use_all_lanes() {
     let lanes = net.node(0).routes().peer(net.id(1)).unwrap().channels[2].to_vec();
     let mut used = vec![0; 3];
     for _ in 0..30 {
-        let load = |id| net.node(0).connections.load(id);
+        let load = |id| net.node(0).connections.load(id, crate::interface::Share::Messages);
         let lane = net.node(0).routes().lane(net.id(1), ChannelId(2), None, 9, load).unwrap();
         used[lanes.iter().position(|id| *id == Some(lane)).unwrap()] += 1;
         net.command(0, send(net.id(1), 2, None, "x"));

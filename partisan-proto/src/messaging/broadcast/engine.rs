@@ -18,7 +18,7 @@ use super::questions::Questions;
 use super::seen::Seen;
 use super::sending::Streak;
 use super::tree::Tree;
-use crate::interface::{BroadcastTimer, Change, Context, Notification, Timer};
+use crate::interface::{BroadcastTimer, Change, Context, Notification, Room, Timer};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Bounded, ConnectionId, Duration, Incarnation, Instance, Instant, MessageId, NodeId, Random,
@@ -57,7 +57,7 @@ pub(super) struct Engine {
     /// arrival.
     pub(super) recent: VecDeque<(MessageId, Noted)>,
     /// Connections whose queues are full at present.
-    pub(super) congested: Vec<ConnectionId>,
+    pub(super) congested: Vec<(ConnectionId, Room)>,
     pub(super) questions: Questions,
     pub(super) exchanges: Exchanges,
     /// Whether the announcement timer is set.
@@ -71,7 +71,11 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    pub(super) fn new(cx: &Context<'_>, random: Random, congested: Vec<ConnectionId>) -> Self {
+    pub(super) fn new(
+        cx: &Context<'_>,
+        random: Random,
+        congested: Vec<(ConnectionId, Room)>,
+    ) -> Self {
         let config = &cx.config.broadcast;
         let mut links = Links::default();
         for node in links.choice(cx.me.instance.node, cx.neighbors, Links::most(cx.config)) {
@@ -391,8 +395,8 @@ impl Engine {
 }
 
 /// Removes closed connections: no event will report that their queues have drained.
-pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<ConnectionId>) {
-    let is_open = |connection: &ConnectionId| {
+pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId, Room)>) {
+    let is_open = |(connection, _): &(ConnectionId, Room)| {
         cx.routes.peers().any(|peer| peer.connections().any(|other| other == *connection))
     };
     if !congested.is_empty() {

@@ -8,7 +8,7 @@ use super::engine::Engine;
 use super::lazy::generation;
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
-use crate::interface::{Action, Context, Merged, Question, Routes};
+use crate::interface::{Action, Context, Merged, Question, Room, Routes, Share};
 use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
@@ -40,11 +40,15 @@ impl Engine {
         routes: &Routes,
         node: NodeId,
         (id, handler): (MessageId, HandlerId),
+        hops: u8,
         frame: usize,
     ) -> Result<ConnectionId, CommandError> {
         let (channel, key) = (self.handlers.channel(handler), Some(id.origin.node.as_u64()));
         let lane = routes.lane(node, channel, key, frame, |_| 0)?;
-        match routes.is_handler_held(node, handler) || self.congested.contains(&lane) {
+        let is_full = |(other, room): &(_, Room)| {
+            *other == lane && room.is_full(Share::of_broadcast(handler, hops))
+        };
+        match routes.is_handler_held(node, handler) || self.congested.iter().any(is_full) {
             true => Err(CommandError::QueueFull(node)),
             false => Ok(lane),
         }
@@ -53,14 +57,14 @@ impl Engine {
     /// Sends a run to a neighbor. Returns `false` if the lane is full or not open, or the neighbor
     /// would take the messages for forged.
     pub(super) fn push(&mut self, cx: &mut Context<'_>, node: NodeId, run: &Run) -> bool {
-        let BroadcastMessage { id, handler, .. } = *run[0];
+        let BroadcastMessage { id, handler, hops, .. } = *run[0];
         // The neighbor's clock was set back. An announcement makes it take a later incarnation.
         let origin = id.origin;
         if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
             return false;
         }
         let longest = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
-        let Ok(lane) = self.lane(cx.routes, node, (id, handler), longest) else {
+        let Ok(lane) = self.lane(cx.routes, node, (id, handler), hops, longest) else {
             self.counters.held_back += run.len() as u64;
             return false;
         };

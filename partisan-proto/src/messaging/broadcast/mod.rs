@@ -54,7 +54,7 @@ use self::handlers::Handlers;
 use crate::config::{Config, StoreConfig};
 use crate::interface::{
     Broadcast, BroadcastTimer, Change, Context, ExchangeInfo, ExchangeSelector, QuestionId,
-    Response, Routes,
+    Response, Room, Routes,
 };
 use crate::types::{
     ChannelId, CommandError, ConnectionId, HandlerId, Instance, Instant, MessageId, NodeId, Random,
@@ -69,7 +69,7 @@ pub(crate) struct Broadcasts {
     random: Random,
     engine: Option<Box<Engine>>,
     /// Connections whose queues are full, until there is an engine that holds this list.
-    congested: Vec<ConnectionId>,
+    congested: Vec<(ConnectionId, Room)>,
     stopped: bool,
 }
 
@@ -195,13 +195,13 @@ impl Broadcasts {
         }
     }
 
-    /// Notes that the queue of a connection is full, or has room again.
-    pub(crate) fn set_congested(&mut self, connection: ConnectionId, full: bool) {
+    /// Notes which shares of a connection are full.
+    pub(crate) fn set_room(&mut self, connection: ConnectionId, room: Room) {
         let engine = self.engine.as_mut();
         let congested = engine.map_or(&mut self.congested, |engine| &mut engine.congested);
-        congested.retain(|other| *other != connection);
-        if full {
-            congested.push(connection);
+        congested.retain(|(other, _)| *other != connection);
+        if room.full != 0 {
+            congested.push((connection, room));
         }
     }
 

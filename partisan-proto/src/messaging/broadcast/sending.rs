@@ -200,7 +200,7 @@ impl Engine {
     ) -> Result<(), CommandError> {
         let mut full = None;
         for node in self.links.nodes() {
-            match self.lane(routes, node, message, frame) {
+            match self.lane(routes, node, message, 1, frame) {
                 Err(CommandError::QueueFull(node)) => full = Some(node),
                 _ => return Ok(()),
             }
@@ -255,7 +255,7 @@ impl Engine {
     ) -> Option<NodeId> {
         let window = (generation(&config.broadcast) - BURST_MESSAGES) as u64;
         let tree = self.tree(self.known_tree(true, next.0))?;
-        tree.nodes(true).find(|node| match self.lane(routes, *node, next, 0) {
+        tree.nodes(true).find(|node| match self.lane(routes, *node, next, 1, 0) {
             Ok(_) => self.links.get(*node).is_some_and(|link| link.unconfirmed >= window),
             Err(error) => matches!(error, CommandError::QueueFull(_)),
         })

@@ -22,6 +22,7 @@ use serde::Serialize;
 use crate::api::Node;
 use crate::api::sending::Recipient;
 use crate::driver::event_loop::LoopRequest;
+use crate::driver::sending::Awaited;
 use crate::types::error::{NodeError, SendError};
 
 impl Node {
@@ -93,12 +94,17 @@ impl Node {
         &self,
         broadcast: partisan_proto::Broadcast,
     ) -> Result<MessageId, SendError> {
+        let mut place = None;
         loop {
             // Subscribed before the attempt, so that a change after the attempt is noticed.
             let mut version = self.driver.version.subscribe();
             match self.command(Command::Broadcast(broadcast.clone())).await {
                 Ok(Answer::Broadcast(id)) => return Ok(id),
                 Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
+                Err(NodeError::Command(CommandError::QueueFull(_))) if place.is_none() => {
+                    let line = self.driver.line(Awaited::Broadcast(broadcast.handler));
+                    place = Some(line.lock_owned().await);
+                }
                 Err(NodeError::Command(CommandError::QueueFull(_))) => {
                     version.changed().await.map_err(|_| SendError::Stopped)?;
                 }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::tables::Shard;
 use crate::driver::Driver;
-use crate::driver::connections::{Outgoing, QueuePermit};
+use crate::driver::connections::{Admit, EnqueueError, Outgoing};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
 use crate::io::NodeActivity;
@@ -146,11 +146,11 @@ impl CallDriver for Port<'_> {
         if bytes > most {
             return Err(CommandError::PayloadTooLarge { bytes, most });
         }
-        if connection.queue.is_almost_full() {
-            return Err(CommandError::QueueFull(route.peer));
+        match self.driver.enqueue(connection, Outgoing::Frame(&frame), Admit::IfRoom) {
+            Ok(_) => Ok(()),
+            Err(EnqueueError::Full) => Err(CommandError::QueueFull(route.peer)),
+            Err(EnqueueError::Closed) => Err(closed()),
         }
-        let frame = Outgoing::Frame(&frame, QueuePermit::NONE);
-        self.driver.enqueue(connection, frame).map_err(|_| closed())
     }
 
     fn on_blocked(&mut self, route: CallRoute) {

@@ -57,8 +57,6 @@ impl Payload<'_> {
 pub(crate) struct Batch {
     copied: Vec<u8>,
     frames: u32,
-    /// The room reserved in the queue for these frames.
-    pub(crate) permits: u32,
     /// Shared payloads, each with the position in `copied` that it follows.
     shared: Vec<(usize, Bytes)>,
     /// The length of the shared payloads together, in bytes.
@@ -174,13 +172,6 @@ impl Batch {
         self.frames as usize
     }
 
-    /// Takes the room of frames of which `bytes` are written.
-    pub(crate) fn release(&mut self, bytes: usize) -> u32 {
-        let room = self.permits.min(u32::try_from(bytes).unwrap_or(u32::MAX));
-        self.permits -= room;
-        room
-    }
-
     /// Removes everything. A large buffer is given back when no batch has needed it for a while. So a busy
     /// connection keeps its buffer, and an idle one does not.
     pub(crate) fn clear(&mut self) {
@@ -194,7 +185,7 @@ impl Batch {
         }
         self.copied.clear();
         self.shared.clear();
-        (self.shared_bytes, self.frames, self.permits) = (0, 0, 0);
+        (self.shared_bytes, self.frames) = (0, 0);
         (self.piece, self.offset, self.written) = (0, 0, 0);
         (self.hello, self.records) = (None, None);
     }

@@ -7,7 +7,7 @@ use partisan_proto::wire::{ControlMessage, Frame, RenewedCertificate};
 use tracing::Instrument;
 
 use super::serve::fail;
-use super::{Connection, Driver, Outgoing, QueuePermit};
+use super::{Admit, Connection, Driver, Outgoing};
 use crate::io::tls::{Renewal, Session};
 use crate::types::watch;
 
@@ -27,7 +27,7 @@ pub(super) fn watch(
         let send = |renewal: RenewedCertificate| {
             let frame = Frame::Control(ControlMessage::Certificate(renewal.into()));
             // This fails only for a connection that has ended or is stalled.
-            _ = driver.enqueue(&connection, Outgoing::Frame(&frame, QueuePermit::NONE));
+            _ = driver.enqueue(&connection, Outgoing::Frame(&frame), Admit::Always);
         };
         connection.until_shaken().await;
         tokio::select! {

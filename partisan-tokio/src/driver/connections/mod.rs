@@ -10,7 +10,7 @@ mod serve;
 mod writer;
 
 pub(crate) use batch::Payload;
-pub(crate) use queue::{Congestion, EnqueueError, Outgoing, QueuePermit};
+pub(crate) use queue::{Admit, EnqueueError, Outgoing};
 pub(crate) use runs::MAX_IN_RUNS;
 pub(crate) use serve::serve;
 

@@ -2,63 +2,53 @@
 //!
 //! The sender compresses and encodes its frame, so that this work runs on many threads.
 
-use std::future::poll_fn;
+use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use partisan_proto::connections::{QueueGauge, QueueLimits};
+use parking_lot::MutexGuard;
+use partisan_proto::Instant;
+use partisan_proto::connections::{LaneShares, QueueGauge, QueueLimits};
+use partisan_proto::interface::{Room, Share};
 use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, FRAME_PREFIX, Frame};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::Connection;
 use super::batch::{Batch, Payload};
 use crate::types::sync::Mutex;
 
 /// A frame to be sent.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Outgoing<'a> {
     /// An application message.
-    App { header: &'a AppHeader, payload: Payload<'a>, room: QueuePermit },
+    App { header: &'a AppHeader, payload: Payload<'a> },
     /// A frame of the core, or of a call.
-    Frame(&'a Frame, QueuePermit),
-    /// An encoded application message.
-    Encoded(&'a Bytes, QueuePermit),
+    Frame(&'a Frame),
+    /// An encoded frame with a payload.
+    Encoded(&'a Bytes, Share),
 }
 
 impl Outgoing<'_> {
-    /// Reserves the room for the frame, if that is not done yet.
-    pub(crate) fn reserve(&mut self, queue: &Queue) -> Result<(), EnqueueError> {
-        let (Self::App { room, .. } | Self::Frame(_, room) | Self::Encoded(_, room)) = self;
-        *room = QueuePermit::Reserved(queue.state.lock().take_room(room, &queue.room)?);
-        Ok(())
-    }
-
-    /// Releases the reserved room of a frame that is not queued, or not in this form.
-    pub(crate) fn release(self, queue: &Queue) {
-        if let QueuePermit::Reserved(room) = self.into_room() {
-            queue.written(0, room);
-        }
-    }
-
-    pub(crate) fn into_room(self) -> QueuePermit {
+    #[inline]
+    pub(crate) fn share(&self) -> Share {
         match self {
-            Self::App { room, .. } | Self::Frame(_, room) | Self::Encoded(_, room) => room,
+            Self::App { header, payload } => {
+                Share::of_message(&header.destination, payload.bytes())
+            }
+            Self::Frame(frame) => Share::of(frame),
+            Self::Encoded(_, share) => *share,
         }
     }
 }
 
-/// The room for one application frame, in bytes. It is released when the frame is written.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum QueuePermit {
-    /// Reserved before the frame is queued.
-    Reserved(u32),
-    /// Taken when the frame is queued, if there is as much.
-    Wanted(u32),
-}
-
-impl QueuePermit {
-    /// For frames that need no room.
-    pub(crate) const NONE: Self = Self::Reserved(0);
+/// Whether a frame may be refused because its share is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admit {
+    IfRoom,
+    /// For frames that have had their [`Turn`], or that the core has admitted.
+    Always,
 }
 
 /// Why a frame was not queued.
@@ -70,20 +60,11 @@ pub(crate) enum EnqueueError {
     Closed,
 }
 
-/// What the core has to be told about this queue after a frame was added.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Congestion {
-    /// Nothing.
-    Unchanged,
-    /// The queue is almost full.
-    Congested,
-}
-
 /// Two bounded queues: control frames, which are written first, and application frames. The writer
 /// takes everything that waits at once.
 ///
-/// Several threads change this with every message. On most machines the layout puts all that a short
-/// message changes into one cache line: the first fields of the queue, of its state and of the batch.
+/// Several threads change this with every message. The layout puts all that a short message changes
+/// into few cache lines: the first fields of the queue, of its state, of the shares and of the batch.
 /// Otherwise senders on two cores hinder each other.
 #[derive(Debug)]
 #[repr(C, align(64))]
@@ -96,11 +77,8 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     /// Wakes the writer.
     ready: Notify,
-    /// Where senders wait for room. Each permit is one byte. They get room in the order in which they
-    /// asked, and canceling the wait is safe. What they leave is in the state.
-    room: Semaphore,
-    /// Wakes the tasks that wait until the core has been told that there is room.
-    relief: Notify,
+    /// Wakes the task that tells the event loop of full shares.
+    shares_changed: Notify,
     limit: usize,
     /// Wakes the tasks that wait for room for signals.
     signals_written: Notify,
@@ -109,60 +87,37 @@ pub(crate) struct Queue {
 #[derive(Debug)]
 #[repr(C)]
 struct State {
-    /// The free bytes for application frames: 0 while a sender waits for some.
-    room: u32,
     /// The writer found nothing to write and waits.
     idle: bool,
     closed: bool,
+    shares: LaneShares,
     app: Batch,
     control: Batch,
     gauge: QueueGauge,
-}
-
-impl State {
-    /// Takes room for a frame. Returns how much, in bytes.
-    fn take_room(
-        &mut self,
-        room: &QueuePermit,
-        waited_for: &Semaphore,
-    ) -> Result<u32, EnqueueError> {
-        let need = match *room {
-            QueuePermit::Reserved(room) => return Ok(room),
-            QueuePermit::Wanted(need) => need,
-        };
-        if self.closed {
-            return Err(EnqueueError::Closed);
-        }
-        if need > self.room {
-            self.keep_rest(waited_for);
-        }
-        self.room = self.room.checked_sub(need).ok_or(EnqueueError::Full)?;
-        Ok(need)
-    }
-
-    /// Takes back what waiting senders leave, and what canceled ones have returned.
-    fn keep_rest(&mut self, waited_for: &Semaphore) {
-        self.room += permits(waited_for.forget_permits(usize::MAX));
-    }
+    /// The senders that wait for each share, in the order of their arrival, with the length of their
+    /// frames. A share for which a sender waits is full.
+    line: BTreeMap<(Share, u64), (usize, Waker)>,
+    arrivals: u64,
 }
 
 impl Queue {
     pub(crate) fn new(limits: QueueLimits) -> Self {
         let state = State {
-            room: permits(limits.payload_bytes),
             idle: false,
             closed: false,
+            shares: LaneShares::new(limits.payload_bytes),
             app: Batch::default(),
             control: Batch::default(),
             gauge: QueueGauge::new(limits),
+            line: BTreeMap::new(),
+            arrivals: 0,
         };
         Self {
             load: AtomicUsize::new(0),
             has_calls_waiting: AtomicBool::new(false),
             state: Mutex::new(state),
             ready: Notify::new(),
-            room: Semaphore::new(0),
-            relief: Notify::new(),
+            shares_changed: Notify::new(),
             limit: limits.payload_bytes,
             signals_written: Notify::new(),
         }
@@ -173,9 +128,13 @@ impl Queue {
         self.load.load(Ordering::Relaxed)
     }
 
-    /// Whether frames without a reservation must wait.
-    pub(crate) fn is_almost_full(&self) -> bool {
-        self.state.lock().gauge.is_almost_full(self.load())
+    pub(crate) fn is_full(&self, share: Share) -> bool {
+        self.state.lock().shares.is_full(share)
+    }
+
+    /// See [`LaneShares::idle_since`].
+    pub(crate) fn idle_since(&self, now: Instant) -> Option<Instant> {
+        self.state.lock().shares.idle_since(now)
     }
 
     #[inline]
@@ -185,60 +144,22 @@ impl Queue {
 
     pub(crate) fn set_calls_waiting(&self, are_waiting: bool) {
         self.has_calls_waiting.store(are_waiting, Ordering::Release);
-        self.relief.notify_waiters();
     }
 
-    /// The room that a frame needs. A frame longer than the whole queue needs all of it.
-    fn need(&self, frame: usize) -> u32 {
-        permits(frame.min(self.limit))
-    }
-
-    /// The room for a frame of this many bytes, to be taken when the frame is queued.
-    pub(crate) fn room_for(&self, frame: usize) -> QueuePermit {
-        QueuePermit::Wanted(self.need(frame))
-    }
-
-    /// Waits for room, in the order of the requests. Fails when the connection closes.
-    pub(crate) async fn reserve(&self, frame: usize) -> Result<QueuePermit, EnqueueError> {
-        let need = self.need(frame);
-        let mut acquiring = std::pin::pin!(self.room.acquire_many(need));
-        let permit = poll_fn(|context| {
-            // Locked, so that no room is released before this sender is in the line.
-            let mut state = self.state.lock();
-            self.room.add_permits(std::mem::take(&mut state.room) as usize);
-            let acquired = acquiring.as_mut().poll(context);
-            state.keep_rest(&self.room);
-            acquired
-        });
-        permit.await.map_err(|_| EnqueueError::Closed)?.forget();
-        Ok(QueuePermit::Reserved(need))
-    }
-
-    /// Queues a frame. Every frame that leaves the node passes here.
-    ///
-    /// Frames with payloads that the core sends need no reservation: the core is told `Congested`
-    /// before the queue is full. It may exceed the limit by what it sends in the turn in which it
-    /// is told.
-    pub(crate) fn enqueue(&self, frame: &Outgoing<'_>) -> Result<Congestion, EnqueueError> {
+    /// Queues a frame. Every frame that leaves the node passes here. Returns whether there is a
+    /// [`Queue::report`].
+    pub(crate) fn enqueue(&self, frame: Outgoing<'_>, admit: Admit) -> Result<bool, EnqueueError> {
+        let share = frame.share();
         let mut state = self.state.lock();
-        if state.closed {
-            return Err(EnqueueError::Closed);
-        }
+        let State { closed, shares, app, control, gauge, .. } = &mut *state;
+        let (was_full, before) = (shares.is_full(share), app.bytes());
         match frame {
-            Outgoing::App { header, payload, room } => {
-                state.app.permits += state.take_room(room, &self.room)?;
-                self.put_app(&mut state, |batch| batch.put_app(header, *payload));
-            }
-            Outgoing::Encoded(encoded, room) => {
-                state.app.permits += state.take_room(room, &self.room)?;
-                self.put_app(&mut state, |batch| batch.put_encoded(encoded));
-            }
-            Outgoing::Frame(frame, room) if frame.has_payload() => {
-                state.app.permits += state.take_room(room, &self.room)?;
-                self.put_app(&mut state, |batch| batch.put_frame(frame));
-            }
-            Outgoing::Frame(frame, _) => {
-                let State { gauge, control, .. } = &mut *state;
+            _ if *closed => return Err(EnqueueError::Closed),
+            _ if was_full && admit == Admit::IfRoom => return Err(EnqueueError::Full),
+            Outgoing::App { header, payload } => app.put_app(header, payload),
+            Outgoing::Encoded(encoded, _) => app.put_encoded(encoded),
+            Outgoing::Frame(frame) if frame.has_payload() => app.put_frame(frame),
+            Outgoing::Frame(frame) => {
                 let enqueue = || {
                     let before = control.bytes();
                     control.put_frame(frame);
@@ -249,71 +170,70 @@ impl Queue {
                 }
             }
         }
-        let wake = state.idle;
-        state.idle = false;
-        let congests = state.gauge.congests(self.load());
+        if let added @ 1.. = app.bytes() - before {
+            shares.on_queued(share, added);
+            self.load.store(self.load() + added, Ordering::Relaxed);
+        }
+        let (has_filled, has_report) = (shares.is_full(share) != was_full, shares.has_report());
+        let wake = std::mem::take(&mut state.idle);
         drop(state);
         if wake {
             self.ready.notify_one();
         }
-        Ok(if congests { Congestion::Congested } else { Congestion::Unchanged })
-    }
-
-    fn put_app(&self, state: &mut State, put: impl FnOnce(&mut Batch)) {
-        let before = state.app.bytes();
-        put(&mut state.app);
-        let added = state.app.bytes() - before;
-        self.load.store(self.load() + added, Ordering::Relaxed);
-    }
-
-    /// Runs `notify` after [`Congestion::Congested`], unless the queue has drained since. The lock keeps
-    /// this report in order with that of [`Queue::drained`]. In the other order the core would take an
-    /// empty lane for congested, and no report would end that.
-    ///
-    /// If `notify` returns `false`, the report is lost, and the next frame causes another one.
-    pub(crate) fn report_congestion(&self, notify: impl FnOnce() -> bool) {
-        let mut state = self.state.lock();
-        if state.gauge.is_congested() && !notify() {
-            state.gauge.on_report_lost();
-            drop(state);
-            self.relief.notify_waiters();
+        if has_filled {
+            self.shares_changed.notify_one();
         }
+        Ok(has_report)
     }
 
-    /// Whether the core must be told that there is room again.
-    pub(crate) fn has_drained(&self) -> bool {
-        let state = self.state.lock();
-        state.gauge.has_drained(self.load()) || self.has_room_for_calls(&state)
+    /// Waits until a frame of this length may be queued, behind the senders that wait for its share.
+    pub(crate) const fn turn(&self, share: Share, bytes: usize) -> Turn<'_> {
+        Turn { queue: self, share, bytes, place: None }
     }
 
-    /// Calls go on even if the report of congestion was lost.
-    fn has_room_for_calls(&self, state: &State) -> bool {
-        self.has_calls_waiting() && state.gauge.is_low(self.load())
+    /// Changes the shares. Then gives their room to the senders that have waited longest.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut LaneShares)) {
+        self.update_locked(self.state.lock(), change);
     }
 
-    /// Runs `notify` if the core must be told that there is room again.
-    pub(crate) fn drained(&self, notify: impl FnOnce()) {
-        let mut state = self.state.lock();
-        if state.gauge.drains(self.load()) || self.has_room_for_calls(&state) {
-            notify();
-            drop(state);
-            self.relief.notify_waiters();
-        }
-    }
-
-    /// Waits until the core was told that there is room, or until the connection closes.
-    pub(crate) async fn relieved(&self) {
-        loop {
-            let mut relief = std::pin::pin!(self.relief.notified());
-            relief.as_mut().enable();
+    fn update_locked(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        change: impl FnOnce(&mut LaneShares),
+    ) {
+        let State { shares, line, .. } = &mut *state;
+        let had_full_calls = shares.is_full(Share::Calls);
+        change(shares);
+        // Calls ask the queue and not the core, so they may wait for a share that was never reported.
+        let has_changed = shares.has_report() || had_full_calls != shares.is_full(Share::Calls);
+        let (mut woken, mut next) = (Vec::new(), line.keys().next().copied());
+        while let Some(place @ (share, _)) = next {
+            let mut after = (share, u64::MAX);
+            if !shares.is_full(share)
+                && let Some((bytes, waker)) = line.remove(&place)
             {
-                let state = self.state.lock();
-                if !(state.gauge.is_congested() || self.has_calls_waiting()) || state.closed {
-                    return;
-                }
+                shares.reserve(share, bytes);
+                woken.push(waker);
+                after = place;
             }
-            relief.await;
+            next = line.range(after..).next().map(|(place, _)| *place);
         }
+        let has_changed = has_changed || shares.has_report();
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+        if has_changed {
+            self.shares_changed.notify_one();
+        }
+    }
+
+    /// Waits until a share has filled or got room.
+    pub(crate) async fn shares_changed(&self) {
+        self.shares_changed.notified().await;
+    }
+
+    /// See [`LaneShares::report`]. Only the event loop takes reports, so they keep their order.
+    pub(crate) fn report(&self) -> Option<Room> {
+        self.state.lock().shares.report()
     }
 
     /// Moves everything to the writer's batches, which must be empty. Returns `false` if nothing
@@ -360,50 +280,89 @@ impl Queue {
         self.limit / 4
     }
 
-    /// Records that `bytes` of application frames are written, and releases `permits` of room.
-    pub(crate) fn written(&self, bytes: usize, permits: u32) {
-        // This wakes senders, so the state is not locked yet.
-        self.room.add_permits(permits as usize);
-        let mut state = self.state.lock();
-        self.load.store(self.load() - bytes, Ordering::Relaxed);
-        state.keep_rest(&self.room);
+    /// Records that `bytes` of application frames are written.
+    pub(crate) fn written(&self, bytes: usize) {
+        self.update(|shares| {
+            self.load.store(self.load() - bytes, Ordering::Relaxed);
+            shares.on_written(bytes);
+        });
     }
 
-    /// Accepts no more frames, and makes waiting senders fail. Queued frames can still be written.
+    /// Accepts no more frames, and ends the wait of senders. Queued frames can still be written.
     pub(crate) fn close(&self) {
-        self.state.lock().closed = true;
-        self.room.close();
-        self.relief.notify_waiters();
+        let mut state = self.state.lock();
+        state.closed = true;
+        let line = std::mem::take(&mut state.line);
+        drop(state);
+        line.into_values().for_each(|(_, waker)| waker.wake());
         self.signals_written.notify_waiters();
     }
 }
 
-/// One permit for each byte. The settings limit a queue to 1 GiB.
-fn permits(bytes: usize) -> u32 {
-    u32::try_from(bytes).unwrap_or(u32::MAX)
+/// A place in the line for a share. Once it is ready, its room is reserved or the connection is closed.
+/// Dropping it gives up the place or the room.
+#[derive(Debug)]
+pub(crate) struct Turn<'a> {
+    queue: &'a Queue,
+    share: Share,
+    bytes: usize,
+    place: Option<u64>,
+}
+
+impl Future for Turn<'_> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Self { queue, share, bytes, place } = &mut *self;
+        let mut state = queue.state.lock();
+        if let Some(place) = *place {
+            let Some((_, waker)) = state.line.get_mut(&(*share, place)) else {
+                return Poll::Ready(());
+            };
+            waker.clone_from(cx.waker());
+            return Poll::Pending;
+        }
+        state.arrivals += 1;
+        let place = *place.insert(state.arrivals);
+        if state.shares.is_full(*share) && !state.closed {
+            state.line.insert((*share, place), (*bytes, cx.waker().clone()));
+            return Poll::Pending;
+        }
+        queue.update_locked(state, |shares| shares.reserve(*share, *bytes));
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let Some(place) = self.place else { return };
+        let mut state = self.queue.state.lock();
+        if state.line.remove(&(self.share, place)).is_none() {
+            self.queue.update_locked(state, |shares| shares.release(self.share, self.bytes));
+        }
+    }
 }
 
 impl Connection {
-    /// Queues a frame. It is compressed if the peer agreed to that and if it becomes shorter.
+    /// As [`Queue::enqueue`]. The frame is compressed if the peer agreed to that and if it becomes shorter.
     pub(crate) fn compress_and_enqueue(
         &self,
         outgoing: Outgoing<'_>,
-    ) -> Result<Congestion, EnqueueError> {
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
         let agreed = self.lane.get().is_some_and(|(_, terms)| terms.compressed);
         if agreed && let Some(encoded) = compressed(&outgoing) {
-            return self.queue.enqueue(&Outgoing::Encoded(&encoded, outgoing.into_room()));
+            return self.queue.enqueue(Outgoing::Encoded(&encoded, outgoing.share()), admit);
         }
-        self.queue.enqueue(&outgoing)
+        self.queue.enqueue(outgoing, admit)
     }
 }
 
 /// Compresses a frame with a payload. `None` when that does not make it shorter.
 fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     let bytes = match outgoing {
-        Outgoing::App { header, payload, .. } => {
-            FRAME_PREFIX + header.encoded_len() + payload.len()
-        }
-        Outgoing::Frame(frame, _) => frame.payload_frame_len(),
+        Outgoing::App { header, payload } => FRAME_PREFIX + header.encoded_len() + payload.len(),
+        Outgoing::Frame(frame) => frame.payload_frame_len(),
         Outgoing::Encoded(..) => 0,
     };
     if bytes < COMPRESS_FROM {
@@ -412,11 +371,11 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     // A frame of the core does not count its length field.
     let (mut encoded, mut out) = (Vec::with_capacity(FRAME_PREFIX + bytes), Vec::new());
     match outgoing {
-        Outgoing::App { header, payload, .. } => {
+        Outgoing::App { header, payload } => {
             wire::encode_app(header, payload.len(), &mut encoded);
             encoded.extend_from_slice(payload.bytes());
         }
-        Outgoing::Frame(frame, _) => wire::encode(frame, &mut encoded),
+        Outgoing::Frame(frame) => wire::encode(frame, &mut encoded),
         Outgoing::Encoded(..) => {}
     }
     let shorter = wire::compress_frame(&encoded, &mut out);
@@ -443,11 +402,9 @@ mod tests {
     const LIMITS: QueueLimits =
         QueueLimits { payload_bytes: 1024, control_frames: 16, signal_bytes: 100 };
 
-    fn enqueue(queue: &Queue, payload: &Bytes) -> Result<Congestion, EnqueueError> {
-        let header = AppHeader::default();
-        let room = queue.room_for(payload.len() + 6);
-        let payload = Payload::Shared(payload);
-        queue.enqueue(&Outgoing::App { header: &header, payload, room })
+    fn enqueue(queue: &Queue, payload: &Bytes) -> Result<bool, EnqueueError> {
+        let (header, payload) = (&AppHeader::default(), Payload::Shared(payload));
+        queue.enqueue(Outgoing::App { header, payload }, Admit::IfRoom)
     }
 
     fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
@@ -466,26 +423,20 @@ mod tests {
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app));
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full), "not written yet");
-        queue.written(256, 256);
+        queue.written(512);
+        enqueue(&queue, &message).unwrap();
         enqueue(&queue, &message).unwrap();
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
     }
 
     #[test]
-    fn congestion_is_not_reported_after_the_queue_has_drained() {
+    fn a_full_share_is_not_reported_after_the_queue_has_drained() {
         let (queue, message) = (Queue::new(LIMITS), Bytes::from(vec![0; 1018]));
-        let mut reports = Vec::new();
-        assert_eq!(enqueue(&queue, &message), Ok(Congestion::Congested));
-        queue.written(1024, 1024);
-        queue.drained(|| reports.push("drained"));
-        queue.report_congestion(|| panic!("the report is outdated"));
-
-        assert_eq!(enqueue(&queue, &message), Ok(Congestion::Congested));
-        queue.report_congestion(|| {
-            reports.push("congested");
-            true
-        });
-        assert_eq!(reports, ["drained", "congested"]);
+        assert_eq!(enqueue(&queue, &message), Ok(true));
+        queue.written(1024);
+        assert_eq!(queue.report(), None);
+        assert_eq!(enqueue(&queue, &message), Ok(true));
+        assert!(queue.report().unwrap().is_full(Share::Messages));
     }
 
     #[test]
@@ -499,29 +450,27 @@ mod tests {
     fn waiting_senders_get_room_in_order_and_may_cancel_safely() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
-        let mut first = pin!(queue.reserve(900));
-        let mut third = pin!(queue.reserve(100));
-        assert!(poll(first.as_mut()).is_pending());
-        {
-            let mut second = pin!(queue.reserve(500));
-            assert!(poll(second.as_mut()).is_pending());
-        }
-        assert!(poll(third.as_mut()).is_pending());
-        assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Full));
-        queue.written(1024, 1024);
+        let sizes = [900, 500, 124, 10];
+        let mut turns = sizes.map(|bytes| Box::pin(queue.turn(Share::Messages, bytes)));
+        assert!(turns.iter_mut().all(|turn| poll(turn.as_mut()).is_pending()));
+        let [mut first, canceled, mut third, mut last] = turns;
+        drop(canceled);
+        queue.written(1024);
         assert!(poll(third.as_mut()).is_ready() && poll(first.as_mut()).is_ready());
-        assert_eq!(enqueue(&queue, &Bytes::from(vec![0; 19])), Err(EnqueueError::Full));
-        enqueue(&queue, &Bytes::from(vec![0; 18])).unwrap();
+        assert!(poll(last.as_mut()).is_pending());
+        assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Full));
+        drop(first);
+        assert!(poll(last.as_mut()).is_ready(), "the room of a canceled sender is free again");
     }
 
     #[test]
     fn closing_fails_waiting_and_later_senders() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
-        let mut waiting = pin!(queue.reserve(10));
+        let mut waiting = pin!(queue.turn(Share::Messages, 10));
         assert!(poll(waiting.as_mut()).is_pending());
         queue.close();
-        assert!(matches!(poll(waiting.as_mut()), Poll::Ready(Err(EnqueueError::Closed))));
+        assert!(poll(waiting.as_mut()).is_ready());
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
@@ -533,16 +482,13 @@ mod tests {
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         for _ in 0..16 {
-            queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+            queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
         }
-        assert_eq!(
-            queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)),
-            Err(EnqueueError::Full)
-        );
+        assert_eq!(queue.enqueue(Outgoing::Frame(&ping), Admit::Always), Err(EnqueueError::Full));
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app));
         assert!(!control.is_empty() && !app.is_empty());
-        queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
     }
 
     #[test]
@@ -552,7 +498,7 @@ mod tests {
         let seen = ProcessMessage::DownSeen { monitor };
         let seen = Frame::Control(ControlMessage::Process(seen.into()));
         let mut count = 0;
-        while queue.enqueue(&Outgoing::Frame(&seen, QueuePermit::NONE)).is_ok() {
+        while queue.enqueue(Outgoing::Frame(&seen), Admit::Always).is_ok() {
             count += 1;
             assert_eq!(poll(pin!(queue.signal_room())).is_ready(), 2 * count * 9 < 100);
         }
@@ -560,10 +506,10 @@ mod tests {
         let mut waiting = pin!(queue.signal_room());
         assert!(poll(waiting.as_mut()).is_pending());
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
-        queue.enqueue(&Outgoing::Frame(&ping, QueuePermit::NONE)).unwrap();
+        queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
         assert!(queue.take(&mut Batch::default(), &mut Batch::default()));
         assert!(poll(waiting.as_mut()).is_ready());
-        queue.enqueue(&Outgoing::Frame(&seen, QueuePermit::NONE)).unwrap();
+        queue.enqueue(Outgoing::Frame(&seen), Admit::Always).unwrap();
     }
 
     /// Queues a message and a frame of the core with a payload of `length` bytes each. Returns how
@@ -575,23 +521,18 @@ mod tests {
         connection.assign(lane, Terms { max_frame: 1 << 20, compressed });
         let payload = Bytes::from(vec![7; length]);
         let header = AppHeader::default();
-        let room = connection.queue.room_for(length + 6);
-        let shared = Payload::Shared(&payload);
-        connection
-            .compress_and_enqueue(Outgoing::App { header: &header, payload: shared, room })
-            .unwrap();
+        let message = Outgoing::App { header: &header, payload: Payload::Shared(&payload) };
+        connection.compress_and_enqueue(message, Admit::IfRoom).unwrap();
         let frame = Frame::App { destination: header.destination, payload };
-        connection.compress_and_enqueue(Outgoing::Frame(&frame, QueuePermit::NONE)).unwrap();
+        connection.compress_and_enqueue(Outgoing::Frame(&frame), Admit::Always).unwrap();
         let load = connection.queue.load();
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(connection.queue.take(&mut control, &mut app));
-        assert_eq!(app.permits as usize, length + 6, "the reserved room is released");
         let mut slices = [IoSlice::new(&[]); MAX_SLICES];
         let used = app.slices(&mut slices);
         let mut bytes: BytesMut = slices[..used].iter().flat_map(|slice| slice.iter()).collect();
         let mut read = Vec::new();
-        while let Ok(Decoded::Frame(Frame::App { payload, .. })) = wire::decode(&mut bytes, 1 << 20)
-        {
+        while let Ok(Decoded::Frame(Frame::App { payload })) = wire::decode(&mut bytes, 1 << 20) {
             read.push(payload);
         }
         (load, read)

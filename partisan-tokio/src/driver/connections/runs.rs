@@ -81,10 +81,11 @@ mod tests {
     use std::time::Duration;
 
     use partisan_proto::ChannelId;
+    use partisan_proto::interface::Share;
     use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
 
     use crate::LocalCluster;
-    use crate::driver::connections::{Outgoing, QueuePermit};
+    use crate::driver::connections::{Admit, Outgoing};
 
     fn reliable(sequence: u64, text: &'static str, out: &mut Vec<u8>) {
         let (terms, destination) = Default::default();
@@ -111,7 +112,9 @@ mod tests {
         wire::encode(&plain, &mut bytes);
         let published = sender.driver.published.load_full();
         let lane = published.lane(receiver.id(), ChannelId::DEFAULT, None, 0).unwrap();
-        lane.queue.enqueue(&Outgoing::Encoded(&bytes.into(), QueuePermit::NONE)).unwrap();
+        lane.queue
+            .enqueue(Outgoing::Encoded(&bytes.into(), Share::Messages), Admit::Always)
+            .unwrap();
 
         tokio::time::timeout(deadline, lane.ended()).await.unwrap();
         assert_eq!(receiver.counters().protocol.malformed, 1);

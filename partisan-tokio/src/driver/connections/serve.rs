@@ -205,7 +205,7 @@ impl Drop for FinishOnDrop {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::driver::connections::{MAX_IN_RUNS, Outgoing, PeerLane, QueuePermit, Terms};
+    use crate::driver::connections::{Admit, MAX_IN_RUNS, Outgoing, PeerLane, Terms};
     use crate::driver::messaging::interception::Interception;
     use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
@@ -404,7 +404,7 @@ mod tests {
     async fn a_flushing_end_writes_everything_and_waits_for_the_peer_to_close() {
         let mut all = served().await;
         let goodbye = Frame::Control(ControlMessage::Ping { id: 9 });
-        all.connection.queue.enqueue(&Outgoing::Frame(&goodbye, QueuePermit::NONE)).unwrap();
+        all.connection.queue.enqueue(Outgoing::Frame(&goodbye), Admit::Always).unwrap();
         all.connection.end(true);
         // Data that the peer still sends must not reset the connection before it has read
         // everything.

@@ -39,16 +39,30 @@ impl Writer {
         to: &mut (impl AsyncWrite + Unpin),
         driver: &Driver,
     ) -> io::Result<()> {
+        // The writing may wait for the peer, and the event loop must learn of full shares meanwhile.
+        let report = async {
+            loop {
+                connection.queue.shares_changed().await;
+                // This fails when the node has stopped.
+                _ = driver.events.send(LoopEvent::Room(connection.id)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            written = self.write_all(connection, to) => written,
+            never = report => never,
+        }
+    }
+
+    async fn write_all(
+        &mut self,
+        connection: &Connection,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
         loop {
             self.flush(connection, to).await?;
             if mem::take(&mut self.greeted) {
                 return Ok(());
-            }
-            if connection.queue.has_drained()
-                && let Ok(slot) = driver.events.reserve().await
-            {
-                let connection_id = connection.id;
-                connection.queue.drained(|| slot.send(LoopEvent::Drained(connection_id)));
             }
             connection.queue.ready().await;
             // A single sender has nothing to add, and would wait for another thread to go on here.
@@ -67,8 +81,8 @@ impl Writer {
         to: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
         loop {
-            write(&mut self.control, to, usize::MAX, |_, _| {}).await?;
-            let written = |bytes, permits| connection.queue.written(bytes, permits);
+            write(&mut self.control, to, usize::MAX, |_| {}).await?;
+            let written = |bytes| connection.queue.written(bytes);
             write(&mut self.app, to, connection.queue.portion(), written).await?;
             if self.greeted || !connection.queue.take(&mut self.control, &mut self.app) {
                 // An encrypted connection may still have a part of the last record.
@@ -90,14 +104,13 @@ impl Writer {
     }
 }
 
-/// Writes the rest of a batch and empties it. Calls `written` with the bytes written and the room to
-/// release: after each `portion` of bytes, when the peer is slower, and at the end. So senders do not
-/// wake for little room.
+/// Writes the rest of a batch and empties it. Calls `written` with the bytes written: after each
+/// `portion` of bytes, when the peer is slower, and at the end.
 async fn write(
     batch: &mut Batch,
     to: &mut (impl AsyncWrite + Unpin),
     portion: usize,
-    written: impl Fn(usize, u32),
+    written: impl Fn(usize),
 ) -> io::Result<()> {
     let mut bytes = 0;
     while !batch.is_written() {
@@ -112,7 +125,7 @@ async fn write(
                 }
             };
             if polled.is_pending() && bytes > 0 {
-                written(bytes, batch.release(bytes));
+                written(bytes);
                 bytes = 0;
             }
             polled
@@ -124,12 +137,12 @@ async fn write(
         batch.advance(count);
         bytes += count;
         if bytes >= portion {
-            written(bytes, batch.release(bytes));
+            written(bytes);
             bytes = 0;
         }
     }
     if !batch.is_empty() {
-        written(bytes, batch.permits);
+        written(bytes);
         batch.clear();
     }
     Ok(())

@@ -11,10 +11,9 @@ use partisan_proto::messaging::interposition::{
 };
 use partisan_proto::wire::{AppHeader, Frame};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::driver::connections::{Congestion, Connection, EnqueueError, Outgoing, QueuePermit};
-use crate::driver::event_loop::LoopEvent;
+use crate::driver::connections::{Admit, Connection, EnqueueError, Outgoing};
 use crate::types::sync::Mutex;
 
 /// The interposers of a node, and the messages that they delay.
@@ -89,29 +88,36 @@ impl Interception {
     pub(crate) fn outgoing(
         &self,
         connection: &Arc<Connection>,
-        mut outgoing: Outgoing<'_>,
-        events: &mpsc::Sender<LoopEvent>,
-    ) -> Result<Congestion, EnqueueError> {
-        outgoing.reserve(&connection.queue)?;
+        outgoing: Outgoing<'_>,
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
+        if admit == Admit::IfRoom && connection.queue.is_full(outgoing.share()) {
+            return Err(EnqueueError::Full);
+        }
         let shown = match &outgoing {
-            Outgoing::App { header, payload, .. } => {
+            Outgoing::App { header, payload } => {
                 Some((Kind::Message(&header.destination), payload.bytes()))
             }
-            Outgoing::Frame(frame, _) => Kind::of(frame),
+            Outgoing::Frame(frame) => Kind::of(frame),
             Outgoing::Encoded(..) => None,
         };
         let fate = self.fate(connection, Side::Sending, shown);
         let touched = (fate != Fate::UNTOUCHED).then(|| outgoing.to_frame());
         let Some(frame) = touched.flatten() else {
-            return connection.compress_and_enqueue(outgoing);
+            return connection.compress_and_enqueue(outgoing, Admit::Always);
         };
-        outgoing.release(&connection.queue);
         match self.apply(fate, frame, connection.max_frame()) {
-            None => Ok(Congestion::Unchanged),
+            None => Ok(false),
             Some((passage, None)) => enqueue(connection, passage),
             Some((passage, Some(delay))) => {
-                self.spawn(send_later(Arc::clone(connection), passage, delay, events.clone()));
-                Ok(Congestion::Unchanged)
+                let connection = Arc::clone(connection);
+                self.spawn(async move {
+                    if delay.passes(&connection).await {
+                        // This fails when the connection has closed, which loses any frame.
+                        _ = enqueue(&connection, passage);
+                    }
+                });
+                Ok(false)
             }
         }
     }
@@ -187,47 +193,21 @@ impl Delay {
     }
 }
 
-fn enqueue(connection: &Connection, passage: Passage) -> Result<Congestion, EnqueueError> {
-    let mut congestion = Congestion::Unchanged;
-    for frame in passage.into_frames() {
-        if connection.compress_and_enqueue(Outgoing::Frame(&frame, QueuePermit::NONE))?
-            == Congestion::Congested
-        {
-            congestion = Congestion::Congested;
-        }
-    }
-    Ok(congestion)
-}
-
-async fn send_later(
-    connection: Arc<Connection>,
-    passage: Passage,
-    delay: Delay,
-    events: mpsc::Sender<LoopEvent>,
-) {
-    if !delay.passes(&connection).await {
-        return;
-    }
-    // A frame that finds no room is lost, as if the connection had broken.
-    if let Ok(Congestion::Congested) = enqueue(&connection, passage)
-        && let Ok(place) = events.reserve().await
-    {
-        connection.queue.report_congestion(|| {
-            place.send(LoopEvent::Congested(connection.id));
-            true
-        });
-    }
+fn enqueue(connection: &Connection, passage: Passage) -> Result<bool, EnqueueError> {
+    let enqueue =
+        |_, frame| connection.compress_and_enqueue(Outgoing::Frame(&frame), Admit::Always);
+    passage.into_frames().try_fold(false, enqueue)
 }
 
 impl Outgoing<'_> {
     /// Converts this to a frame of the core. `None` when it is encoded already.
     fn to_frame(&self) -> Option<Frame> {
         match self {
-            Self::App { header: AppHeader { destination }, payload, .. } => {
+            Self::App { header: AppHeader { destination }, payload } => {
                 let (destination, payload) = (destination.clone(), payload.to_bytes());
                 Some(Frame::App { destination, payload })
             }
-            Self::Frame(frame, _) => Some((*frame).clone()),
+            Self::Frame(frame) => Some((*frame).clone()),
             Self::Encoded(..) => None,
         }
     }

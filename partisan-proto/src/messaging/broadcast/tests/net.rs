@@ -10,7 +10,7 @@ use std::boxed::Box;
 use crate::config::Config;
 use crate::interface::testing::TestNode;
 use crate::interface::{
-    Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Timer,
+    Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Room, Timer,
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
@@ -248,7 +248,7 @@ impl Net {
     /// Fills the lane for payloads between two nodes, or drains it.
     pub(super) fn congest(&mut self, from: usize, to: usize, full: bool) {
         let lane = ConnectionId::from_u64(to as u64 * 4 + 1);
-        self.peers[from].part.set_congested(lane, full);
+        self.peers[from].part.set_room(lane, if full { Room::NONE } else { Room::ALL });
     }
 
     /// Makes two nodes neighbors.

@@ -1,0 +1,54 @@
+//! The shares of a lane, and which of them have room. For drivers: the rule is
+//! [`LaneShares`](crate::connections::LaneShares).
+
+/// The kinds of frames that share a lane. A kind that is full makes no other kind wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Share {
+    /// Plain messages and publications, of tasks and of actors.
+    Messages,
+    /// Requests, answers and withdrawals, and so the pieces of streams.
+    Calls,
+    /// Acknowledged messages, and those of monotonic channels.
+    Acknowledged,
+    /// The broadcasts of this node.
+    Broadcasts,
+    /// The relayed messages of this node.
+    Relayed,
+    /// The broadcasts and relayed messages of other nodes.
+    Forwarded,
+    /// Monitors, links and exit signals.
+    Signals,
+    /// What the servers of groups, topics and leases tell each other.
+    Library,
+}
+
+impl Share {
+    pub(crate) const COUNT: usize = 8;
+
+    pub(crate) const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+/// Which shares of a lane are full: the content of [`Event::Room`](crate::Event::Room).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Room {
+    /// One [`Share::bit`] for each full share.
+    pub(crate) full: u8,
+    /// The size of one share, in KiB. 0 if the driver does not tell it.
+    pub(crate) share_kib: u16,
+}
+
+impl Room {
+    /// The meaning of [`Event::Congested`](crate::Event::Congested).
+    pub(crate) const NONE: Self = Self { full: u8::MAX, share_kib: 0 };
+    /// The meaning of [`Event::Drained`](crate::Event::Drained).
+    pub(crate) const ALL: Self = Self { full: 0, share_kib: 0 };
+
+    /// Whether frames of this share must wait.
+    #[must_use]
+    pub const fn is_full(self, share: Share) -> bool {
+        self.full & share.bit() != 0
+    }
+}

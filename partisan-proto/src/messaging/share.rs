@@ -1,0 +1,67 @@
+//! The share of a lane that each frame takes.
+//!
+//! The frame alone decides, so the node and its driver always agree.
+
+use crate::interface::Share;
+use crate::processes::is_between_servers;
+use crate::types::HandlerId;
+use crate::wire::{Destination, Frame, ProcessMessage};
+
+/// The identifier of [`GROUP_HANDLER`](crate::processes::groups::GROUP_HANDLER).
+const GROUPS: HandlerId = HandlerId::from_u64(0xFEBF_3178_BF14_ECB4);
+
+impl Share {
+    /// The share of a frame with a payload.
+    #[inline]
+    #[must_use]
+    pub fn of(frame: &Frame) -> Self {
+        match frame {
+            Frame::App { destination, payload } => Self::of_message(destination, payload),
+            Frame::Request { .. } | Frame::Reply { .. } => Self::Calls,
+            Frame::Reliable { .. } | Frame::Newest { .. } => Self::Acknowledged,
+            Frame::Broadcast(message) => Self::of_broadcast(message.handler, message.hops),
+            Frame::Relayed { header, payload } => match header.hops {
+                _ if header.cargo.acknowledges() => Self::Library,
+                _ if is_between_servers(&header.destination, payload) => Self::Library,
+                ..=1 => Self::Relayed,
+                _ => Self::Forwarded,
+            },
+            Frame::Signal(signal) if matches!(**signal, ProcessMessage::Abandon { .. }) => {
+                Self::Calls
+            }
+            Frame::Signal(_) => Self::Signals,
+            Frame::Hello(_) | Frame::Control(_) | Frame::Refuse(_) => Self::Library,
+        }
+    }
+
+    /// The share of a plain message.
+    #[inline]
+    #[must_use]
+    pub fn of_message(destination: &Destination, payload: &[u8]) -> Self {
+        if is_between_servers(destination, payload) { Self::Library } else { Self::Messages }
+    }
+
+    /// The share of a broadcast that arrives with this number of hops.
+    pub(crate) fn of_broadcast(handler: HandlerId, hops: u8) -> Self {
+        match hops {
+            _ if handler == GROUPS => Self::Library,
+            ..=1 => Self::Broadcasts,
+            _ => Self::Forwarded,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::processes::groups::{GROUP_HANDLER, GROUP_SERVER};
+    use crate::types::HandlerName;
+
+    #[test]
+    fn the_news_of_groups_take_the_share_of_the_library() {
+        let groups = HandlerId::of(&HandlerName::new(GROUP_HANDLER).unwrap());
+        assert_eq!(Share::of_broadcast(groups, 2), Share::Library);
+        let share = |name| Share::of_message(&Destination::name(name).unwrap(), b"news");
+        assert_eq!([GROUP_SERVER, "groups"].map(share), [Share::Library, Share::Messages]);
+    }
+}
