@@ -42,7 +42,12 @@ impl Connections {
     }
 
     /// Counts another frame on a lane. Returns `false` if its share is full, or the lane is not open.
-    pub(crate) fn admit_frame(&mut self, cx: &mut Context<'_>, id: ConnectionId, frame: &Frame) -> bool {
+    pub(crate) fn admit_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        frame: &Frame,
+    ) -> bool {
         let share = Share::of(frame).bit();
         let lane = self.table.get_mut(&id).filter(|lane| (lane.full | lane.paused) & share == 0);
         let Some(lane) = lane else { return false };

@@ -12,7 +12,7 @@ use crate::connections::QueueLimits;
 use crate::interface::TlsBinding;
 use crate::processes::mailbox::Patience;
 use crate::types::{Address, CloseReason, Duration, Instant, NodeId, TlsError};
-use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Hello, MIN_FRAME_LIMIT, Role};
+use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Frames, Hello, MIN_FRAME_LIMIT, Role};
 
 /// One connection, from its dial or its acceptance until its socket is dropped.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ pub(super) struct Connection {
     pub(super) is_busy: bool,
     /// The bytes that are decrypted and not decoded yet.
     input: BytesMut,
+    /// An upper bound on the size of the memory that `input` is part of, in bytes.
+    input_size: usize,
+    /// The whole frames that were taken from `input`, and are not decoded yet.
+    frames: Frames,
     /// The last frame of the handshake has arrived. Before that, long frames are not allowed.
     has_handshake: bool,
     /// The connector's hello, if it offers TLS, until the acceptor's hello answers it.
@@ -72,6 +76,8 @@ impl Connection {
             heard_at: now,
             is_busy: false,
             input: BytesMut::new(),
+            input_size: 0,
+            frames: Frames::default(),
             has_handshake: false,
             offer: None,
             answer: None,
@@ -108,20 +114,24 @@ impl Connection {
         encryptor: Option<&Encryptor>,
     ) -> Result<Option<Frame>, CloseReason> {
         let limit = if self.has_handshake { max_frame } else { MIN_FRAME_LIMIT };
+        self.input_size = self.input_size.max(self.input.capacity());
         let frame = loop {
-            match wire::decode(&mut self.input, limit)? {
+            if self.has_handshake && self.frames.is_empty() {
+                self.frames = Frames::take_detached(&mut self.input, limit, self.input_size);
+            }
+            match self.frames.next().unwrap_or_else(|| wire::decode(&mut self.input, limit))? {
                 Decoded::Frame(frame) => break frame,
                 Decoded::Skipped => {}
                 Decoded::Incomplete(_) => {
                     if self.input.is_empty() {
                         // The memory goes with the last message that shares it.
-                        self.input = BytesMut::new();
+                        (self.input, self.input_size, self.frames) = Default::default();
                     }
                     return Ok(None);
                 }
             }
         };
-        self.is_busy = frame.has_payload() || !self.input.is_empty();
+        self.is_busy = frame.has_payload() || !self.frames.is_empty() || !self.input.is_empty();
         match frame {
             Frame::Hello(hello) if self.on_hello(&hello, Role::Connector, encryptor)? => {
                 self.answer = Some(hello);
@@ -201,7 +211,7 @@ impl Connection {
     /// Drops all that has arrived, and from now on only writes.
     pub(super) fn begin_flush(&mut self, lingers: bool) {
         self.phase = Phase::Flushing { lingers };
-        (self.input, self.arrived, self.patient_until) = Default::default();
+        (self.input, self.frames, self.arrived, self.patient_until) = Default::default();
     }
 
     /// Whether the peer has sent the last frame of its handshake.

@@ -9,13 +9,7 @@ use crate::interface::{Event, Share};
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
-use crate::wire::{BroadcastMessage, Frame};
-
-/// The node gets up to this many short broadcasts in one step. A subscription admits them before it
-/// counts them, so it may exceed its limit by as many.
-const MAX_RUN: usize = 64;
-/// A broadcast with a longer payload ends the step, in bytes.
-const MAX_SHORT: usize = 1 << 10;
+use crate::wire::{BroadcastMessage, Frame, Frames};
 
 /// The interposers of a node, and the frames that they delay.
 #[derive(Debug, Default)]
@@ -86,9 +80,10 @@ impl Endpoint {
             self.receive_broadcasts(connection, broadcasts);
             return self.handle(Event::Received { connection, frame });
         };
-        let is_long = message.payload.len() > MAX_SHORT;
+        // Counted as if all were as long as this one, which needs no sum.
+        let bytes = message.frame_len() * (broadcasts.len() + 2);
         broadcasts.push(message);
-        if is_long || broadcasts.len() >= MAX_RUN {
+        if bytes > Frames::RUN_BYTES_MAX || broadcasts.len() >= Frames::RUN_FRAMES_MAX {
             self.receive_broadcasts(connection, broadcasts);
         }
     }

@@ -64,8 +64,8 @@ const OFFSET: usize = size_of::<u64>();
 /// How much of a stream may be sent and not taken by its receiver. The default is 1 MiB.
 ///
 /// To fill a link, choose at least its bandwidth times its round trip: 6.25 MB for 1 Gbit/s and 50 ms.
-/// Pieces that the link cannot carry yet wait for their lane, and messages on that lane wait until
-/// no piece waits. So give a stream with a wide window a channel of its own.
+/// Pieces that the link cannot carry yet wait for their lane, and later calls and messages on that lane
+/// wait behind them. So give a stream with a wide window a channel of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamWindow {
     pieces: usize,
@@ -157,14 +157,30 @@ impl Piece {
 /// Uses the memory of answered pieces again, for a sender that is fast.
 ///
 /// An allocator may give the memory of a window back to the system, and the next pieces then wait for
-/// new pages. The pool keeps the memory of as many pieces as were on their way at one time.
-#[derive(Debug, Default)]
+/// new pages. The pool keeps the memory of as many pieces as were on their way at one time, and never
+/// much more than a window.
+#[derive(Debug)]
 pub struct PiecePool {
     /// An empty handle to the memory of each piece, oldest first.
     handles: VecDeque<BytesMut>,
+    handles_max: usize,
+}
+
+impl Default for PiecePool {
+    fn default() -> Self {
+        Self::new(WINDOW)
+    }
 }
 
 impl PiecePool {
+    /// A pool for a stream with a window of this many pieces.
+    #[must_use]
+    pub const fn new(window: usize) -> Self {
+        /// Pieces outside of the window: those that wait for it, and the one that is being read.
+        const BESIDE: usize = 8;
+        Self { handles: VecDeque::new(), handles_max: window.saturating_add(BESIDE) }
+    }
+
     /// Takes a piece to send it. Leaves an empty one, which has the memory of the oldest piece if
     /// that one was dropped.
     pub fn take(&mut self, piece: &mut Piece) -> Piece {
@@ -176,6 +192,9 @@ impl PiecePool {
         self.handles.push_back(core::mem::take(&mut piece.0));
         if self.handles[0].try_reclaim(OFFSET + MAX_PIECE) {
             piece.0 = self.handles.pop_front().unwrap_or_default();
+        } else if self.handles.len() > self.handles_max {
+            // A receiver on this node keeps the piece.
+            self.handles.pop_front();
         }
         taken
     }
@@ -665,6 +684,18 @@ mod tests {
             }
         }
         assert_eq!((pool.handles.len(), &places[..15]), (4, &places[5..]));
+    }
+
+    #[test]
+    fn a_pool_gives_up_a_piece_that_its_receiver_keeps() {
+        let (mut pool, mut piece) = (PiecePool::new(2), Piece::default());
+        let mut send = || {
+            piece.add(b"piece");
+            pool.take(&mut piece)
+        };
+        let _kept = [send(), send()];
+        (0..100).for_each(|_| drop(send()));
+        assert!(pool.handles.len() <= pool.handles_max);
     }
 
     #[test]

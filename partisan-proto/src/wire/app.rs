@@ -122,6 +122,17 @@ impl AppHeader {
     }
 }
 
+/// The bytes of the destination at the front of `body`, without a check. None is the beginning of another.
+pub(super) fn encoded_destination(body: &[u8]) -> Option<&[u8]> {
+    let length = match *body {
+        [NAMED, name, ..] => 2 + usize::from(name),
+        // Two varints, each of which ends with a byte below 128.
+        [PROCESS, ..] => 1 + (1..body.len()).filter(|at| body[*at] < 0x80).nth(1)?,
+        _ => 1,
+    };
+    body.get(..length)
+}
+
 /// The rest of a body as a payload. An empty one must not keep the memory of the read that brought it.
 pub(super) fn payload(rest: Bytes) -> Bytes {
     if rest.is_empty() { Bytes::new() } else { rest }

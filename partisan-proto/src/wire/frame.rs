@@ -35,7 +35,7 @@ const REQUEST: u8 = 7;
 const REPLY: u8 = 8;
 pub(super) const RELIABLE: u8 = 9;
 const NEWEST: u8 = 10;
-const COMPRESSED: u8 = 11;
+pub(super) const COMPRESSED: u8 = 11;
 const SKIPPABLE: u8 = 0x80;
 
 /// One frame.
@@ -171,7 +171,7 @@ pub enum Decoded {
 ///
 /// Nothing is allocated for bytes that have not arrived. An illegal length or kind is reported as
 /// soon as the first five bytes are there. Payloads share the memory of the buffer: a payload that
-/// is kept for long keeps the memory of the whole read.
+/// is kept for long keeps the memory of the whole read. [`Frames::take_detached`](super::Frames::take_detached) avoids that.
 ///
 /// # Errors
 /// [`DecodeError`]: the rest of the stream cannot be understood, so the connection must be closed.

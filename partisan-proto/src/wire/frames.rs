@@ -1,13 +1,28 @@
 //! Decodes all frames of one read together.
+//!
+//! **A short message does not keep a long buffer.** A mailbox counts the bytes of its messages, and that
+//! bounds its memory only if they keep little else. So the frames that follow each other for one receiver
+//! are copied together, unless they fill a good part of their buffer: see [`detach`].
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::app::INBOX;
+use super::app::{INBOX, encoded_destination};
 use super::broadcast::peek_handler;
-use super::frame::{APP, BROADCAST, Front, RELIABLE, decode_outer, front};
+use super::frame::{APP, BROADCAST, COMPRESSED, Front, RELIABLE, decode_outer, front};
 use super::header::header_end;
 use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
 use crate::types::HandlerId;
+
+/// A part keeps its buffer if that is at most this many times as long.
+const KEPT_MAX: usize = 8;
+
+/// Copies a part that will wait, unless it is at least an eighth of its buffer, which has `buffer` bytes.
+/// For drivers.
+#[inline]
+#[must_use]
+pub fn detach(part: Bytes, buffer: usize) -> Bytes {
+    if part.len() < buffer / KEPT_MAX { Bytes::copy_from_slice(&part) } else { part }
+}
 
 /// The whole frames of one read, decoded one by one.
 ///
@@ -15,11 +30,21 @@ use crate::types::HandlerId;
 /// cheaper, since it takes all frames from the buffer together. It ends after the first error.
 #[derive(Clone, Debug, Default)]
 pub struct Frames {
+    /// The next frames. They are for one receiver, and detached.
+    run: Bytes,
     bytes: Bytes,
     limit: u32,
+    /// The size of the memory that `bytes` keeps. 0 if nothing is to be copied.
+    buffer: usize,
 }
 
 impl Frames {
+    /// The most frames of a run that a driver gives to the node in one step. Their receiver admits them
+    /// before it counts them, so it may exceed its limit by as many.
+    pub const RUN_FRAMES_MAX: usize = 64;
+    /// Such a run ends before a frame that would make it longer than this. So a long message goes alone.
+    pub const RUN_BYTES_MAX: usize = 16 << 10;
+
     /// Takes every whole frame from the front of `buffer` and stops at the first one that is
     /// incomplete or illegal. Call [`missing`](super::missing) to learn which of the two it is.
     /// `limit` is as for [`decode`](super::decode).
@@ -32,13 +57,20 @@ impl Frames {
         if end == 0 {
             return Self::default();
         }
-        Self { bytes: buffer.split_to(end).freeze(), limit }
+        Self { bytes: buffer.split_to(end).freeze(), limit, ..Self::default() }
+    }
+
+    /// As [`Frames::take`], for a buffer that is part of `size` bytes of memory. Payloads keep that memory
+    /// only if they use enough of it: see [`detach`].
+    #[must_use]
+    pub fn take_detached(buffer: &mut BytesMut, limit: u32, size: usize) -> Self {
+        Self { buffer: size, ..Self::take(buffer, limit) }
     }
 
     /// Whether all frames are taken.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.run.is_empty() && self.bytes.is_empty()
     }
 
     /// Takes the next frames if they are [`Frame::Reliable`] for one destination, without decoding
@@ -48,7 +80,7 @@ impl Frames {
     /// `None` if the next frame is another one, is compressed or has no readable destination.
     #[inline]
     pub fn take_reliable(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
-        if peek_kind(&self.bytes) == Some(RELIABLE) {
+        if self.run.is_empty() && peek_kind(&self.bytes) == Some(RELIABLE) {
             self.take_run(max_frames, max_bytes)
         } else {
             None
@@ -68,14 +100,14 @@ impl Frames {
         {
             (count, bytes) = (count + 1, bytes + more);
         }
-        let frames = Self { bytes: self.bytes.split_to(bytes), limit: self.limit };
+        let frames = self.split_to(bytes);
         Some(ReliableRun { destination, count, bytes, frames })
     }
 
     /// As [`Frames::take_reliable`], for [`Frame::Broadcast`] and one handler.
     #[inline]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
-        let (mut bytes, handler) = broadcast(&self.bytes)?;
+        let (mut bytes, handler) = broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
         let mut count = 1;
         while count < max_frames
             && let Some((more, next)) = broadcast(&self.bytes[bytes..])
@@ -84,8 +116,29 @@ impl Frames {
         {
             (count, bytes) = (count + 1, bytes + more);
         }
-        let frames = Self { bytes: self.bytes.split_to(bytes), limit: self.limit };
+        let frames = self.split_to(bytes);
         Some(BroadcastRun { handler, count, bytes, frames })
+    }
+
+    fn split_to(&mut self, bytes: usize) -> Self {
+        let bytes = detach(self.bytes.split_to(bytes), self.buffer);
+        Self { bytes, limit: self.limit, ..Self::default() }
+    }
+
+    /// Takes the next frame, and the application messages for the same destination that follow it.
+    fn next_run(&mut self) -> Option<Bytes> {
+        let (mut end, kind) = frame_at(&self.bytes)?;
+        let header =
+            if kind == APP { encoded_destination(&self.bytes[FRAME_PREFIX..end]) } else { None };
+        while let Some(header) = header
+            && let Some((more, APP)) = frame_at(&self.bytes[end..])
+            && self.bytes[end + FRAME_PREFIX..end + more].starts_with(header)
+        {
+            end += more;
+        }
+        // A compressed frame gets memory of its own anyway.
+        let buffer = if kind == COMPRESSED { 0 } else { self.buffer };
+        Some(detach(self.bytes.split_to(end), buffer))
     }
 }
 
@@ -94,22 +147,25 @@ impl Iterator for Frames {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let [prefix @ .., kind] = *self.bytes.first_chunk::<FRAME_PREFIX>()?;
-        let bytes = 4 + u32::from_be_bytes(prefix) as usize;
+        if self.run.is_empty() {
+            self.run = self.next_run()?;
+        }
+        let (bytes, kind) = frame_at(&self.run)?;
+        // The last frame of a run takes its memory, which so needs no count of references.
+        let mut body = match bytes == self.run.len() {
+            true => core::mem::take(&mut self.run),
+            false => self.run.split_to(bytes),
+        };
         // A fast path for the most frequent frame: an application message for the inbox.
-        let plain = kind == APP && bytes > FRAME_PREFIX && self.bytes[FRAME_PREFIX] == INBOX;
-        let decoded = if plain {
-            let payload = self.bytes.slice(FRAME_PREFIX + 1..bytes);
-            self.bytes.advance(bytes);
-            let destination = Destination::Inbox;
-            Ok(Decoded::Frame(Frame::App { destination, payload }))
+        let decoded = if kind == APP && bytes > FRAME_PREFIX + 1 && body[FRAME_PREFIX] == INBOX {
+            body.advance(FRAME_PREFIX + 1);
+            Ok(Decoded::Frame(Frame::App { destination: Destination::Inbox, payload: body }))
         } else {
-            let mut body = self.bytes.split_to(bytes);
             body.advance(FRAME_PREFIX);
             decode_outer(kind, body, self.limit)
         };
         if decoded.is_err() {
-            self.bytes.clear();
+            *self = Self::default();
         }
         Some(decoded)
     }
@@ -144,6 +200,13 @@ pub struct BroadcastRun {
     pub frames: Frames,
 }
 
+/// The length and the kind of the first of these whole frames.
+#[inline]
+fn frame_at(frames: &[u8]) -> Option<(usize, u8)> {
+    let [prefix @ .., kind] = *frames.first_chunk::<FRAME_PREFIX>()?;
+    Some((4 + u32::from_be_bytes(prefix) as usize, kind))
+}
+
 /// If the first of these whole frames is a broadcast: its length and its handler.
 #[inline]
 fn broadcast(frames: &[u8]) -> Option<(usize, HandlerId)> {
@@ -168,7 +231,8 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
-    use crate::wire::{ReliableHeader, Terms, encode};
+    use crate::types::{Incarnation, Serial};
+    use crate::wire::{ProcessAt, ReliableHeader, Terms, encode};
 
     fn message(name: &str, bytes: usize) -> Frame {
         let (destination, terms) = (Destination::name(name).unwrap_or_default(), Terms::default());
@@ -229,6 +293,38 @@ mod tests {
         assert_eq!(found, [Some((1, 3)), Some((1, 1)), Some((2, 2)), Some((2, 1)), None]);
         let decoded = runs.into_iter().flatten().flat_map(|run| run.frames).chain(rest);
         assert!(decoded.eq(read(&frames)));
+    }
+
+    #[test]
+    fn only_a_long_run_for_one_receiver_keeps_the_buffer() {
+        let to = |destination: &Destination, bytes| Frame::App {
+            destination: destination.clone(),
+            payload: vec![7; bytes].into(),
+        };
+        let process = |serial| {
+            Destination::Process(ProcessAt { birth: Incarnation(300), serial: Serial(serial) })
+        };
+        let named = |name| Destination::name(name).unwrap();
+        for (busy, quiet) in [
+            (Destination::Inbox, named("a")),
+            (named("a"), named("ab")),
+            (process(128), process(256)),
+        ] {
+            let sent =
+                [to(&quiet, 9), to(&busy, 60), to(&busy, 60), to(&quiet, 60), message("", 9)];
+            let mut bytes = Vec::new();
+            sent.iter().for_each(|frame| encode(frame, &mut bytes));
+            let mut buffer = BytesMut::from(&bytes[..]);
+            let memory = buffer.as_ptr_range();
+            let frames = Frames::take_detached(&mut buffer, 1 << 20, 1000);
+            let keeps = frames.zip(&sent).map(|(decoded, sent)| {
+                let Ok(Decoded::Frame(frame)) = decoded else { panic!("{decoded:?}") };
+                assert_eq!(frame, *sent);
+                matches!(frame, Frame::App { payload, .. } | Frame::Reliable { payload, .. }
+                    if memory.contains(&payload.as_ptr()))
+            });
+            assert_eq!(keeps.collect::<Vec<_>>(), [false, true, true, false, false]);
+        }
     }
 
     #[test]

@@ -77,7 +77,7 @@ pub use frame::{
     encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable, encode_reply,
     encode_request, missing, peek_kind,
 };
-pub use frames::{BroadcastRun, Frames, ReliableRun};
+pub use frames::{BroadcastRun, Frames, ReliableRun, detach};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
 #[deprecated(note = "it is called `DisconnectReason`")]

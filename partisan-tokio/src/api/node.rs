@@ -21,6 +21,7 @@ use crate::driver::shared::NodeCounters;
 use crate::driver::view::View;
 use crate::io::files::store::Recovered;
 use crate::types::error::NodeError;
+use crate::types::scheduling::Budget;
 
 /// A running node. This handle is cheap to clone, and usable from any task and thread.
 ///
@@ -35,12 +36,13 @@ pub struct Node {
     pub(crate) requests: mpsc::Sender<LoopRequest>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) order: Order,
+    pub(crate) budget: Budget,
 }
 
 impl Node {
     /// A handle of a running node.
     pub(super) fn new(driver: Arc<Driver>, requests: mpsc::Sender<LoopRequest>) -> Self {
-        Self { id: driver.me, requests, driver, order: Order::default() }
+        Self { id: driver.me, requests, driver, order: Order::default(), budget: Budget::default() }
     }
 
     /// The node's name.

@@ -152,7 +152,7 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let to = to.into().id();
-        self.keep_order(options).await;
+        self.before_sending(options).await;
         let attempted = self.serialized(message, |payload| {
             let payload = Payload::Borrowed(payload);
             match self.attempt(to, payload, options) {
@@ -228,7 +228,7 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let to = to.into().id();
-        self.keep_order(options).await;
+        self.before_sending(options).await;
         match self.attempt(to, Payload::Shared(&payload), options) {
             Ok(()) => Ok(()),
             Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
@@ -257,8 +257,10 @@ impl Node {
         Fence::stops(destination) && self.is_behind()
     }
 
-    /// Before a message to a process, waits for what the event loop must perform first.
-    async fn keep_order(&self, options: &SendOptions) {
+    /// Gives way to other tasks from time to time. Before a message to a process, also waits for what the
+    /// event loop must perform first.
+    async fn before_sending(&self, options: &SendOptions) {
+        self.budget.spend().await;
         if self.could_overtake(&options.envelope.header.destination) {
             // On the heap because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;

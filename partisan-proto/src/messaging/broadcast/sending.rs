@@ -31,7 +31,8 @@ use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
 };
 
-/// Bursts begin after this many broadcasts for one handler, each within [`MAX_GAP`] of the last.
+/// The pace applies after this many broadcasts, each within [`MAX_GAP`] of the last. Bursts begin if
+/// all of them were for one handler.
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
 /// A burst is full at this many messages, or at this many bytes of their keys and payloads.
@@ -113,8 +114,9 @@ impl Burst {
 pub(super) struct Streak {
     /// The handler of the last one, and its time.
     last: Option<(HandlerId, Instant)>,
-    /// How many for that handler followed each other closely.
+    /// How many followed each other closely, and how many of the last ones were for that handler.
     count: usize,
+    alike: usize,
     /// When a sender with one message in [`MIN_INTERVAL`] would have sent them all.
     due: Instant,
 }
@@ -126,8 +128,10 @@ impl Streak {
     }
 
     fn on_sent(&mut self, now: Instant, handler: HandlerId, count: usize) {
-        let before = if self.handler(now) == Some(handler) { self.count } else { 0 };
-        self.count = (before + count).min(MIN_STREAK);
+        let last = self.handler(now);
+        let add = |before, goes_on| MIN_STREAK.min(if goes_on { before + count } else { count });
+        self.count = add(self.count, last.is_some());
+        self.alike = add(self.alike, last == Some(handler));
         self.last = Some((handler, now));
         self.due = (self.due.max(now) + MIN_INTERVAL * count as u32).min(now + MAX_WAIT);
     }
@@ -217,9 +221,7 @@ impl Engine {
         routes: &Routes,
     ) -> Pace {
         let handler = self.streak.handler(now).filter(|_| self.streak.count >= MIN_STREAK);
-        // A handler that stores its messages answers for each of them.
-        let Some(handler) = handler.and_then(|id| self.handlers.get(id)).filter(|it| !it.keeps())
-        else {
+        let Some(handler) = handler.and_then(|id| self.handlers.get(id)) else {
             return Pace::Single;
         };
         let (first, until) =
@@ -229,7 +231,9 @@ impl Engine {
         {
             return Pace::Wait { node, until };
         }
-        if self.check_pressure(routes, (first, handler.id), 0).is_err() {
+        // A handler that stores its messages answers for each of them.
+        let is_single = self.streak.alike < MIN_STREAK || handler.keeps();
+        if is_single || self.check_pressure(routes, (first, handler.id), 0).is_err() {
             return Pace::Single;
         }
         let in_frame =

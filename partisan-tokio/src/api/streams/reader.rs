@@ -19,6 +19,7 @@ use partisan_proto::{ExitReason, ProcessId, ProcessName};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
 use tokio::sync::mpsc;
+use tokio::task::coop;
 
 use super::StreamError;
 use crate::api::Node;
@@ -226,7 +227,9 @@ impl StreamReader {
 
     /// Waits until there is something to read, or the stream has ended.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
-        if self.piece.is_empty() && !self.has_ended && self.failure.is_none() {
+        if self.has_ended || self.failure.is_some() {
+            ready!(coop::poll_proceed(cx)).made_progress();
+        } else if self.piece.is_empty() {
             match ready!(self.pieces.poll_recv(cx)) {
                 Some(Delivery::Piece(piece)) => {
                     self.piece = piece;

@@ -16,6 +16,7 @@ use partisan_proto::{ExitReason, Target};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::coop;
 use tokio_util::sync::PollSender;
 
 use super::StreamError;
@@ -111,13 +112,11 @@ impl Node {
             outcome_sender: Some(outcome_sender),
         };
         let process = KillOnDrop::new(&self.driver, self.spawn_actor(sender).await?);
-        if is_open.await.is_err() {
-            return Err(failure(&mut outcome_receiver));
-        }
+        let window = is_open.await.map_err(|_| failure(&mut outcome_receiver))?;
         Ok(StreamWriter {
             pieces: PollSender::new(pieces),
             piece: Piece::default(),
-            pool: PiecePool::default(),
+            pool: PiecePool::new(window),
             has_ended: false,
             outcome_receiver,
             outcome: None,
@@ -161,11 +160,11 @@ impl StreamWriter {
 
     /// Hands the collected piece to the process that sends it. An empty one is the end.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
-        if let Some(Err(error)) = &self.outcome {
-            return Poll::Ready(Err(error.clone()));
-        }
-        if self.has_ended {
-            return Poll::Ready(Err(StreamError::Ended));
+        let failure_known = self.outcome.clone().and_then(Result::err);
+        if let Some(error) = failure_known.or_else(|| self.has_ended.then_some(StreamError::Ended))
+        {
+            ready!(coop::poll_proceed(cx)).made_progress();
+            return Poll::Ready(Err(error));
         }
         let room = ready!(self.pieces.poll_reserve(cx));
         let piece = self.pool.take(&mut self.piece);
@@ -213,15 +212,15 @@ struct Opening {
     header: Bytes,
     lane: Lane,
     timeout: Option<Duration>,
-    opened: oneshot::Sender<()>,
+    opened: oneshot::Sender<usize>,
 }
 
 /// The process that sends a stream.
 #[derive(Debug)]
 struct Sender {
     opening: Option<Opening>,
-    /// Told once the stream is accepted.
-    opened: Option<oneshot::Sender<()>>,
+    /// Told the window, in pieces, once the stream is accepted.
+    opened: Option<oneshot::Sender<usize>>,
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
     has_ended: bool,
@@ -254,7 +253,7 @@ impl Actor for Sender {
         match stream.handle(cx, &signal) {
             Some(Progress::Continues) => {
                 if let Some(opened) = self.opened.take() {
-                    let _ = opened.send(());
+                    let _ = opened.send(stream.room());
                 }
             }
             Some(Progress::Confirmed) => self.end(cx, Ok(())),

@@ -124,7 +124,10 @@ impl Broadcasts {
                     self.received += 1;
                     return Some(broadcast);
                 }
-                Taken::Closed => return None,
+                Taken::Closed => {
+                    tokio::task::coop::consume_budget().await;
+                    return None;
+                }
                 // A notification since the attempt is stored for this only waiter.
                 Taken::Nothing => self.queue.readable.notified().await,
             }

@@ -1,4 +1,4 @@
-//! The memory into which one connection reads. Messages keep parts of it until they are dropped.
+//! The memory into which one connection reads. Long runs of messages keep it until they are dropped.
 
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -20,6 +20,8 @@ const BUSY: usize = 4 << 10;
 #[derive(Debug, Default)]
 pub(super) struct ReadBuffer {
     pub(super) bytes: BytesMut,
+    /// An upper bound on the size of the memory that `bytes` is part of.
+    pub(super) size: usize,
     /// The last read filled the buffer, so the next one should ask for more.
     filled: bool,
     /// The length of the last frame that did not arrive at once. The next one may be as long.
@@ -49,6 +51,7 @@ impl ReadBuffer {
         if self.bytes.capacity() - here < wanted {
             let chunk = if self.filled { 4 * chunk } else { chunk };
             self.renew(wanted.max(chunk));
+            self.size = self.size.max(self.bytes.capacity());
         }
     }
 
@@ -84,6 +87,7 @@ impl ReadBuffer {
         };
         align(&mut next);
         next.extend_from_slice(&self.bytes);
+        self.size = 0;
         let mut last = std::mem::replace(&mut self.bytes, next);
         if !std::mem::take(&mut self.grown) {
             last.clear();

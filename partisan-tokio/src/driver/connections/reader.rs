@@ -192,8 +192,8 @@ impl Reader {
         let mut frames = 0;
         let missing = loop {
             if self.frames.is_empty() && self.shaken {
-                self.frames =
-                    Frames::take(&mut self.buffer.bytes, driver.config.connections.max_frame);
+                let (limit, size) = (driver.config.connections.max_frame, self.buffer.size);
+                self.frames = Frames::take_detached(&mut self.buffer.bytes, limit, size);
             }
             if !driver.interception.is_active() {
                 if let Some(run) = take_run(&mut self.frames) {

@@ -18,15 +18,9 @@ use crate::driver::event_loop::LoopEvent;
 /// before it counts the messages, so it may exceed its limit by this many.
 pub(crate) const MAX_IN_RUNS: usize = 1024;
 
-/// The most frames of one run.
-const MAX_FRAMES: usize = 64;
-
-/// A run ends before a frame that would make it longer than this. So a long message goes alone.
-const MAX_BYTES: usize = 16 << 10;
-
 /// The next frames, if they are acknowledged messages.
 pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
-    frames.take_reliable(MAX_FRAMES, MAX_BYTES)
+    frames.take_reliable(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }
 
 /// Passes a run to the event loop, when that and the mailbox have room.
@@ -47,7 +41,7 @@ pub(super) async fn hand_over_run(
 
 /// The next frames, if they are broadcasts.
 pub(super) fn take_broadcasts(frames: &mut Frames) -> Option<BroadcastRun> {
-    frames.take_broadcasts(MAX_FRAMES, MAX_BYTES)
+    frames.take_broadcasts(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }
 
 /// Passes broadcasts to the event loop, when that and their subscribers have room.

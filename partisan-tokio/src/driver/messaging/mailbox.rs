@@ -46,7 +46,7 @@ pub struct Message {
     /// Whether the message was forwarded by other nodes: see
     /// [`SendOptions::relay`](crate::SendOptions::relay).
     pub relayed: bool,
-    /// The content. It shares memory with messages that arrived together with it, so copy what you
+    /// The content. It may share memory with messages that arrived together with it, so copy what you
     /// keep for long.
     pub payload: Bytes,
 }
@@ -158,6 +158,8 @@ struct State {
     waits_for_signal: bool,
     /// A task waits for room.
     is_awaited: bool,
+    /// The line of the senders that wait for room, once there has been one.
+    line: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 impl State {
@@ -211,6 +213,7 @@ impl MailboxQueue {
             receiver: None,
             waits_for_signal: false,
             is_awaited: false,
+            line: None,
         });
         let (label, taken, backlog) = Default::default();
         Self { owner, flow, state, room: Notify::new(), label, taken, backlog }
@@ -303,8 +306,10 @@ impl MailboxQueue {
         }
     }
 
-    /// Waits until there is room.
+    /// Waits until there is room, behind the tasks that wait already. Only the first of them is woken.
     pub(crate) async fn room(&self) {
+        let line = Arc::clone(self.state.lock().line.get_or_insert_default());
+        let _first = line.lock().await;
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
