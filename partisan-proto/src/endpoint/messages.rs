@@ -25,8 +25,8 @@ pub(super) struct Senders {
     is_paced: bool,
     /// For each share, whether it was the application's turn when that share last got room.
     went_first: u8,
-    /// The actors go on in the next turn, after the application has had its chance.
-    pub(super) actors_wait: bool,
+    /// The actors go on after the application has had its chance.
+    actors_wait: bool,
 }
 
 impl Senders {
@@ -196,6 +196,15 @@ impl Endpoint {
             false => self.host.retry_blocked(),
         }
         self.senders.on_room();
+    }
+
+    /// Lets the actors use the room of a lane, once the application has taken its events.
+    pub(super) fn continue_actors(&mut self) {
+        if self.senders.actors_wait && self.events.is_empty() {
+            self.senders.actors_wait = false;
+            self.host.retry_blocked();
+        }
+        self.has_made_room |= self.senders.actors_wait;
     }
 
     /// Begins the wait for [`EndpointEvent::Writable`], if waiting helps against this error.

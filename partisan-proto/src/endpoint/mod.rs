@@ -397,9 +397,7 @@ impl Endpoint {
     /// Does a bounded part of the work that waits.
     fn turn(&mut self) {
         self.has_made_room = false;
-        if mem::take(&mut self.senders.actors_wait) {
-            self.host.retry_blocked();
-        }
+        self.continue_actors();
         if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
             self.handle(Event::Wake);
         }

@@ -49,7 +49,9 @@ impl Happened {
             Event::Secured { connection, .. } => Self::Secured(*connection),
             Event::Closed { connection, .. } => Self::Closed(*connection),
             Event::Congested { connection } => Self::Congested(*connection),
-            Event::Drained { connection } => Self::Drained(*connection),
+            Event::Drained { connection } | Event::Room { connection, .. } => {
+                Self::Drained(*connection)
+            }
             Event::Command { ticket, .. } => Self::Command(*ticket),
             Event::Answered { id, .. } => Self::Answered(*id),
             Event::Process { process, .. } => Self::Process(*process),
