@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::types::append;
@@ -404,12 +403,6 @@ impl Node {
             Err(NodeError::Command(error)) => Err(error.into()),
             Err(_) => Err(SendError::Stopped),
         }
-    }
-
-    /// Whether [`Node::signal_room`] would return without a wait for the peer.
-    pub(crate) async fn has_signal_room(&self, node: NodeId) -> bool {
-        self.own_calls_passed().await;
-        self.signal_room(node).now_or_never().is_some()
     }
 
     /// Waits until the event loop has the calls of this handle, so that a lane shows if they wait.
