@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::ActorContext;
+use super::offer::ROOM_NUMBER;
 use crate::types::Duration;
 
-/// A mailbox does not tell when it has room again. The first pause is short, so that a reader
+/// Not every driver tells when a mailbox has room again. The first pause is short, so that a reader
 /// that keeps up does not run dry; the last is long, so that one that has stopped costs little.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -15,6 +16,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(super) struct Retry {
     timer: Option<u64>,
     pause: Duration,
+    /// Whether the driver has given [`Offer::ROOM`](super::Offer::ROOM). Then the pause stays long.
+    is_woken: bool,
 }
 
 impl Retry {
@@ -26,12 +29,18 @@ impl Retry {
         }
     }
 
-    /// Returns whether the timer that fired is this one.
+    /// Returns whether it is time to try again: this timer has fired, or a mailbox has room.
     pub(super) fn on_timer(&mut self, number: u64) -> bool {
-        self.timer.take_if(|timer| *timer == number).is_some()
+        self.is_woken |= number == ROOM_NUMBER;
+        number == ROOM_NUMBER || self.timer.take_if(|timer| *timer == number).is_some()
+    }
+
+    /// Whether the wait is long, or the driver tells of room.
+    pub(super) fn is_slow(&self) -> bool {
+        self.pause >= PAUSE_MAX
     }
 
     pub(super) const fn on_progress(&mut self) {
-        self.pause = Duration::ZERO;
+        self.pause = if self.is_woken { PAUSE_MAX } else { Duration::ZERO };
     }
 }

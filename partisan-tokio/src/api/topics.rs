@@ -2,25 +2,26 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
-    TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicReply, TopicServer, WhenFull,
+    CopyWay, REQUEST_PATIENCE, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
+    TopicServer, WaitingCopy, WhenFull,
 };
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::wire::{AppHeader, Destination};
-use partisan_proto::{ChannelId, CommandError, ProcessId};
+use partisan_proto::{ChannelId, ProcessId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::task::coop;
+use tokio::time::{sleep, timeout};
 
 use crate::driver::connections::Payload;
 use crate::driver::sending::Envelope;
@@ -30,9 +31,6 @@ use crate::{
     Node, NodeError, Process, RequestError, SendError, SendOptions, ServerHandle, ServerStartError,
     SpawnOptions,
 };
-
-/// How long a request waits for a node that stays connected and does not answer.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A topic whose messages have the type `T`. What it promises is documented in
 /// [`partisan_proto::processes::topics`].
@@ -78,7 +76,7 @@ pub enum TopicError {
     /// The node could not create the process of a [`Subscriber`].
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The topic server did not answer, or a connected node did not confirm a subscription within 30 s.
+    /// The topic server did not answer, or a subscriber with [`WhenFull::Wait`] held up a new one for 30 s.
     #[error("the topic server does not answer: {0}")]
     Request(#[from] RequestError),
     /// The channel cannot carry topics, a node takes no message of this length, or this node has
@@ -126,9 +124,9 @@ impl<T> Topic<T> {
         Ok(Self { channel, ..self })
     }
 
-    /// Subscribes. Returns when every connected node with topics has confirmed it or is gone, so
-    /// their later publications arrive. A subscriber that lets its mailbox fill up misses
-    /// publications, and is told how many.
+    /// Subscribes. Returns when every node with topics has confirmed it, so their later publications
+    /// arrive. A node that takes more than 0.7 s causes a [`TopicEvent::Gap`] instead. A subscriber that
+    /// lets its mailbox fill up misses publications, and is told how many. Cancel safe: nothing stays.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -155,13 +153,12 @@ impl<T> Topic<T> {
     /// messages that [`TopicEvent::read`] decodes.
     ///
     /// # Errors
-    /// [`TopicError`]. After a timeout the process may still become a subscriber.
+    /// [`TopicError`]. After a timeout, or if this is canceled, the process may still become a subscriber.
     pub async fn feed(&self, process: ProcessId, when_full: WhenFull) -> Result<(), TopicError> {
         self.ask(&TopicCall::Subscribe(self.turn.topic.clone(), process, when_full)).await
     }
 
     /// Ends the subscription of a process. Publications that have reached the node may still arrive.
-    /// If the process chose [`WhenFull::Wait`], they wait until it reads or ends.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -170,19 +167,19 @@ impl<T> Topic<T> {
     }
 
     async fn ask(&self, call: &TopicCall) -> Result<(), TopicError> {
-        match self.server.call_with(call, PATIENCE).await? {
-            TopicReply::Done => Ok(()),
-            TopicReply::Refused(refusal) => Err(refusal.into()),
-            _ => Err(RequestError::from(CallError::Failed(Failure::NotUnderstood)).into()),
-        }
+        let result = self.server.call_with(call, REQUEST_PATIENCE).await?.into_result();
+        Ok(result
+            .ok_or_else(|| RequestError::from(CallError::Failed(Failure::NotUnderstood)))??)
     }
 
     /// Sends one copy to each node that has a subscriber.
     ///
-    /// This waits as [`Node::send`] does: for room on the connections, and for subscribers that chose
-    /// [`WhenFull::Wait`]. To bound the wait, cancel it; the subscribers that do not get the message
-    /// are told. A node that has just begun to use topics, or has been alone, first learns the
-    /// subscriptions of the connected nodes, for at most 3 s.
+    /// This waits for room on the connections, and for subscribers that chose [`WhenFull::Wait`]. A node
+    /// without such a subscriber is passed over after 0.7 s without progress. If this is canceled, some
+    /// nodes may have got the message. The subscribers that do not get it are told.
+    ///
+    /// A node that has just begun to use topics, or has been alone, first learns the subscriptions of the
+    /// connected nodes: for at most 3 s, and for 0.7 s if one does not answer.
     ///
     /// # Errors
     /// [`TopicError`]. A node that has gone is no error.
@@ -209,19 +206,22 @@ impl<T> Topic<T> {
                 None => Box::pin(self.ask(&TopicCall::AwaitReady)).await?,
             }
         };
-        let is_for_nobody = draft.is_for_nobody();
+        let mut may_spin = draft.is_for_nobody();
         let unsent = draft.send(|courier, copy| {
             let header = AppHeader { destination: Destination::of(&courier.into()) };
             let envelope = Envelope { channel: lane.channel, key: lane.key, header };
             node.driver.try_send(courier.node, &envelope, Payload::Record(copy)).is_ok()
         });
         if !unsent.is_empty() {
+            // All wait at the same time, so that a slow node delays no other.
+            let sends = unsent.into_iter().map(|copy| sending.when_possible(node, lane, copy));
             // On the heap because it is rare, and would be copied with each publication.
-            Box::pin(send_when_possible(node, lane, unsent)).await?;
+            Box::pin(join_all(sends)).await.into_iter().collect::<Result<(), _>>()?;
+            may_spin = true;
         }
         drop((sending, draft));
-        if is_for_nobody {
-            // No queue will make a task wait that publishes in a loop.
+        if may_spin {
+            // There may be no queue that makes a task wait that publishes in a loop.
             coop::consume_budget().await;
         }
         Ok(())
@@ -240,25 +240,41 @@ impl Drop for Sending<'_> {
     }
 }
 
-/// Waits for all couriers at the same time, so that a slow one delays no other.
-async fn send_when_possible(
-    node: &Node,
-    lane: Lane,
-    copies: Vec<(ProcessId, Bytes)>,
-) -> Result<(), SendError> {
-    let (options, mut sends) = (SendOptions::from_parts(lane.channel, lane.key, true), Vec::new());
-    for (courier, copy) in copies {
-        sends.push(node.send_bytes_to(courier, copy, &options));
+impl Sending<'_> {
+    /// Sends a copy on the way that the server names.
+    async fn when_possible(
+        &self,
+        node: &Node,
+        lane: Lane,
+        (courier, payload): (ProcessId, Bytes),
+    ) -> Result<(), SendError> {
+        let driver = &node.driver;
+        let copy = WaitingCopy::new(driver.clock(), self.topic, courier, lane);
+        let look = || {
+            let idle_since = None;
+            let published = driver.published.load();
+            self.server.write().way_of(driver.clock(), &copy, published.view.routes(), idle_since)
+        };
+        let mut way = look();
+        while way != CopyWay::PassedOver {
+            if way == CopyWay::Later {
+                sleep(way.pause()).await;
+                way = look();
+                continue;
+            }
+            let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
+            let (mut send, taken) =
+                (pin!(node.send_bytes_to(courier, payload.clone(), &options)), way);
+            while way == taken {
+                way = match timeout(way.pause(), &mut send).await {
+                    Ok(Err(SendError::Command(error))) => way.after(error)?,
+                    Ok(result) => return result,
+                    Err(_) => look(),
+                };
+            }
+        }
+        Ok(())
     }
-    join_all(sends).await.into_iter().try_for_each(|result| match result {
-        Err(
-            SendError::Stopped
-            | SendError::Command(
-                CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_),
-            ),
-        ) => result,
-        _ => Ok(()),
-    })
 }
 
 impl<T> Subscriber<T> {

@@ -300,7 +300,7 @@ impl Mailboxes {
     /// Adds a message that an actor passes on, unless the mailbox is full. A mailbox that was empty is
     /// added to `filled`.
     pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
-        let Offer { to, from, channel, payload } = offer;
+        let Offer { to, from, channel, payload, .. } = offer;
         let key = Key::Process(to);
         let Some(mailbox) = self.all.get_mut(&key) else { return true };
         if !mailbox.admission.has_room() {

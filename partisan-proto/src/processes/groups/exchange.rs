@@ -38,6 +38,8 @@ pub(super) enum Task {
     AskValues,
     /// Give up the node if its server has shown no more life than this.
     Doubt(RecordState),
+    /// Senders wait no longer for this node to answer.
+    Reach(NodeId),
 }
 
 impl GroupServer {
@@ -70,6 +72,7 @@ impl GroupServer {
             catch_up.on_node_up(cx, node);
         }
         self.connected.insert(node);
+        self.reach.on_heard(node);
         self.set(cx, GREET_DELAY, Task::Greet);
     }
 
@@ -112,6 +115,7 @@ impl GroupServer {
         }
         self.set(cx, GREET_DELAY, Task::Greet);
         if let Some(state) = self.records.state(node) {
+            self.reach.on_node_down(state);
             let turn = (cx.me().node.as_u64() ^ node.as_u64()) % TURNS;
             self.set(cx, GRACE + TURN * turn as u32, Task::Doubt(state));
         }
@@ -139,7 +143,9 @@ impl GroupServer {
                 self.records.beat(cx.now(), me);
                 self.tell(cx);
             }
+            Task::Reach(node) => self.reach.on_timeout(node),
             Task::Doubt(doubted) => {
+                self.reach.on_decided(&doubted);
                 let is_silent = |state: &RecordState| {
                     (state.server, state.beat) == (doubted.server, doubted.beat)
                 };
@@ -187,6 +193,16 @@ impl GroupServer {
         Self::send(cx, node, &GroupNews::Compare { from, known, all: true, mutual });
     }
 
+    /// Asks a node for the news of its own record.
+    pub(super) fn ask_about_itself(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.catch_up.is_some() {
+            // An answer about one node would count as a whole comparison.
+            return self.ask(cx, node, false);
+        }
+        let (from, known) = (cx.me().node, self.records.state(node).into_iter().collect());
+        Self::send(cx, node, &GroupNews::Compare { from, known, all: false, mutual: false });
+    }
+
     /// Takes news of a record. Returns whether news before them are missing.
     fn take(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
         if part.state.node == cx.me().node {
@@ -211,14 +227,8 @@ impl GroupServer {
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
         let (node, me) = (part.state.node, cx.me().node);
         let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
-        let is_behind = self.take(cx, part);
-        if is_behind && self.catch_up.is_some() {
-            // An answer about one node would count as a whole comparison.
-            self.ask(cx, node, false);
-        } else if is_behind {
-            let known = self.records.state(node).into_iter().collect();
-            let ask = GroupNews::Compare { from: me, known, all: false, mutual: false };
-            Self::send(cx, node, &ask);
+        if self.take(cx, part) {
+            self.ask_about_itself(cx, node);
         }
         // A server that has just started or come back knows nothing. The next ones in the order of
         // all nodes answer it.
@@ -284,6 +294,7 @@ impl GroupServer {
         parts: Vec<RecordPart>,
         more: bool,
     ) {
+        self.reach.on_heard(from);
         // Otherwise the next answer would bring the same nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();
         self.tell_lost(cx, from, &known);
@@ -300,7 +311,8 @@ impl GroupServer {
             Some(_) if !is_news => return,
             _ => {}
         }
-        if more {
+        // A record that was refused would come again.
+        if more && known.iter().all(|state| self.records.can_keep(state)) {
             self.ask(cx, from, false);
         }
     }

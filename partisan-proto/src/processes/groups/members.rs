@@ -10,7 +10,7 @@ use super::Recipient;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::marked::Mark;
 use crate::processes::names::Namespace;
-use crate::types::{Bounded, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
+use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
 
 /// The greatest length of the value of a member, in bytes.
 pub const MAX_VALUE: usize = 4 << 10;
@@ -76,6 +76,16 @@ pub enum MemberRequest {
     OfferRecipients(ProcessName),
     /// Get the sizes of what the server keeps.
     Counts,
+    /// As `Recipients` or `OfferRecipients`, without the nodes that may be dead. The reply waits up to
+    /// 300 ms for a node whose session has ended. See [`Fanout`](super::Fanout).
+    Reachable {
+        /// The group.
+        group: ProcessName,
+        /// Whether the message passes over members that do not read.
+        is_offer: bool,
+    },
+    /// Get the count 1 if the process is a member, and else 0.
+    IsMember(ProcessName, ProcessId),
 }
 
 impl MemberRequest {
@@ -90,6 +100,8 @@ impl MemberRequest {
             | Self::Value(group, _)
             | Self::Values(group)
             | Self::Recipients(group)
+            | Self::Reachable { group, .. }
+            | Self::IsMember(group, _)
             | Self::OfferRecipients(group) => *group = Namespace::Groups.to_wire(group),
             Self::Counts => {}
         }
@@ -121,6 +133,13 @@ pub enum MemberReply {
     Recipients(Vec<Recipient>),
     /// The sizes of what the server keeps.
     Counts(GroupCounts),
+    /// The reply to [`MemberRequest::Reachable`].
+    Reachable {
+        /// The processes to send to.
+        recipients: Vec<Recipient>,
+        /// The nodes that have members and were left out.
+        silent: Vec<NodeId>,
+    },
 }
 
 /// The sizes of what a group server keeps.

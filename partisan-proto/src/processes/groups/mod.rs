@@ -54,9 +54,11 @@
 
 mod catch_up;
 mod exchange;
+mod fanout;
 mod followers;
 mod members;
 mod news;
+mod reach;
 mod reading;
 mod records;
 mod sending;
@@ -65,7 +67,9 @@ mod server;
 mod tests;
 mod values;
 
+pub use super::offer::RECHECK;
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
+pub use fanout::{Fanout, OFFER_PATIENCE};
 pub use members::{
     GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::news::{GroupDigest, offers_name};
+use super::reach::Doubt;
 use super::records::Records;
 use super::{GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient, TOPIC_GROUP};
 use crate::processes::names::Namespace;
@@ -69,13 +70,18 @@ impl Sizes {
         groups.map(|(name, (_, nodes))| (name.as_str(), nodes.values().sum(), nodes.len()))
     }
 
+    /// The nodes on which a group has members.
+    pub(super) fn nodes(&self, group: &ProcessName) -> impl Iterator<Item = NodeId> {
+        self.by_group.get(group).into_iter().flat_map(|(_, nodes)| nodes.keys().copied())
+    }
+
     fn count(&self, group: &ProcessName) -> usize {
         self.by_group.get(group).map_or(0, |(_, nodes)| nodes.values().sum())
     }
 }
 
 impl GroupServer {
-    /// Answers a request that changes nothing. `None` for any other.
+    /// Answers a request that changes nothing. `None` for any other, and for one whose answer must wait.
     #[must_use]
     pub fn read(&self, request: &MemberRequest) -> Option<MemberReply> {
         self.answer(&request.clone().into_wire())
@@ -91,12 +97,18 @@ impl GroupServer {
             }
             MemberRequest::Values(group) => MemberReply::Values(self.values.of_group(group)),
             MemberRequest::Recipients(group) => {
-                let courier = |digest, node| self.sizes.couriers.get(&(digest, node)).copied();
-                MemberReply::Recipients(self.recipients(group, courier))
+                MemberReply::Recipients(self.recipients(group, false))
             }
             MemberRequest::OfferRecipients(group) => {
-                let server = |_, node| Some(self.records.announced(node, &offers_name(node))?.0);
-                MemberReply::Recipients(self.recipients(group, server))
+                MemberReply::Recipients(self.recipients(group, true))
+            }
+            MemberRequest::Reachable { group, is_offer } => {
+                let mut doubts = self.sizes.nodes(group).filter_map(|node| self.doubt_about(node));
+                doubts.all(|it| it == Doubt::Silent).then(|| self.reachable(group, *is_offer))?
+            }
+            MemberRequest::IsMember(group, process) => {
+                let joined = self.records.joined_by(Place::Group(group.clone()), *process);
+                MemberReply::Count(joined.is_some().into())
             }
             MemberRequest::Counts => MemberReply::Counts(self.counts()),
             MemberRequest::Join(..) | MemberRequest::Follow(..) | MemberRequest::Unfollow(..) => {
@@ -143,12 +155,24 @@ impl GroupServer {
         }
     }
 
+    /// The recipients on the nodes that are not doubted.
+    pub(super) fn reachable(&self, group: &ProcessName, is_offer: bool) -> MemberReply {
+        let (mut recipients, mut silent) = (self.recipients(group, is_offer), Vec::new());
+        recipients.retain(|Recipient { process, .. }| {
+            let is_doubted = self.doubt_about(process.node).is_some();
+            silent.extend(is_doubted.then_some(process.node));
+            !is_doubted
+        });
+        silent.dedup();
+        MemberReply::Reachable { recipients, silent }
+    }
+
     /// For each node the process that passes a message on, or else each member.
-    fn recipients(
-        &self,
-        group: &ProcessName,
-        passer: impl Fn(GroupDigest, NodeId) -> Option<ProcessId>,
-    ) -> Vec<Recipient> {
+    fn recipients(&self, group: &ProcessName, is_offer: bool) -> Vec<Recipient> {
+        let passer = |digest, node| match is_offer {
+            true => Some(self.records.announced(node, &offers_name(node))?.0),
+            false => self.sizes.couriers.get(&(digest, node)).copied(),
+        };
         let Some((digest, nodes)) = self.sizes.by_group.get(group) else { return Vec::new() };
         let (place, mut recipients) =
             (Place::Group(group.clone()), Vec::with_capacity(nodes.len()));

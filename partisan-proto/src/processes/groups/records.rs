@@ -14,6 +14,10 @@ const MAX_SILENCE: Duration = Duration::from_secs(180);
 const KEEP_LEFT: Duration = Duration::from_secs(600);
 /// The most changes in one message.
 pub(super) const MAX_CHANGES: usize = 1024;
+/// The most records that a server keeps, those of lost nodes included.
+pub(super) const MAX_RECORDS: usize = 1 << 16;
+/// A greater term is damaged. Its server would have no numbers left to outdo it.
+const MAX_TERM: u64 = u64::MAX - (1 << 40);
 
 /// The records of all nodes.
 #[derive(Debug, Default)]
@@ -131,12 +135,18 @@ impl Records {
         (before.is_some() != told.joined).then_some(told)
     }
 
+    /// Whether a state is within the bounds.
+    pub(super) fn can_keep(&self, state: &RecordState) -> bool {
+        state.server.term <= MAX_TERM
+            && (self.by_node.len() < MAX_RECORDS || self.by_node.contains_key(&state.node))
+    }
+
     /// Takes a part of the record of another node.
     pub(super) fn take(&mut self, now: Instant, part: RecordPart) -> Outcome {
         let RecordPart { state, after, anew, changes } = part;
         let mut outcome = Outcome::default();
         let known = self.by_node.get(&state.node).map(|record| record.state.server);
-        if known.is_some_and(|known| known > state.server) {
+        if known.is_some_and(|known| known > state.server) || !self.can_keep(&state) {
             return outcome;
         }
         if known != Some(state.server) {
@@ -160,7 +170,8 @@ impl Records {
             return outcome;
         }
         for (version, change) in changes {
-            if version > record.state.version {
+            if version > record.state.version && version <= state.version {
+                record.state.version = version;
                 let told = Self::enter(&mut self.joined, record, (version, change), now);
                 outcome.changes.extend(told);
             }
@@ -186,6 +197,9 @@ impl Records {
 
     /// Gives up a node, unless its server has shown more life than this.
     pub(super) fn lose(&mut self, now: Instant, lost: &RecordState) -> Vec<Change> {
+        if !self.can_keep(lost) {
+            return Vec::new();
+        }
         let beginning = RecordState { version: 0, ..*lost };
         let record = self.by_node.entry(lost.node);
         let record = record.or_insert_with(|| Record::new(beginning, now));
@@ -235,13 +249,12 @@ impl Records {
         self.by_node.get(&node).filter(|record| !record.lost).map(|record| record.state)
     }
 
-    /// Raises the term of this node's server above that of an earlier run. Returns whether that was
-    /// necessary.
-    pub(super) fn outdo(&mut self, earlier: &RecordState) -> bool {
-        let own = self.by_node.get_mut(&earlier.node).map(|record| &mut record.state.server);
-        match own {
-            Some(own) if *own < earlier.server => {
-                own.term = earlier.server.term.saturating_add(1);
+    /// Raises the term of this node's server above that of a state that would hide its record: one of an
+    /// earlier run, or a damaged one. Returns whether that was necessary.
+    pub(super) fn outdo(&mut self, other: &RecordState) -> bool {
+        match self.by_node.get_mut(&other.node).map(|record| &mut record.state) {
+            Some(own) if other.server.term <= MAX_TERM && is_newer(other, own) => {
+                own.server.term = other.server.term + 1;
                 true
             }
             _ => false,

@@ -21,6 +21,7 @@ use super::news::MemberNews;
 use crate::interface::Signal;
 use crate::processes::marked::Mark;
 use crate::processes::names::Namespace;
+use crate::processes::offer::{LeftQuestion, ROOM_NUMBER};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
@@ -46,11 +47,7 @@ pub struct Recipient {
 }
 
 /// What became of a message for a group.
-///
-/// To pass over members that do not read, an actor asks for
-/// [`MemberRequest::OfferRecipients`](super::MemberRequest::OfferRecipients). It sends the message
-/// to those that are members, and [`SendOutcome::offer`] to the others. Then it gives its messages
-/// to [`SendOutcome::on_message`], until no node is unconfirmed or its time is over.
+/// See [`Fanout`](super::Fanout) for how to send one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SendOutcome {
@@ -114,9 +111,14 @@ pub(super) struct Couriers {
     /// The courier of each group, and the monitor on it.
     by_group: BTreeMap<ProcessName, (ProcessId, u64)>,
     by_monitor: BTreeMap<u64, (ProcessName, ProcessId)>,
+    serials: BTreeSet<Serial>,
 }
 
 impl Couriers {
+    pub(super) fn contains(&self, process: Serial) -> bool {
+        self.serials.contains(&process)
+    }
+
     pub(super) fn is_running(&self, group: &ProcessName, courier: ProcessId) -> bool {
         self.running(group) == Some(courier)
     }
@@ -151,6 +153,7 @@ impl Couriers {
             let (courier, monitor) = cx.spawn_monitor(Box::new(actor));
             self.by_group.insert(group.clone(), (courier, monitor));
             self.by_monitor.insert(monitor, (group.clone(), courier));
+            self.serials.insert(courier.serial);
         }
         None
     }
@@ -158,7 +161,7 @@ impl Couriers {
     /// Returns the courier that a monitor was about, with its group. The group keeps its entry, so
     /// that a node at its limit of processes does not try again at each join.
     pub(super) fn on_down(&mut self, monitor: u64) -> Option<(ProcessName, ProcessId)> {
-        self.by_monitor.remove(&monitor)
+        self.by_monitor.remove(&monitor).inspect(|(_, it)| _ = self.serials.remove(&it.serial))
     }
 
     pub(super) fn end_all(&self, cx: &mut ActorContext<'_>) {
@@ -177,11 +180,13 @@ pub(super) struct Courier {
     /// The copies of the last message that found no room.
     blocked: Vec<Offer>,
     retry: Retry,
+    left: LeftQuestion,
 }
 
 impl Courier {
     pub(super) fn new(server: ProcessId, group: ProcessName, members: BTreeSet<Serial>) -> Self {
-        Self { server, monitor: 0, group, members, blocked: Vec::new(), retry: Retry::default() }
+        let (blocked, retry, left) = Default::default();
+        Self { server, monitor: 0, group, members, blocked, retry, left }
     }
 }
 
@@ -199,7 +204,11 @@ impl Actor for Courier {
                     Some((member, true)) => _ = self.members.insert(member),
                     Some((member, false)) => _ = self.members.remove(&member),
                     None => {
-                        let copy = |to: &Serial| Offer::new(*to, from, channel, payload.clone());
+                        let wake = Some(cx.me().serial);
+                        let copy = |to: &Serial| Offer {
+                            wake,
+                            ..Offer::new(*to, from, channel, payload.clone())
+                        };
                         let blocked = self.members.iter().filter(|to| !cx.offer(copy(to)));
                         self.blocked.extend(blocked.map(copy));
                         self.retry.on_progress();
@@ -208,9 +217,17 @@ impl Actor for Courier {
             }
             Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
                 self.blocked.retain(|copy| !cx.offer(copy.clone()));
+                if number != ROOM_NUMBER && self.retry.is_slow() {
+                    self.left.ask(cx, (self.server, self.group.as_str()), &self.blocked);
+                }
             }
             Input::Signal(Signal::Down { .. }) => return cx.end(ExitReason::Shutdown),
-            Input::Signal(_) | Input::Request { .. } => {}
+            Input::Signal(signal) => {
+                let left = self.left.on_signal(&signal).unwrap_or_default();
+                left.iter().for_each(|member| _ = self.members.remove(member));
+                self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
+            }
+            Input::Request { .. } => {}
         }
         if self.is_full() {
             self.retry.set(cx);

@@ -9,6 +9,7 @@ use super::catch_up::CatchUp;
 use super::exchange::{COLLECT, COMPARE_INTERVAL, GREET_DELAY, Task};
 use super::followers::Followers;
 use super::news::{GroupDigest, MemberNews, courier_name, offers_name};
+use super::reach::Reach;
 use super::reading::Sizes;
 use super::records::{Change, Records};
 use super::sending::{Couriers, offer_to_all};
@@ -23,6 +24,7 @@ use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
 use crate::processes::names::{Namespace, read_library_call};
+use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -55,6 +57,7 @@ pub struct GroupServer {
     /// The node of the last comparison.
     pub(super) compared: Option<NodeId>,
     pub(super) catch_up: Option<CatchUp>,
+    pub(super) reach: Reach,
 }
 
 /// A process of this node that uses groups.
@@ -128,6 +131,26 @@ impl GroupServer {
         }
     }
 
+    /// Serves a request whose group is as servers keep it.
+    pub(super) fn on_member_request(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        request: MemberRequest,
+        caller: Caller<MemberReply>,
+    ) {
+        match (self.answer(&request), request) {
+            (Some(reply), _) => caller.reply(cx, &reply),
+            (None, MemberRequest::Reachable { group, is_offer }) => {
+                self.await_reach(cx, (group, is_offer), caller);
+            }
+            (None, request) => {
+                let reply = self.serve_members(cx, request);
+                self.followers.tell(cx, &self.records, &self.values);
+                caller.reply(cx, &reply);
+            }
+        }
+    }
+
     pub(super) fn serve_members(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -194,6 +217,9 @@ impl GroupServer {
             MemberNews::CourierStarted(group, serial) => {
                 let courier = ProcessId { serial, ..me };
                 if from == me.node && self.couriers.is_running(&group, courier) {
+                    // A request may have named the process before its start.
+                    let joined = self.local.get(&serial).map(|local| local.joined.clone());
+                    joined.into_iter().flatten().for_each(|place| self.leave(cx, place, courier));
                     self.announce_courier(cx, &group, courier, true);
                 }
             }
@@ -311,6 +337,10 @@ impl GroupServer {
     }
 
     fn join(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) -> GroupReply {
+        // A courier that is a member would pass each message on for ever.
+        if self.couriers.contains(process.serial) {
+            return GroupReply::Done;
+        }
         let has_joined = |local: &Local| local.joined.contains(&place);
         if self.entries >= MAX_JOINED && !self.local.get(&process.serial).is_some_and(has_joined) {
             return GroupReply::Full;
@@ -338,7 +368,7 @@ impl GroupServer {
         if self.join(cx, Place::Group(member.0.clone()), member.1) == GroupReply::Full {
             return MemberReply::Full;
         }
-        if self.values.get(&member) != Some(&value) {
+        if self.values.get(&member) != Some(&value) && !self.couriers.contains(member.1.serial) {
             self.followers.on_change(&member, true, true);
             self.values.set(&mut self.records, (cx.now(), cx.me()), member, value);
             self.set(cx, COLLECT, Task::Tell);
@@ -400,6 +430,7 @@ impl GroupServer {
     /// Does what is left after each input.
     fn finish(&mut self, cx: &mut ActorContext<'_>) {
         self.end_catch_up(cx);
+        self.answer_reached(cx);
         self.followers.tell(cx, &self.records, &self.values);
     }
 }
@@ -465,11 +496,15 @@ impl GenServer for GroupServer {
             Caller::new(from).reply(cx, &reply);
             return true;
         }
-        let Some(request) = MemberCall::read(call) else { return false };
-        let reply = self.serve_members(cx, request.into_wire());
-        self.followers.tell(cx, &self.records, &self.values);
-        Caller::new(from).reply(cx, &reply);
-        true
+        if let Some(request) = MemberCall::read(call) {
+            self.on_member_request(cx, request.into_wire(), Caller::new(from));
+            return true;
+        }
+        LeftQuestion::answer(cx, (call, from), |group, process| {
+            let joined = self.local.get(&process).map(|local| &local.joined);
+            let group = ProcessName::new(group).ok().map(Place::Group);
+            joined.zip(group).is_some_and(|(joined, group)| joined.contains(&group))
+        })
     }
 
     fn handle_cast(&mut self, news: GroupNews, cx: &mut ActorContext<'_>) -> Next<Self> {

@@ -162,11 +162,15 @@ impl Values {
             return changed;
         }
         self.open.remove(&node);
-        self.known.insert(node, last);
+        // A damaged number must not hide later values.
+        let version = records.state(node).map_or(0, |state| state.version);
+        self.known.insert(node, last.min(version));
         for MemberValue { group, process: serial, joined, value } in values {
             let process = ProcessId { node, birth: asked.server.birth, serial };
             // The member may have left since, and joined again.
-            if records.joined_by(Place::Group(group.clone()), process) == Some(joined) {
+            if records.joined_by(Place::Group(group.clone()), process) == Some(joined)
+                && self.get(&(group.clone(), process)) != Some(&value)
+            {
                 self.by_member.insert((group.clone(), process), (value, 0));
                 changed.push((group, process));
             }

@@ -15,7 +15,7 @@ use core::hash::Hasher;
 use bytes::Bytes;
 
 use super::news::{CourierNews, Run, Stamp, Way};
-use super::{MAX_TOPICS, Publication, TopicName, record};
+use super::{CopyWay, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
 use crate::types::{ChannelId, NodeId, ProcessId, Serial};
@@ -34,7 +34,8 @@ pub(super) const SWEEP_STEP: usize = 1 << 10;
 pub(super) struct Audiences {
     pub(super) run: Run,
     by_topic: BTreeMap<TopicName, Audience>,
-    by_server: BTreeMap<ProcessId, BTreeSet<TopicName>>,
+    /// The topics of each server, and a hash of their couriers.
+    by_server: BTreeMap<ProcessId, (BTreeSet<TopicName>, u64)>,
     /// The topics that may have unconfirmed publications: those for the next sweep, and those that the
     /// present one has not reached.
     active: BTreeSet<TopicName>,
@@ -58,9 +59,11 @@ struct Audience {
 
 /// One courier.
 #[derive(Debug)]
-struct Receiver {
-    server: ProcessId,
+pub(super) struct Receiver {
+    pub(super) server: ProcessId,
     courier: Serial,
+    /// [`WhenFull::Wait`] if one of its subscribers chose that.
+    pub(super) when_full: WhenFull,
     feeds: Vec<Feed>,
 }
 
@@ -75,6 +78,8 @@ struct Feed {
     bytes: usize,
     /// The number that it asked about.
     awaited: u64,
+    /// The longest publication that the server has sent since all were confirmed, in bytes.
+    longest: usize,
 }
 
 impl Audiences {
@@ -92,48 +97,73 @@ impl Audiences {
 
     /// Notes the courier that a server has for a topic, or that it has none any more.
     pub(super) fn set(&mut self, server: ProcessId, topic: TopicName, courier: Option<Serial>) {
-        let topics = self.by_server.entry(server).or_default();
-        let was_known = topics.remove(&topic);
-        let courier = courier.filter(|_| topics.len() < MAX_TOPICS);
-        topics.extend(courier.map(|_| topic.clone()));
-        if was_known {
-            self.remove(server, &topic);
-        }
-        if let Some(courier) = courier {
+        let removed = self.remove(server, &topic);
+        let (topics, digest) = self.by_server.entry(server).or_default();
+        topics.remove(&topic);
+        *digest ^= removed;
+        if let Some(courier) = courier.filter(|_| topics.len() < MAX_TOPICS) {
+            topics.insert(topic.clone());
+            let audience = self.by_topic.entry(topic.clone()).or_default();
             let mut hasher = StableHasher::default();
             hasher.write(topic.as_str().as_bytes());
-            let audience = self.by_topic.entry(topic).or_default();
             audience.key = hasher.finish();
+            let receiver =
+                Receiver { server, courier, when_full: WhenFull::Miss, feeds: Vec::new() };
+            *digest ^= receiver.digest(audience.key);
             audience.couriers.reserve_exact(1);
-            audience.couriers.push(Receiver { server, courier, feeds: Vec::new() });
+            audience.couriers.push(receiver);
         }
+    }
+
+    /// Notes what the subscribers of a server's courier chose.
+    pub(super) fn choose(&mut self, server: ProcessId, topic: &TopicName, when_full: WhenFull) {
+        if let Some(Audience { couriers, key, .. }) = self.by_topic.get_mut(topic)
+            && let Some(receiver) = couriers.iter_mut().find(|it| it.server == server)
+            && let Some((_, digest)) = self.by_server.get_mut(&server)
+        {
+            *digest ^= receiver.digest(*key);
+            receiver.when_full = when_full;
+            *digest ^= receiver.digest(*key);
+        }
+    }
+
+    /// A hash of the couriers of a server. Zero if it has none.
+    pub(super) fn digest(&self, server: ProcessId) -> u64 {
+        self.by_server.get(&server).map_or(0, |(_, digest)| *digest)
     }
 
     /// Removes all couriers of a server.
     pub(super) fn forget(&mut self, server: ProcessId) {
-        for topic in self.by_server.remove(&server).unwrap_or_default() {
+        for topic in self.by_server.remove(&server).unwrap_or_default().0 {
             self.remove(server, &topic);
         }
     }
 
-    fn remove(&mut self, server: ProcessId, topic: &TopicName) {
-        let Some(audience) = self.by_topic.get_mut(topic) else { return };
-        audience.couriers.retain(|receiver| receiver.server != server);
-        if audience.couriers.is_empty() {
+    /// Returns the part of the removed courier in the hash of its server.
+    fn remove(&mut self, server: ProcessId, topic: &TopicName) -> u64 {
+        let Some(Audience { couriers, key, .. }) = self.by_topic.get_mut(topic) else { return 0 };
+        let place = couriers.iter().position(|receiver| receiver.server == server);
+        let digest = place.map_or(0, |place| couriers.remove(place).digest(*key));
+        if couriers.is_empty() {
             self.by_topic.remove(topic);
             self.active.remove(topic);
             self.unswept.remove(topic);
         }
+        digest
     }
 
-    /// Numbers a publication. `each` gets every courier with its feed, whose stamp is that of this
-    /// publication. Returns the lane.
+    pub(super) fn receivers(&self, topic: &TopicName) -> &[Receiver] {
+        self.by_topic.get(topic).map_or(&[], |audience| &audience.couriers)
+    }
+
+    /// Numbers a publication. `each` gets every courier with the place of its feed, whose stamp is that
+    /// of this publication. Returns the lane.
     #[inline]
     fn stamp(
         &mut self,
         topic: &TopicName,
         way: Way,
-        mut each: impl FnMut(ProcessId, Lane, &mut Feed),
+        mut each: impl FnMut(&mut Receiver, usize, Lane),
     ) -> Lane {
         self.published += 1;
         let Some(audience) = self.by_topic.get_mut(topic) else { return Lane::default() };
@@ -148,10 +178,10 @@ impl Audiences {
                 self.feeds += 1;
                 let next = Stamp { run: self.run, way, feed: self.feeds, number: 0 };
                 receiver.feeds.reserve_exact(1);
-                receiver.feeds.push(Feed { next, confirmed: 0, at_sweep: 0, bytes: 0, awaited: 0 });
+                receiver.feeds.push(Feed::new(next));
                 receiver.feeds.len() - 1
             });
-            each(receiver.process(), lane, &mut receiver.feeds[place]);
+            each(receiver, place, lane);
         }
         lane
     }
@@ -165,7 +195,7 @@ impl Audiences {
         copies: &mut Vec<(ProcessId, Stamp)>,
     ) -> Lane {
         let way = Way { channel, is_direct: true };
-        self.stamp(topic, way, |courier, _, feed| copies.push((courier, feed.take())))
+        self.stamp(topic, way, |to, feed, _| copies.push((to.process(), to.feeds[feed].take())))
     }
 
     #[inline]
@@ -175,32 +205,50 @@ impl Audiences {
         }
     }
 
-    /// Whether the server may send a publication. Only couriers on nodes that are near hold it up:
-    /// one that is not connected may be gone.
-    pub(super) fn has_room(&self, topic: &TopicName, is_near: impl Fn(NodeId) -> bool) -> bool {
-        let couriers = self.by_topic.get(topic).into_iter().flat_map(|it| &it.couriers);
-        let mut feeds = couriers.filter(|it| is_near(it.server.node)).flat_map(|it| &it.feeds);
-        feeds.all(|feed| feed.bytes < WINDOW || feed.confirmed >= feed.awaited)
-    }
-
-    /// Sends a publication from the server.
-    pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
+    /// Sends a publication from the server, to each courier on the way that `way_to` returns.
+    pub(super) fn publish(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        publication: &Publication,
+        mut way_to: impl FnMut(&Receiver) -> CopyWay,
+    ) {
         let Publication { topic, channel, event } = publication;
-        self.stamp(topic, Way { channel: *channel, is_direct: false }, |courier, lane, feed| {
-            send(cx, courier, lane, record::write(feed.take(), event));
+        self.stamp(topic, Way { channel: *channel, is_direct: false }, |to, feed, lane| {
+            let (way, courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
+            let stamp = feed.take();
+            // The second window may wait in the output until the session ends. It must not be relayed then.
+            let relay = match way {
+                CopyWay::Direct => feed.confirmed >= feed.awaited,
+                CopyWay::Relayed => true,
+                CopyWay::Later | CopyWay::PassedOver => return,
+            };
+            send(cx, (courier, lane, relay), record::write(stamp, event));
             feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
+            feed.longest = feed.longest.max(event.len());
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
                 (feed.bytes, feed.awaited) = (0, feed.next.number);
-                send(cx, courier, lane, CourierNews::Tally(feed.next).write());
+                send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
             }
         });
     }
 
-    pub(super) fn on_confirmed(&mut self, topic: &TopicName, stamp: Stamp) {
+    /// A feed has reached this stamp at the courier on a node.
+    pub(super) fn on_confirmed(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (node, topic): (NodeId, &TopicName),
+        stamp: Stamp,
+    ) {
         let couriers = self.by_topic.get_mut(topic).into_iter().flat_map(|it| &mut it.couriers);
-        for feed in couriers.flat_map(|receiver| &mut receiver.feeds) {
-            if (feed.next.run, feed.next.feed) == (stamp.run, stamp.feed) {
-                feed.confirmed = feed.confirmed.max(stamp.number.min(feed.next.number));
+        for receiver in couriers.filter(|receiver| receiver.server.node == node) {
+            let courier = receiver.process();
+            let is_meant = |it: &&mut Feed| (it.next.run, it.next.way) == (stamp.run, stamp.way);
+            let Some(feed) = receiver.feeds.iter_mut().find(is_meant) else { continue };
+            if (stamp.feed, stamp.number) > (feed.next.feed, feed.next.number) {
+                cx.relay(&courier.into(), CourierNews::NeverSent(stamp).write());
+            } else if stamp.feed == feed.next.feed {
+                feed.confirmed = feed.confirmed.max(stamp.number);
+                feed.longest *= usize::from(feed.is_unconfirmed());
             }
         }
     }
@@ -209,16 +257,17 @@ impl Audiences {
         !self.unswept.is_empty()
     }
 
-    /// Begins a sweep, unless the last one goes on.
-    pub(super) fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
-        if !self.is_sweeping() {
-            self.unswept = core::mem::take(&mut self.active);
-            self.sweep(cx);
-        }
+    pub(super) fn begin_sweep(&mut self) {
+        self.unswept.append(&mut self.active);
     }
 
-    /// Takes a step of the sweep: sends the tallies of feeds that have paused since the last one.
-    pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
+    /// Takes a step of the sweep: sends the tallies of feeds that have paused since the last one, or whose
+    /// window is full. Those for a server that is out of reach wait for a later sweep.
+    pub(super) fn sweep(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        mut can_reach: impl FnMut(ProcessId) -> bool,
+    ) {
         let mut couriers = 0;
         while couriers < SWEEP_STEP
             && let Some(topic) = self.unswept.pop_first()
@@ -227,14 +276,15 @@ impl Audiences {
             couriers += audience.couriers.len();
             audience.is_active = false;
             for receiver in &mut audience.couriers {
-                let courier = receiver.process();
+                let (server, courier) = (receiver.server, receiver.process());
                 for feed in receiver.feeds.iter_mut().filter(|feed| feed.is_unconfirmed()) {
                     let Stamp { way, number, .. } = feed.next;
                     audience.is_active = true;
                     let has_paused = core::mem::replace(&mut feed.at_sweep, number) == number;
-                    if has_paused && !(way.is_direct && audience.is_sending) {
+                    let is_due = has_paused || feed.is_full();
+                    if is_due && !(way.is_direct && audience.is_sending) && can_reach(server) {
                         let lane = Lane { channel: way.channel, key: Some(audience.key) };
-                        send(cx, courier, lane, CourierNews::Tally(feed.next).write());
+                        send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
                     }
                 }
             }
@@ -247,7 +297,7 @@ impl Audiences {
         let mut tallies = BTreeMap::<_, Vec<_>>::new();
         let audiences =
             self.active.union(&self.unswept).filter_map(|topic| self.by_topic.get(topic));
-        for Receiver { server, courier, feeds } in audiences.flat_map(|it| &it.couriers) {
+        for Receiver { server, courier, feeds, .. } in audiences.flat_map(|it| &it.couriers) {
             let feeds = feeds.iter().filter(|feed| feed.is_unconfirmed());
             tallies.entry(*server).or_default().extend(feeds.map(|feed| (*courier, feed.next)));
         }
@@ -256,12 +306,32 @@ impl Audiences {
 }
 
 impl Receiver {
-    const fn process(&self) -> ProcessId {
+    pub(super) const fn process(&self) -> ProcessId {
         ProcessId { serial: self.courier, ..self.server }
+    }
+
+    /// If the server's window for this courier is full: the length of the longest publication in it.
+    pub(super) fn full_window(&self) -> Option<usize> {
+        self.feeds.iter().filter(|feed| feed.is_full()).map(|feed| feed.longest).max()
+    }
+
+    /// `key` is that of the topic.
+    fn digest(&self, key: u64) -> u64 {
+        let (mut hasher, waits) = (StableHasher::default(), self.when_full == WhenFull::Wait);
+        [key, self.courier.0, waits.into()].into_iter().for_each(|part| hasher.write_u64(part));
+        hasher.finish()
     }
 }
 
 impl Feed {
+    const fn new(next: Stamp) -> Self {
+        Self { next, confirmed: 0, at_sweep: 0, bytes: 0, awaited: 0, longest: 0 }
+    }
+
+    const fn is_full(&self) -> bool {
+        self.bytes >= WINDOW && self.confirmed < self.awaited
+    }
+
     const fn take(&mut self) -> Stamp {
         let stamp = self.next;
         self.next.number += 1;
@@ -273,7 +343,11 @@ impl Feed {
     }
 }
 
-fn send(cx: &mut ActorContext<'_>, courier: ProcessId, lane: Lane, payload: Bytes) {
+fn send(
+    cx: &mut ActorContext<'_>,
+    (courier, lane, relay): (ProcessId, Lane, bool),
+    payload: Bytes,
+) {
     let (Lane { channel, key }, destination) = (lane, Destination::of(&courier.into()));
-    cx.send_with(Send { to: courier.node, channel, key, destination, relay: true, payload });
+    cx.send_with(Send { to: courier.node, channel, key, destination, relay, payload });
 }

@@ -9,12 +9,16 @@ use core::iter;
 use bytes::Bytes;
 
 use super::news::{CourierNews, Run, ServerNews, Stamp, Way};
+use super::progress::LOOK;
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
+use crate::processes::offer::{LeftQuestion, ROOM_NUMBER};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
-use crate::types::{ChannelId, Duration, ExitReason, NodeId, ProcessId, Serial, read_flat};
+use crate::types::{
+    ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, read_flat,
+};
 
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
@@ -22,6 +26,11 @@ pub(super) const MAX_FEEDS: usize = 1 << 16;
 pub(super) const MAX_GONE: usize = 1 << 7;
 /// How long a courier collects losses before it reports them to its server.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
+/// A courier shows its progress to a publisher after this many bytes, at most once for each look.
+const PROGRESS_BYTES: usize = 16 << 10;
+/// A subscriber that has missed a publication gets this many as copies of their own. It may get only one
+/// of each message, which would keep the memory of the whole message.
+const OWN_COPIES: u16 = u16::MAX;
 
 /// The courier of one topic.
 #[derive(Debug)]
@@ -31,8 +40,8 @@ pub(super) struct Courier {
     monitor: u64,
     topic: TopicName,
     subscribers: BTreeMap<Serial, Subscriber>,
-    /// For each way of each publishing node: its feed, and the number that comes next.
-    feeds: BTreeMap<(Run, Way), (u64, u64)>,
+    /// The feed on each way of each publishing node.
+    feeds: BTreeMap<(Run, Way), Feed>,
     /// The servers that are gone and have a feed, the oldest first.
     gone: VecDeque<Run>,
     /// The copies of the last publication that wait for room.
@@ -40,7 +49,17 @@ pub(super) struct Courier {
     /// The publications that came in the same message behind that one.
     rest: Option<((NodeId, ChannelId), Bytes)>,
     retry: Retry,
+    left: LeftQuestion,
     unreported: Unreported,
+}
+
+#[derive(Debug)]
+struct Feed {
+    /// The number of the feed, and that of its next publication.
+    next: (u64, u64),
+    /// The bytes since the last confirmation, and the earliest time of the next one.
+    bytes: usize,
+    due: Instant,
 }
 
 /// What all subscribers together have lost since the last report to the server.
@@ -57,6 +76,7 @@ struct Subscriber {
     when_full: WhenFull,
     missed: u64,
     has_gap: bool,
+    own_copies: u16,
 }
 
 impl Courier {
@@ -71,6 +91,7 @@ impl Courier {
             blocked: Vec::new(),
             rest: None,
             retry: Retry::default(),
+            left: LeftQuestion::default(),
             unreported: Unreported::default(),
         }
     }
@@ -83,7 +104,7 @@ impl Courier {
     ) {
         let mut rest = &payload[..];
         while let Some((stamp, event)) = record::take(&mut rest) {
-            if self.count(cx, stamp, 1) {
+            if self.count(cx, from.0, stamp, Some(event.len())) {
                 self.deliver(cx, from, payload, event);
             }
             if self.is_full() {
@@ -100,14 +121,18 @@ impl Courier {
 
     fn on_news(&mut self, cx: &mut ActorContext<'_>, from: NodeId, news: CourierNews) {
         match news {
-            CourierNews::Tally(stamp) => {
-                self.count(cx, stamp, 0);
-                let confirmed = ServerNews::Confirmed(self.topic.clone(), stamp);
-                cx.relay(TopicServer::on(from).target(), confirmed.write());
+            CourierNews::Tally(stamp) => _ = self.count(cx, from, stamp, None),
+            CourierNews::NeverSent(Stamp { run, way, feed, number }) => {
+                if self.feeds.get(&(run, way)).is_some_and(|known| known.next == (feed, number)) {
+                    self.feeds.remove(&(run, way));
+                    self.on_loss(cx, None);
+                }
             }
             _ if from != cx.me().node => {}
             CourierNews::Add(process, when_full) => {
-                self.subscribers.entry(process).or_default().when_full = when_full;
+                if process != cx.me().serial {
+                    self.subscribers.entry(process).or_default().when_full = when_full;
+                }
                 let added = ServerNews::Added(self.topic.clone(), cx.me().serial);
                 cx.send(&self.server.into(), added.write());
             }
@@ -130,16 +155,21 @@ impl Courier {
         }
     }
 
-    /// Notes that a feed has reached a stamp, and `step` publications beyond it. Returns `false` for
-    /// a stamp that comes late: the subscribers were told that they missed its publication.
-    fn count(&mut self, cx: &mut ActorContext<'_>, stamp: Stamp, step: u64) -> bool {
+    /// Notes that a feed has reached a stamp: that of a publication with this length, or of a tally.
+    /// Returns `false` for a stamp that comes late: the subscribers were told that they missed its
+    /// publication.
+    fn count(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        stamp: Stamp,
+        length: Option<usize>,
+    ) -> bool {
         let Stamp { run, way, feed, number } = stamp;
-        let next = (feed, number.saturating_add(step));
-        let missed = match self.feeds.get_mut(&(run, way)) {
-            Some(known) if (feed, number) < *known => return false,
+        let (known, missed) = match self.feeds.get_mut(&(run, way)) {
             Some(known) => {
-                let (old_feed, expected) = core::mem::replace(known, next);
-                Some(if old_feed == feed { number - expected } else { number })
+                let expected = if known.next.0 == feed { known.next.1 } else { 0 };
+                (known, Some(number.saturating_sub(expected)))
             }
             // The courier may have forgotten this feed, so the number says nothing.
             None => {
@@ -147,14 +177,29 @@ impl Courier {
                 if is_full {
                     self.feeds.clear();
                 }
-                self.feeds.insert((run, way), next);
-                (number == 0 && !is_full).then_some(0)
+                let new = Feed { next: (feed, number), bytes: 0, due: cx.now() };
+                let missed = (number == 0 && !is_full).then_some(0);
+                (self.feeds.entry((run, way)).or_insert(new), missed)
             }
         };
-        if missed != Some(0) {
+        let is_late = (feed, number) < known.next;
+        if !is_late {
+            known.next = (feed, number.saturating_add(length.is_some().into()));
+        }
+        known.bytes = known.bytes.saturating_add(record::HEAD + length.unwrap_or(0));
+        // After a late stamp, the publisher checks that the later one was its own.
+        if length.is_none() || ((is_late || known.bytes >= PROGRESS_BYTES) && cx.now() >= known.due)
+        {
+            (known.bytes, known.due) = (0, cx.now() + LOOK);
+            let (feed, number) = known.next;
+            let confirmed =
+                ServerNews::Confirmed(self.topic.clone(), Stamp { feed, number, ..stamp });
+            cx.relay(TopicServer::on(from).target(), confirmed.write());
+        }
+        if !is_late && missed != Some(0) {
             self.on_loss(cx, missed);
         }
-        true
+        !is_late
     }
 
     /// All subscribers have missed this many publications, or an unknown number.
@@ -176,13 +221,21 @@ impl Courier {
         event: &[u8],
     ) {
         for (to, subscriber) in &mut self.subscribers {
-            let copy = || Offer::new(*to, from.0, from.1, message.slice_ref(event));
+            let is_own = subscriber.own_copies > 0 && event.len() < message.len() / 4;
+            subscriber.own_copies = subscriber.own_copies.saturating_sub(is_own.into());
+            let wake = subscriber.wake(cx);
+            let copy = || {
+                let payload =
+                    if is_own { Bytes::copy_from_slice(event) } else { message.slice_ref(event) };
+                Offer { wake, ..Offer::new(*to, from.0, from.1, payload) }
+            };
             if subscriber.tell(cx, &self.topic, *to) && cx.offer(copy()) {
                 continue;
             }
             match subscriber.when_full {
                 WhenFull::Miss => {
                     subscriber.missed = subscriber.missed.saturating_add(1);
+                    subscriber.own_copies = OWN_COPIES;
                     self.unreported.add(cx, Some(1));
                 }
                 WhenFull::Wait => {
@@ -210,14 +263,28 @@ impl Courier {
 
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
         if self.retry.on_timer(number) {
-            self.catch_up(cx);
-            if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
-                self.on_message(cx, from, &rest);
+            self.go_on(cx);
+            if number != ROOM_NUMBER && self.retry.is_slow() {
+                self.left.ask(cx, (self.server, self.topic.as_str()), &self.blocked);
             }
         } else if self.unreported.timer == Some(number) {
             let Unreported { missed, gaps, .. } = core::mem::take(&mut self.unreported);
             let lost = ServerNews::Lost { topic: self.topic.clone(), missed, gaps };
             cx.send(&self.server.into(), lost.write());
+        }
+    }
+
+    /// These subscribers have left. The server's message about them waits behind the publications.
+    fn on_left(&mut self, cx: &mut ActorContext<'_>, left: &[Serial]) {
+        left.iter().for_each(|process| _ = self.subscribers.remove(process));
+        self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
+        self.go_on(cx);
+    }
+
+    fn go_on(&mut self, cx: &mut ActorContext<'_>) {
+        self.catch_up(cx);
+        if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
+            self.on_message(cx, from, &rest);
         }
     }
 
@@ -242,7 +309,12 @@ impl Actor for Courier {
             }
             Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
             Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),
-            Input::Signal(_) | Input::Request { .. } => {}
+            Input::Signal(signal) => {
+                if let Some(left) = self.left.on_signal(&signal) {
+                    self.on_left(cx, &left);
+                }
+            }
+            Input::Request { .. } => {}
         }
     }
 
@@ -285,11 +357,18 @@ impl Subscriber {
         self.missed == 0 && !self.has_gap
     }
 
+    /// The courier, if it waits for room in the mailbox of this subscriber.
+    fn wake(&self, cx: &ActorContext<'_>) -> Option<Serial> {
+        (self.when_full == WhenFull::Wait).then_some(cx.me().serial)
+    }
+
     /// Tells the subscriber what it has missed. Returns `false` if its mailbox is full.
     #[inline]
     fn tell(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName, to: Serial) -> bool {
+        let wake = self.wake(cx);
         let mut offer = |event: TopicEvent<()>| {
-            cx.offer(Offer::new(to, cx.me().node, ChannelId::DEFAULT, topic.notice(&event)))
+            let notice = Offer::new(to, cx.me().node, ChannelId::DEFAULT, topic.notice(&event));
+            cx.offer(Offer { wake, ..notice })
         };
         if self.missed > 0 && offer(TopicEvent::Missed(self.missed)) {
             self.missed = 0;

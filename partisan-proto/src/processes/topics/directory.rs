@@ -6,20 +6,20 @@
 //!
 //! Neither way may let a process of the application hold up subscriptions. On a node before 0.1.3 any
 //! process can join the group, so a connected node is asked which is its server. On any node a process
-//! can take the server's name, so a node that is not in the group has only [`PATIENCE`] to answer.
+//! can take the server's name, so subscriptions wait only [`NODE_PATIENCE`] for the answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{TopicCall, TopicReply, TopicServer};
+use super::{NODE_PATIENCE, TopicCall, TopicReply, TopicServer};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
 use crate::processes::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
 use crate::processes::names::call_as_library;
 use crate::types::{
-    CallError, CommandError, Duration, Failure, Incarnation, Instance, NodeId, ProcessId,
+    CallError, CommandError, Duration, Failure, Incarnation, Instance, Instant, NodeId, ProcessId,
     ProcessName, read_flat,
 };
 
@@ -30,14 +30,22 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     connected: BTreeMap<NodeId, Incarnation>,
-    /// The connected nodes that must say whether they have a server: its address, and the open call.
-    unidentified: BTreeMap<NodeId, (ServerRef<TopicServer>, Option<Pending<TopicReply>>)>,
+    /// The connected nodes that must say whether they have a server.
+    unidentified: BTreeMap<NodeId, Question>,
     /// The members of the group.
     listed: BTreeSet<ProcessId>,
     /// The monitor on the group server, while this server takes itself for a member of the group.
     monitor: Option<u64>,
     /// The calls that join and watch the group.
     calls: Vec<Pending<GroupReply>>,
+}
+
+#[derive(Debug)]
+struct Question {
+    /// The name of the server, or the identifier of a known one.
+    server: ServerRef<TopicServer>,
+    since: Instant,
+    call: Option<Pending<TopicReply>>,
 }
 
 /// What a server has learned about the others.
@@ -72,6 +80,12 @@ impl Directory {
         self.unidentified.is_empty()
     }
 
+    /// Whether requests wait for a node to say if it has a server.
+    pub(super) fn is_awaited(&self, now: Instant) -> bool {
+        let mut unknown = self.unidentified.values().filter(|it| it.server.process().is_none());
+        unknown.any(|question| now.since(question.since) < NODE_PATIENCE)
+    }
+
     pub(super) const fn has_joined(&self) -> bool {
         self.monitor.is_some()
     }
@@ -89,34 +103,41 @@ impl Directory {
 
     /// Notes that a server must be asked whether it runs, if its node is connected. Refer to a known
     /// server by its identifier. A call to a name may wait behind the publications for that node.
-    pub(super) fn doubt(&mut self, server: ServerRef<TopicServer>) {
+    pub(super) fn doubt(&mut self, now: Instant, server: ServerRef<TopicServer>) {
         let node = server.target().node();
         if self.is_connected(node) {
-            self.unidentified.entry(node).or_insert((server, None));
+            self.unidentified.entry(node).or_insert(Question { server, since: now, call: None });
         }
     }
 
     /// Asks a node which process is its server, if it is connected.
     pub(super) fn identify(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if self.unidentified.get(&node).is_some_and(|(asked, _)| asked.process().is_some()) {
+        if self.unidentified.get(&node).is_some_and(|asked| asked.server.process().is_some()) {
             self.unidentified.remove(&node);
         }
-        self.doubt(TopicServer::on(node));
+        self.doubt(cx.now(), TopicServer::on(node));
         self.ask(cx);
+    }
+
+    /// Notes the goodbye of a node's server. The answer to an earlier question may be older than that.
+    pub(super) fn on_goodbye(&mut self, node: NodeId) {
+        self.unidentified.entry(node).and_modify(|question| {
+            (question.server, question.call) = (TopicServer::on(node), None);
+        });
     }
 
     /// Notes a message of a server, which answers the question whether it runs.
     pub(super) fn on_heard(&mut self, server: ProcessId) {
         let asked = self.unidentified.get(&server.node);
-        if asked.is_some_and(|(asked, _)| asked.process() == Some(server)) {
+        if asked.is_some_and(|asked| asked.server.process() == Some(server)) {
             self.unidentified.remove(&server.node);
         }
     }
 
     /// Asks the unidentified nodes that have no open call.
     pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>) {
-        for (server, call) in self.unidentified.values_mut().filter(|(_, call)| call.is_none()) {
-            *call = server.call(cx, &TopicCall::Identify, Some(PATIENCE)).ok();
+        for question in self.unidentified.values_mut().filter(|it| it.call.is_none()) {
+            question.call = question.server.call(cx, &TopicCall::Identify, Some(PATIENCE)).ok();
         }
     }
 
@@ -164,9 +185,9 @@ impl Directory {
             }
             return None;
         }
-        let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, (_, call))| {
-            let answer = (*call)?.answer(signal)?;
-            Some((*node, call, answer))
+        let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, question)| {
+            let answer = question.call?.answer(signal)?;
+            Some((*node, &mut question.call, answer))
         })?;
         let found = match answer {
             Ok(TopicReply::Server(server)) if server.node == node => {

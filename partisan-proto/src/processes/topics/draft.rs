@@ -7,8 +7,10 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::news::Stamp;
+use super::progress::LOOK;
 use super::{TopicName, TopicRefusal, record};
-use crate::types::ProcessId;
+use crate::interface::Lane;
+use crate::types::{CommandError, Duration, Instant, ProcessId};
 
 /// The capacity, in bytes, that a draft keeps for its next publication.
 const KEEP: usize = 4 << 10;
@@ -68,5 +70,64 @@ impl Draft {
             self.bytes = Vec::new();
         }
         unsent
+    }
+}
+
+/// A copy of a [`Draft`] that could not be sent at once; for drivers. See
+/// [`TopicServer::way_of`](super::TopicServer::way_of).
+#[derive(Clone, Copy, Debug)]
+pub struct WaitingCopy<'a> {
+    pub(super) topic: &'a TopicName,
+    pub(super) courier: ProcessId,
+    pub(super) lane: Lane,
+    pub(super) since: Instant,
+}
+
+impl<'a> WaitingCopy<'a> {
+    /// A copy that begins to wait now.
+    #[must_use]
+    pub const fn new(now: Instant, topic: &'a TopicName, courier: ProcessId, lane: Lane) -> Self {
+        Self { topic, courier, lane, since: now }
+    }
+}
+
+/// What becomes of the copy of a publication for one node; for drivers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyWay {
+    /// Send it without a relay, as soon as there is room.
+    Direct,
+    /// Send it by way of other nodes, as soon as there is room.
+    Relayed,
+    /// Do not send it yet.
+    Later,
+    /// Drop it. The subscribers are told.
+    PassedOver,
+}
+
+impl CopyWay {
+    /// The time after which the driver asks again, if the copy is not sent yet.
+    #[must_use]
+    pub const fn pause(self) -> Duration {
+        match self {
+            Self::Later => Duration::from_millis(5),
+            Self::Direct | Self::Relayed | Self::PassedOver => LOOK,
+        }
+    }
+
+    /// The next way of a copy that has failed on this one.
+    ///
+    /// # Errors
+    /// The same error, if the publisher must get it: no such copy can ever be sent.
+    pub fn after(self, error: CommandError) -> Result<Self, CommandError> {
+        use CommandError::{Disconnected, NotYetConnected, UnknownNode};
+        match (self, &error) {
+            (_, CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_)) => {
+                Err(error)
+            }
+            (Self::Direct, Disconnected(_) | NotYetConnected(_) | UnknownNode(_)) => {
+                Ok(Self::Later)
+            }
+            _ => Ok(Self::PassedOver),
+        }
     }
 }

@@ -21,9 +21,13 @@
 //! - A publication goes once to each node that has a subscriber. Other nodes carry it only where
 //!   the two are not connected.
 //! - The publications of one publisher on one channel arrive in their order, and at most once.
-//! - A subscription is answered when every connected node with topics has confirmed it or is gone.
-//!   Later publications of these nodes arrive. The answer waits 300 ms for nodes that are not
-//!   connected; they learn of the subscription in time.
+//! - A subscription is answered when every node with topics has confirmed it or is gone, and at once
+//!   if its node has the topic already. Later publications of these nodes arrive. The answer waits
+//!   [`NODE_PATIENCE`] for a connected node and 300 ms for any other. A node that has published and
+//!   confirms later causes a gap.
+//! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`] without
+//!   progress they pass it over, unless a subscriber there chose [`WhenFull::Wait`].
+//! - Other nodes relay publications to a node only while its server answers.
 //! - A subscriber misses nothing untold. It gets [`TopicEvent::Missed`] where the number is known,
 //!   and [`TopicEvent::Gap`] where it is not. A node that is cut off leaves a gap when it is given up,
 //!   and another one when it is back or is no member any more. Until then it may publish unnoticed.
@@ -32,7 +36,8 @@
 //! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
 //!   chose [`WhenFull::Wait`].
 //!
-//! Nodes before 0.1.2 have no topics. They relay publications like any message.
+//! Nodes before 0.1.2 have no topics. They relay publications like any message. A node of 0.1.2 does
+//! not tell what its subscribers chose, so publishers wait for it while it is connected.
 //!
 //! # How it works
 //!
@@ -61,6 +66,7 @@ mod draft;
 mod interests;
 mod news;
 mod peer;
+mod progress;
 mod record;
 mod restarts;
 mod server;
@@ -68,7 +74,8 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 
-pub use draft::Draft;
+pub use draft::{CopyWay, Draft, WaitingCopy};
+pub use progress::NODE_PATIENCE;
 pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
 
@@ -83,7 +90,7 @@ use serde::{Deserialize, Serialize};
 
 use super::description::{Meaning, MessageKind};
 use super::marked::Mark;
-use crate::types::{ChannelId, NotWritten, ProcessId, append, read_whole};
+use crate::types::{ChannelId, Duration, NotWritten, ProcessId, append, read_whole};
 
 /// The name under which each node runs its [`TopicServer`].
 pub const TOPIC_SERVER: &str = "partisan-topics";
@@ -100,11 +107,17 @@ pub const MAX_SUBSCRIPTIONS: usize = 1 << 20;
 /// The greatest length of a serialized message, in bytes.
 pub const MAX_PUBLICATION: usize = 1 << 20;
 
-/// The greatest number of requests that wait in one server.
+/// When this many requests wait in one server, it takes further ones only for topics that have few, and
+/// at most as many again.
 pub const MAX_WAITING: usize = 1 << 16;
 
-/// The greatest length of the publications that wait in one server, in bytes.
+/// When the publications that wait in one server have this many bytes, it takes only the first one of
+/// each further topic, and at most as many bytes again.
 pub const MAX_WAITING_BYTES: usize = 64 << 20;
+
+/// The timeout of the library's own [`TopicCall`]s. A subscription waits while a subscriber with
+/// [`WhenFull::Wait`] holds up its topic on the same node.
+pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
 const EVENT_MARK: Mark = Mark::new(*b"te");
 /// The first byte of a [`TopicEvent::Message`].
@@ -229,7 +242,8 @@ pub enum WhenFull {
     #[default]
     Miss,
     /// It waits, and so do the other subscribers of the topic on this node. When the mailbox of the
-    /// courier is full too, the publishers of the topic wait.
+    /// courier is full too, the publishers of the topic wait. They also wait while this node makes no
+    /// progress.
     Wait,
 }
 
@@ -255,7 +269,8 @@ pub enum TopicCall {
 impl TopicCall {
     /// The request that publishes a message. The answer comes when the message is sent, so a
     /// publisher that awaits it keeps pace with the subscribers that chose [`WhenFull::Wait`]. The
-    /// channel must exist, and must not be monotonic.
+    /// channel must exist, and must not be monotonic. A publication that waits in the server is sent
+    /// also if its caller gives up.
     ///
     /// # Errors
     /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
@@ -289,6 +304,18 @@ pub enum TopicReply {
     Refused(TopicRefusal),
     /// The sizes of what the server keeps.
     Counts(TopicCounts),
+}
+
+impl TopicReply {
+    /// The outcome of a request that changes something. `None` for the reply to any other.
+    #[must_use]
+    pub fn into_result(self) -> Option<Result<(), TopicRefusal>> {
+        match self {
+            Self::Done => Some(Ok(())),
+            Self::Refused(refusal) => Some(Err(refusal)),
+            Self::Server(_) | Self::Counts(_) => None,
+        }
+    }
 }
 
 /// The sizes of what a topic server keeps.

@@ -18,6 +18,10 @@ use crate::wire::StableHasher;
 
 const MARK: Mark = Mark::new(*b"tn");
 
+/// Servers since 0.1.3 number their links from here on, and earlier ones from 1. So the first message
+/// of a server shows whether it reads [`ServerNews::SyncWith`].
+pub(super) const FIRST_LINK: u64 = 1 << 32;
+
 /// A message to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ServerNews {
@@ -25,7 +29,7 @@ pub(super) enum ServerNews {
     Sync(Link, Option<Batch>),
     /// The sender ends. The tallies are those that the receiver's couriers have not confirmed.
     Goodbye(Link, Vec<(Serial, Stamp)>),
-    /// A courier has got this tally.
+    /// A feed has reached this stamp at a courier.
     Confirmed(TopicName, Stamp),
     /// A courier of the same node has added a subscriber.
     Added(TopicName, Serial),
@@ -37,6 +41,18 @@ pub(super) enum ServerNews {
     AskPreviousRun,
     /// The answer.
     PreviousRun(Incarnation),
+    /// As `Sync`, for a server whose number for the link is at least [`FIRST_LINK`].
+    SyncWith(Link, Option<Batch>, Details),
+}
+
+/// What servers since 0.1.3 add to the state of a link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Details {
+    /// The changes of the batch about what subscribers chose: [`WhenFull::Wait`] if any of them did.
+    /// They follow its other changes. A new topic begins with [`WhenFull::Miss`].
+    pub(super) choices: Vec<(TopicName, WhenFull)>,
+    /// A hash of the receiver's interests, as the sender knows them.
+    pub(super) digest: u64,
 }
 
 impl ServerNews {
@@ -88,6 +104,8 @@ pub(super) enum CourierNews {
     Gap,
     /// From its own server: a server is gone.
     Gone(Run),
+    /// The courier has confirmed this stamp, which was never sent. A courier of 0.1.2 ignores this.
+    NeverSent(Stamp),
 }
 
 impl CourierNews {

@@ -8,7 +8,7 @@ use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
 use super::audiences::{Audiences, SWEEP_STEP};
 use super::courier::{Courier, MAX_FEEDS, MAX_GONE};
 use super::interests::Interests;
-use super::news::{Batch, CourierNews, Link, Run, ServerNews, Stamp, Way};
+use super::news::{Batch, CourierNews, Details, FIRST_LINK, Link, Run, ServerNews, Stamp, Way};
 use super::peer::Peer;
 use super::subscriptions::Subscriptions;
 use super::*;
@@ -232,14 +232,15 @@ fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
     let [(courier, first)] = copies[..] else { panic!("{copies:?}") };
     assert_eq!((courier, first.number), (process(2, 9), 0));
     let mut tick = |audiences: &mut Audiences| {
-        bench.step(|cx| audiences.on_tick(cx));
+        audiences.begin_sweep();
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         tallies(&mut bench)
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
     audiences.end(&topic("t"));
     let tally = Stamp { number: 1, ..first };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[tally]; 2]);
-    audiences.on_confirmed(&topic("t"), tally);
+    Bench::new().step(|cx| audiences.on_confirmed(cx, (courier.node, &topic("t")), tally));
     assert_eq!(tick(&mut audiences), []);
 }
 
@@ -252,10 +253,11 @@ fn the_tallies_of_many_topics_are_sent_in_steps() {
         audiences.end(&name);
     }
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
-        (0..2).for_each(|_| bench.step(|cx| audiences.on_tick(cx)));
+        audiences.begin_sweep();
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         let first = tallies(&mut bench).len();
         assert_eq!(audiences.unconfirmed()[&process(2, 1)].len(), SWEEP_STEP + 5);
-        bench.step(|cx| audiences.sweep(cx));
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         assert_eq!(
             ([first, tallies(&mut bench).len()], audiences.is_sweeping()),
             (expected, false)
@@ -270,16 +272,15 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
     let long = Publication { topic: t.clone(), channel: CHANNEL, event: vec![0; 1 << 18] };
     let mut fill = |audiences: &mut Audiences| {
         let mut sent = 0;
-        while audiences.has_room(&t, |_| true) {
-            bench.step(|cx| audiences.publish(cx, &long));
+        while audiences.receivers(&t)[0].full_window().is_none() {
+            bench.step(|cx| audiences.publish(cx, &long, |_| CopyWay::Direct));
             sent += 1;
         }
         (sent, tallies(&mut bench))
     };
     let (sent, asked) = fill(&mut audiences);
     assert_eq!((sent, asked.len()), (8, 1));
-    assert!(audiences.has_room(&t, |_| false), "a node that is not connected holds up nobody");
-    audiences.on_confirmed(&t, asked[0]);
+    Bench::new().step(|cx| audiences.on_confirmed(cx, (process(2, 1).node, &t), asked[0]));
     assert_eq!(fill(&mut audiences).0, 5);
 }
 
@@ -312,15 +313,21 @@ fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
         has_published: false,
     };
     let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
-    let heard = peer.on_sync(&link(7, 3, Some(1)), batch(0, 5), 9);
+    let heard = peer.on_sync(Instant::ZERO, (&link(7, 3, Some(1)), batch(0, 5)), 9);
     assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
-    let heard = peer.on_sync(&link(7, 4, Some(2)), batch(0, 5), 9);
+    let heard = peer.on_sync(Instant::ZERO, (&link(7, 4, Some(2)), batch(0, 5)), 9);
     assert_eq!((heard.batch, heard.learned), (batch(0, 5), Some((0, 2))));
-    let heard = peer.on_sync(&link(7, 4, Some(1)), batch(6, 8), 9);
+    let heard = peer.on_sync(Instant::ZERO, (&link(7, 4, Some(1)), batch(6, 8)), 9);
     assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
-    assert_eq!(peer.on_sync(&link(7, 4, Some(u64::MAX)), None, 9).learned, Some((2, 9)));
-    assert!(!peer.on_sync(&link(6, 4, None), batch(5, 6), 9).needs_answer, "an older link");
-    assert!(peer.on_sync(&link(8, 4, None), None, 9).is_anew);
+    assert_eq!(
+        peer.on_sync(Instant::ZERO, (&link(7, 4, Some(u64::MAX)), None), 9).learned,
+        Some((2, 9))
+    );
+    assert!(
+        !peer.on_sync(Instant::ZERO, (&link(6, 4, None), batch(5, 6)), 9).needs_answer,
+        "an older link"
+    );
+    assert!(peer.on_sync(Instant::ZERO, (&link(8, 4, None), None), 9).is_anew);
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
 }
 
@@ -400,20 +407,26 @@ fn hear(server: &mut Server, from: NodeId, news: &ServerNews) {
 }
 
 #[test]
-fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_or_is_gone() {
-    for case in ["confirms", "has no topics", "is gone"] {
+fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is_gone_or_is_late() {
+    for case in ["confirms", "has no topics", "is gone", "is late"] {
         let (mut server, instance, number) = connected();
         let (subscriber, from) =
             (server.other(), ProcessId { node: instance.node, ..process(0, 1) });
         let request =
             call(&mut server, &TopicCall::Subscribe(topic("t"), subscriber, WhenFull::Miss));
-        let link = |known| Link { from, number: 1, peer_number: 1, known, has_published: true };
+        let link = |known| Link {
+            from,
+            number: 1,
+            peer_number: FIRST_LINK + 1,
+            known,
+            has_published: true,
+        };
         if case != "has no topics" {
             let result = Ok(Caller::write(&TopicReply::Server(from)).unwrap());
             server.signal(Signal::Answer { number, result });
             hear(&mut server, from.node, &ServerNews::Sync(link(Some(0)), None));
         }
-        server.advance(Duration::from_secs(2));
+        server.advance(NODE_PATIENCE - Duration::from_millis(50));
         assert_eq!(orders(&mut server), [] as [Bytes; 0], "{case}");
         match case {
             "confirms" => hear(&mut server, from.node, &ServerNews::Sync(link(Some(1)), None)),
@@ -421,6 +434,7 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_or
                 let result = Err(CallError::Failed(Failure::NoProcess));
                 server.signal(Signal::Answer { number, result });
             }
+            "is late" => server.advance(Duration::from_millis(100)),
             _ => server.signal(Signal::NodeDown { instance, reason: crate::CloseReason::Broken }),
         }
         server.run();
@@ -438,7 +452,8 @@ fn publications_wait_for_a_silent_node_within_bounds() {
     let waiting: Vec<_> = (0..MAX_WAITING).map(|_| call(&mut server, &publish)).collect();
     let further = call(&mut server, &publish);
     assert_eq!(reply(&mut server, further), Some(TopicReply::Refused(TopicRefusal::Busy)));
-    assert_eq!(reply(&mut server, waiting[0]), None);
+    let other = call(&mut server, &TopicCall::publish(&topic("other"), CHANNEL, &()).unwrap());
+    assert_eq!([waiting[0], other].map(|it| reply(&mut server, it)), [None, None]);
     server.advance(Duration::from_secs(4));
     assert!(waiting.into_iter().all(|it| reply(&mut server, it) == Some(TopicReply::Done)));
 }
@@ -516,6 +531,20 @@ fn the_questions_about_a_previous_run_never_change() {
     let payloads = [("ask", news[0].write()), ("answer", news[1].write())];
     assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
     assert_eq!(PREVIOUS_RUN, "partisan.previous_run");
+}
+
+#[test]
+fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
+    let (from, number) = (process(2, 3), FIRST_LINK + 1);
+    let link = Link { from, number, peer_number: 5, known: None, has_published: false };
+    let details = Details { choices: vec![(topic("t"), WhenFull::Wait)], digest: 300 };
+    let payloads = [
+        ("sync", ServerNews::SyncWith(link, None, details).write()),
+        ("denial", CourierNews::NeverSent(stamp(10, 300)).write()),
+    ];
+    let golden = "sync [ff746e019dc4e7b10702010381808080100500000001017401ac02]\n\
+                  denial [05000000000000000001010aac02]\n";
+    assert_golden(golden, &payloads);
 }
 
 /// Nodes of different releases exchange these.

@@ -1,19 +1,17 @@
 //! Messages for all processes of a group.
 
-use std::time::Duration;
+use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_proto::processes::groups::{MemberReply, MemberRequest, Recipient, SendOutcome};
+use partisan_proto::processes::groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient, SendOutcome};
 use partisan_proto::types::write_whole;
 use partisan_proto::wire::Destination;
 use serde::Serialize;
+use tokio::time::{Instant, timeout};
 
 use super::{Group, GroupError, not_understood};
 use crate::{Input, SendError, SendOptions};
-
-/// How long [`Group::offer`] waits for the answers of nodes, unless it has a deadline.
-const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Group {
     /// As [`Group::send_with`], on the default channel and without a deadline. Returns to how many
@@ -32,7 +30,8 @@ impl Group {
     /// where necessary. Like all plain messages it may get lost with a connection.
     ///
     /// A member that does not read holds up the other members of its node, and in the end the sender,
-    /// until the deadline of `options`. [`Group::offer`] passes it over instead.
+    /// until it leaves or until the deadline of `options`. [`Group::offer`] passes it over instead. If this
+    /// is canceled, some nodes may have got the message, and nothing more is sent.
     ///
     /// # Errors
     /// [`GroupError::Request`]; [`GroupError::Send`].
@@ -41,28 +40,9 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
-        let payload = self.write(message, options)?;
-        let recipients = self.recipients(MemberRequest::Recipients(self.name.clone())).await?;
-        let (node, mut outcome, mut copies) =
-            (self.server.node(), SendOutcome::default(), Vec::new());
-        for recipient in recipients {
-            let destination = Destination::of(&recipient.process.into());
-            let may_go = !node.could_overtake(&destination);
-            let options = options.clone().with_destination(destination);
-            match may_go && node.try_send_bytes(recipient.process.node, &payload, &options).is_ok()
-            {
-                true => outcome.on_sent(&recipient, true),
-                false => copies.push((recipient, payload.clone())),
-            }
-        }
-        if copies.is_empty() {
-            return Ok(outcome);
-        }
-        // On the heap because it is rare, and would be copied with each message.
-        for (recipient, is_sent) in Box::pin(self.send_copies(copies, options)).await {
-            outcome.on_sent(&recipient, is_sent);
-        }
-        Ok(outcome)
+        let mut fanout = Fanout::send(&self.name, self.write(message, options)?);
+        self.fan_out(&mut fanout, options).await?;
+        Ok(fanout.into_outcome())
     }
 
     /// Sends a message to the processes of the group that have room for it, and tells which were
@@ -76,51 +56,22 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
-        let (node, payload) = (self.server.node(), self.write(message, options)?);
-        let (began, patience) =
-            (tokio::time::Instant::now(), options.time_limit().unwrap_or(OFFER_PATIENCE));
+        let (payload, began) = (self.write(message, options)?, Instant::now());
+        let patience = options.time_limit().unwrap_or(OFFER_PATIENCE);
         let mut receipts = self.attach().await?;
-        let offer = SendOutcome::offer(&self.name, receipts.id(), &payload);
-        let (mut outcome, mut copies) = (SendOutcome::default(), Vec::new());
-        for recipient in self.recipients(MemberRequest::OfferRecipients(self.name.clone())).await? {
-            if !recipient.is_member {
-                copies.push((recipient, offer.clone()));
-                continue;
-            }
-            let member = recipient.process;
-            let options = options.clone().with_destination(Destination::of(&member.into()));
-            match node.try_send_bytes(member.node, &payload, &options) {
-                Ok(()) => outcome.on_sent(&recipient, true),
-                Err(error) if error.is_full() => outcome.passed_over.push(member),
-                Err(_) => copies.push((recipient, payload.clone())),
-            }
-        }
-        let mut awaited = 0_usize;
-        for (recipient, is_sent) in
-            self.send_copies(copies, &options.clone().deadline(patience)).await
-        {
-            // An offer is unconfirmed until its receipt comes.
-            outcome.on_sent(&recipient, is_sent && recipient.is_member);
-            awaited += usize::from(is_sent && !recipient.is_member);
-        }
+        let mut fanout = Fanout::offer(&self.name, receipts.id(), payload);
+        self.fan_out(&mut fanout, &options.clone().deadline(patience)).await?;
         let receive = async {
-            while awaited > 0
+            while fanout.awaits_receipts()
                 && let Some(input) = receipts.receive().await
             {
                 if let Input::Message(message) = input {
-                    awaited -= usize::from(outcome.on_message(message.from, &message.payload));
+                    fanout.on_message(message.from, &message.payload);
                 }
             }
         };
-        _ = tokio::time::timeout(patience.saturating_sub(began.elapsed()), receive).await;
-        Ok(outcome)
-    }
-
-    async fn recipients(&self, request: MemberRequest) -> Result<Vec<Recipient>, GroupError> {
-        match self.ask(request).await? {
-            MemberReply::Recipients(recipients) => Ok(recipients),
-            _ => Err(not_understood()),
-        }
+        _ = timeout(patience.saturating_sub(began.elapsed()), receive).await;
+        Ok(fanout.into_outcome())
     }
 
     fn write<T: Serialize + ?Sized>(
@@ -132,19 +83,50 @@ impl Group {
         write_whole(message).map_err(SendError::Encode)
     }
 
-    /// Sends all copies at the same time, so that a slow recipient delays no other. Returns whether
-    /// each was sent.
-    async fn send_copies(
-        &self,
-        copies: Vec<(Recipient, Bytes)>,
-        options: &SendOptions,
-    ) -> Vec<(Recipient, bool)> {
-        let (node, options, mut sends) = (self.server.node(), &options.clone().relay(), Vec::new());
-        for (recipient, payload) in copies {
-            sends.push(async move {
-                (recipient, node.send_bytes_to(recipient.process, payload, options).await.is_ok())
-            });
+    async fn fan_out(&self, fanout: &mut Fanout, options: &SendOptions) -> Result<(), GroupError> {
+        let (node, mut waiting) = (self.server.node(), Vec::new());
+        let reply = self.ask(fanout.request()).await?;
+        for recipient in fanout.on_reply(reply).ok_or_else(not_understood)? {
+            let destination = Destination::of(&recipient.process.into());
+            if node.could_overtake(&destination) {
+                Box::pin(node.in_order()).await;
+            }
+            let options = options.clone().with_destination(destination);
+            match node.try_send_bytes(recipient.process.node, fanout.copy(&recipient), &options) {
+                Ok(()) => fanout.on_sent(&recipient, true),
+                Err(error) if error.is_full() && !fanout.on_full(&recipient) => {}
+                Err(_) => waiting.push(recipient),
+            }
         }
-        join_all(sends).await
+        if !waiting.is_empty() {
+            // All wait at the same time, so that a slow recipient delays no other.
+            let sends = waiting.iter().map(|to| self.when_possible(fanout, to, options));
+            // On the heap because it is rare, and would be copied with each message.
+            let results = Box::pin(join_all(sends)).await;
+            for (recipient, is_sent) in waiting.iter().zip(results) {
+                is_sent.into_iter().for_each(|is_sent| fanout.on_sent(recipient, is_sent));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the copy was sent. `None` if its recipient has left.
+    async fn when_possible(
+        &self,
+        fanout: &Fanout,
+        to: &Recipient,
+        options: &SendOptions,
+    ) -> Option<bool> {
+        let (node, options) = (self.server.node(), options.clone().relay());
+        let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
+        while let Some(question) = fanout.recheck(to) {
+            if let Ok(result) = timeout(RECHECK, &mut send).await {
+                return Some(result.is_ok());
+            }
+            if self.ask(question).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
+                return None;
+            }
+        }
+        Some(send.await.is_ok())
     }
 }

@@ -335,7 +335,8 @@ fn a_courier_waits_for_a_full_member_and_keeps_the_sender() {
     let mut courier = Courier::new(process(1, 1), name("a"), [Serial(7), Serial(8)].into());
     bench.full.insert(Serial(7));
     let (channel, payload) = (ChannelId(3), Bytes::from("hello"));
-    let copy = |to| vec![Offer::new(Serial(to), from, channel, payload.clone())];
+    let wake = Some(Bench::ME.serial);
+    let copy = |to| vec![Offer { wake, ..Offer::new(Serial(to), from, channel, payload.clone()) }];
     bench.handle(&mut courier, Input::Message { from, channel, payload: payload.clone() });
     bench.fire(&mut courier);
     assert_eq!((courier.is_full(), bench.take(7), bench.take(8)), (true, vec![], copy(8)));

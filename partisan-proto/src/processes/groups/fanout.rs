@@ -1,0 +1,111 @@
+//! One message on its way to all members of a group, at its sender.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{MemberReply, MemberRequest, Recipient, SendOutcome};
+use crate::types::{Duration, NodeId, ProcessId, ProcessName};
+
+/// How long a sender waits for the receipts of an offer, unless it has a deadline of its own.
+pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The sender's side of one message for a group; for drivers and actors.
+///
+/// 1. Ask the group server of this node [`Fanout::request`], and pass its reply to
+///    [`Fanout::on_reply`].
+/// 2. Send each recipient its [`Fanout::copy`], relayed where necessary, and call [`Fanout::on_sent`].
+///    If there is no room, [`Fanout::on_full`] decides.
+/// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the deadline.
+#[derive(Clone, Debug)]
+pub struct Fanout {
+    group: ProcessName,
+    payload: Bytes,
+    /// The copy for the recipients that pass an offer on. `None` if the message waits for each member.
+    offer: Option<Bytes>,
+    /// The nodes that were sent an offer and owe a receipt.
+    awaited: Vec<NodeId>,
+    outcome: SendOutcome,
+}
+
+impl Fanout {
+    /// A message that waits for every member.
+    #[must_use]
+    pub fn send(group: &ProcessName, payload: Bytes) -> Self {
+        let (group, outcome) = (group.clone(), SendOutcome::default());
+        Self { group, payload, offer: None, awaited: Vec::new(), outcome }
+    }
+
+    /// A message that passes over members without room. Its receipts go to `reply_to`. They do not name
+    /// their offer, so that process must await no other.
+    #[must_use]
+    pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: Bytes) -> Self {
+        let offer = Some(SendOutcome::offer(group, reply_to, &payload));
+        Self { offer, ..Self::send(group, payload) }
+    }
+
+    /// The request for the recipients.
+    #[must_use]
+    pub fn request(&self) -> MemberRequest {
+        MemberRequest::Reachable { group: self.group.clone(), is_offer: self.offer.is_some() }
+    }
+
+    /// Returns the recipients. `None` for the reply to another request.
+    pub fn on_reply(&mut self, reply: MemberReply) -> Option<Vec<Recipient>> {
+        let MemberReply::Reachable { recipients, silent } = reply else { return None };
+        self.outcome.unconfirmed.extend(silent);
+        Some(recipients)
+    }
+
+    /// The payload for a recipient.
+    #[must_use]
+    pub fn copy(&self, recipient: &Recipient) -> &Bytes {
+        self.offer.as_ref().filter(|_| !recipient.is_member).unwrap_or(&self.payload)
+    }
+
+    /// A copy has found no room. Returns `true` if it must wait for room, and `false` if its recipient
+    /// is passed over.
+    pub fn on_full(&mut self, recipient: &Recipient) -> bool {
+        let is_passed_over = self.offer.is_some() && recipient.is_member;
+        self.outcome.passed_over.extend(is_passed_over.then_some(recipient.process));
+        !is_passed_over
+    }
+
+    /// The request to make after each [`RECHECK`](super::RECHECK) that a copy waits, if there is one.
+    #[must_use]
+    pub fn recheck(&self, recipient: &Recipient) -> Option<MemberRequest> {
+        recipient.is_member.then(|| MemberRequest::IsMember(self.group.clone(), recipient.process))
+    }
+
+    /// Whether the reply to [`Fanout::recheck`] says that the recipient has left. Drop its copy then.
+    #[must_use]
+    pub const fn has_left(reply: &MemberReply) -> bool {
+        matches!(reply, MemberReply::Count(0))
+    }
+
+    /// A copy is sent, or it has failed, or its deadline has passed.
+    pub fn on_sent(&mut self, recipient: &Recipient, is_sent: bool) {
+        let needs_receipt = self.offer.is_some() && !recipient.is_member;
+        self.outcome.on_sent(recipient, is_sent && !needs_receipt);
+        self.awaited.extend((is_sent && needs_receipt).then_some(recipient.process.node));
+    }
+
+    /// Takes a receipt. Returns `false` for any other message.
+    pub fn on_message(&mut self, from: NodeId, payload: &[u8]) -> bool {
+        let is_receipt = self.outcome.on_message(from, payload);
+        self.awaited.retain(|node| !is_receipt || *node != from);
+        is_receipt
+    }
+
+    /// Whether a node that was sent an offer has not answered yet.
+    #[must_use]
+    pub const fn awaits_receipts(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// What became of the message.
+    #[must_use]
+    pub fn into_outcome(self) -> SendOutcome {
+        self.outcome
+    }
+}
