@@ -7,6 +7,8 @@
 //! A timeout of zero is a timer of zero, which comes behind what is in the mailbox. So engines need
 //! not know whether a mailbox is empty.
 
+mod held;
+
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -55,6 +57,7 @@ pub struct Behaviour<E> {
     held_requests: u32,
     held_bytes: usize,
     max_held: usize,
+    is_paced: bool,
     /// Returns the answer to a request that does not decode.
     refusal: fn() -> Failure,
     /// The input that is being handled, or was when the process ended.
@@ -91,6 +94,7 @@ impl<E: Engine> Behaviour<E> {
             held_requests: 0,
             held_bytes: 0,
             max_held: DEFAULT_HELD,
+            is_paced: false,
             refusal: || Failure::NotUnderstood,
             handling: None,
             reported: false,
@@ -246,24 +250,6 @@ impl<E: Engine> Behaviour<E> {
             Input::Signal(_) => None,
         };
         typed.map_or_else(|| shown(input), |text| cut(&text))
-    }
-
-    fn take_held(&mut self, cx: &mut ActorContext<'_>) {
-        while self.phase == Phase::Running
-            && !self.engine.is_busy()
-            && let Some(input) = self.held.pop_front()
-        {
-            if !matches!(input, Input::Signal(_)) {
-                self.statistics.held -= 1;
-            }
-            self.held_bytes -= bytes_of(&input);
-            self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
-            let mark = cx.mark();
-            self.dispatch(cx, input);
-            for number in cx.revoked(mark) {
-                self.held.retain(|input| !input.is_about(number));
-            }
-        }
     }
 
     /// Goes on after a handler that had to wait.
@@ -500,6 +486,9 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        if self.has_due_input() {
+            return self.hold(cx, input);
+        }
         if !self.engine.is_busy() {
             return self.dispatch(cx, input);
         }
@@ -523,7 +512,7 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.engine.is_busy() && self.holds_most()
+        self.holds_most() && (self.engine.is_busy() || self.has_due_input())
     }
 
     fn awaits(&self, number: u64) -> bool {

@@ -28,6 +28,8 @@ use crate::wire::Destination;
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// As [`LOOK_PAUSE`], while its shard waits for that work, or the server for a renewal.
 pub(super) const SHORT_LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// For this long after the check of its lease, a server begins handlers in the same step.
+const STEP_TIME: Duration = Duration::from_millis(1);
 
 /// Runs a behavior while the lease of its shard lasts, and until the shard stops it.
 ///
@@ -55,6 +57,8 @@ pub(super) struct KeyedProcess {
     /// The inputs that wait for a renewal, after a suspend of the machine. They are one message or request at
     /// most, and signals. `None` while the server runs.
     suspended: Option<VecDeque<Input>>,
+    /// The steady clock at the last check of the lease, in nanoseconds.
+    checked_at: u64,
     _permit: Permit,
 }
 
@@ -87,6 +91,7 @@ impl KeyedProcess {
             timer: None,
             question: None,
             suspended: None,
+            checked_at: 0,
             _permit: permit,
         }
     }
@@ -109,18 +114,45 @@ impl KeyedProcess {
             self.end(cx, ExitReason::Killed);
             return false;
         }
-        if clocks.read().is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
+        let reading = clocks.read();
+        if reading.is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
             self.suspended.get_or_insert_default();
             cx.send(&self.shard.into(), RENEW.write(&()));
             self.look_within(cx, SHORT_LOOK_PAUSE);
             return false;
         }
+        self.checked_at = reading.map_or(0, |(steady, _)| steady.as_nanos() as u64);
         self.refuse_held(cx);
         true
     }
 
+    /// Lets the behavior handle what it has put aside. A handler may take long, so the next one begins in the
+    /// same step only if the clocks show that the check of the lease is still good.
+    #[inline]
+    fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
+        while self.has_due_input() {
+            let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
+                let tenure = &self.activity().tenure;
+                reading.0 < Duration::from_nanos(self.checked_at) + STEP_TIME
+                    && tenure.is_valid(cx.now() + STEP_TIME)
+                    && tenure.is_trusted(Offset::of(reading))
+            });
+            if !is_checked {
+                return self.look_within(cx, Duration::ZERO);
+            }
+            self.step(cx, |server, cx| server.take_due_input(cx));
+        }
+    }
+
+    #[inline]
+    fn has_due_input(&self) -> bool {
+        !self.is_over() && self.server.as_ref().is_some_and(|server| server.has_due_input())
+    }
+
     fn create(&mut self, cx: &mut ActorContext<'_>) {
-        self.server.insert((self.kind.create)(self.activation.clone())).mark_refusals();
+        let server = self.server.insert((self.kind.create)(self.activation.clone()));
+        server.mark_refusals();
+        server.pace();
         // A behavior answers this when its `init` or `started` has returned. The request is no call of the
         // node, so the limits of calls cannot fail a start.
         let ProcessId { node, birth, serial: owner } = self.shard;
@@ -278,6 +310,7 @@ impl KeyedProcess {
     /// Does what follows from a step: ends the server if it is time, and watches unfinished work.
     #[inline]
     fn settle(&mut self, cx: &mut ActorContext<'_>) {
+        self.take_due_inputs(cx);
         let is_aborted = self.activity().is_aborted();
         if self.activity().stop_cause().is_some()
             && matches!(self.phase, Phase::Starting | Phase::Running)
@@ -378,7 +411,12 @@ impl Actor for KeyedProcess {
                 self.catch_up(cx);
             }
             (None, Some(input)) => self.take(cx, input),
-            (None, None) => self.look(cx),
+            (None, None) => {
+                if self.has_due_input() {
+                    self.step(cx, |server, cx| server.take_due_input(cx));
+                }
+                self.look(cx);
+            }
         }
         self.settle(cx);
     }

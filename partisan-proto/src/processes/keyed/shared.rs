@@ -71,6 +71,15 @@ pub(super) trait Hosted: Actor {
 
     /// Makes the answer to a request that does not decode prove that the request was not begun.
     fn mark_refusals(&mut self);
+
+    /// See [`Behaviour::pace`].
+    fn pace(&mut self);
+
+    /// Whether the behavior can handle an input that it has put aside.
+    fn has_due_input(&self) -> bool;
+
+    /// Handles that input.
+    fn take_due_input(&mut self, cx: &mut ActorContext<'_>);
 }
 
 /// The time until which the servers of a shard may work.
@@ -219,6 +228,18 @@ impl<E: Engine> Hosted for Behaviour<E> {
 
     fn mark_refusals(&mut self) {
         self.refuse_with(undecodable);
+    }
+
+    fn pace(&mut self) {
+        Self::pace(self);
+    }
+
+    fn has_due_input(&self) -> bool {
+        Self::has_due_input(self)
+    }
+
+    fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
+        Self::take_due_input(self, cx);
     }
 }
 
