@@ -13,7 +13,8 @@
 //! 3. Perform each [`Io`] of [`Endpoint::poll_io`].
 //! 4. Handle each [`EndpointEvent`] of [`Endpoint::poll_event`], and do what the application likes.
 //!
-//! Each `now` is the time of one clock that never goes back. `examples/mio.rs` is such a loop.
+//! Each `now` is the time of one clock that never goes back. `examples/mio.rs` is such a loop, and
+//! the example `tick` of `partisan-tokio` is one with a fixed tick.
 //!
 //! | to | use |
 //! |---|---|
@@ -21,7 +22,9 @@
 //! | send | [`send`](Endpoint::send), [`send_reliable`](Endpoint::send_reliable), [`broadcast`](Endpoint::broadcast) |
 //! | receive | [`open_mailbox`](Endpoint::open_mailbox) and [`recv`](Endpoint::recv), [`subscribe`](Endpoint::subscribe) and [`recv_broadcast`](Endpoint::recv_broadcast) |
 //! | run actors, servers and supervisors | [`spawn`](Endpoint::spawn), [`register_function`](Endpoint::register_function) |
-//! | call, monitor, use groups, leases and streams | [`attach`](Endpoint::attach), [`act`](Endpoint::act), [`receive`](Endpoint::receive) |
+//! | use groups, topics, leases and keys | the handles of [`client`](crate::processes::client), with [`request`](Endpoint::request) and [`take_outcome`](Endpoint::take_outcome), [`listen`](Endpoint::listen) and [`take_event`](Endpoint::take_event) |
+//! | vote, hold a lease, host keyed servers | [`leases`](Endpoint::leases), [`check_lease`](Endpoint::check_lease), [`start_keyed`](Endpoint::start_keyed) |
+//! | call, monitor, use streams | [`attach`](Endpoint::attach), [`act`](Endpoint::act), [`receive`](Endpoint::receive) |
 //! | end | [`stop`](Endpoint::stop), [`retire`](Endpoint::retire), [`is_stopped`](Endpoint::is_stopped) |
 //!
 //! # Memory is bounded in both directions
@@ -38,13 +41,18 @@
 //!
 //! # A turn is bounded
 //!
-//! Actors run inside [`Endpoint::poll_io`], a limited number of steps in each turn of the loop, and
-//! a socket is read once in a turn. So a busy actor or a fast peer cannot keep the node from its
-//! other sockets and timers. While work is left, [`Endpoint::wake_at`] is the present time.
+//! Actors run inside [`Endpoint::poll_io`], within [`Limits::turn_steps`] and [`Limits::turn_time`], and a
+//! socket is read once in a turn. So a busy actor or a fast peer cannot keep the loop from its other
+//! sockets and timers, nor from its tick. While work is left, [`Endpoint::wake_at`] is the present time.
+//!
+//! A keyed server or the holder of a lease begins each step on a new reading of the clock. Without
+//! [`EndpointOptions::set_clocks`], each call of [`Endpoint::poll_io`] therefore runs at most one such step.
 
 mod connection;
 mod discovery;
 mod frames;
+mod group_sends;
+mod handles;
 #[cfg(feature = "arbitrary")]
 mod harness;
 mod messages;
@@ -53,12 +61,17 @@ mod options;
 mod output;
 mod processes;
 mod queue;
+mod requests;
+mod services;
 mod sockets;
+mod store;
 #[cfg(test)]
 mod tests;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
+mod turn;
 
+pub use handles::{Listener, RequestHandle};
 #[cfg(feature = "arbitrary")]
 pub use harness::{Harness, HarnessError};
 pub use network::Network;
@@ -71,15 +84,18 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
-use core::task::Waker;
 
 use self::connection::Connection;
 use self::discovery::Discoveries;
 use self::frames::Interposition;
+use self::group_sends::GroupSends;
 use self::messages::Senders;
-use self::options::Entropy;
+use self::options::{DriverClocks, Entropy};
 use self::output::Events;
+use self::requests::Requests;
+use self::store::Store;
 use self::tls::Encryptor;
+use self::turn::Turns;
 use crate::config::{Encryption, Secret};
 use crate::interface::{Action, Answer, Command, Contact, Event, Outbox, QuestionId, Response};
 use crate::membership::Manager;
@@ -87,15 +103,14 @@ use crate::messaging::interposition::Side;
 use crate::node::process_host::{HostEvent, ProcessHost};
 use crate::node::readiness::{NotReady, Readiness};
 use crate::node::{Node, NodeOptions};
+use crate::processes::client::Downs;
 use crate::processes::host::{Catch, NameRefused};
+use crate::processes::leases::{Clocks, LeaseOptions};
 use crate::processes::mailbox::Subscription;
 use crate::types::{
     CommandError, ConfigError, ConnectionId, HandlerId, Incarnation, Instant, NodeId, NodeSpec,
     Serial, Ticket,
 };
-
-/// How many steps of actors run in one turn of the driver's loop.
-const STEPS_A_TURN: usize = 1024;
 
 /// The ticket of the endpoint's own [`Command::Stop`]. Those of the application begin at 1.
 const STOP_TICKET: Ticket = Ticket(0);
@@ -104,6 +119,9 @@ const STOP_TICKET: Ticket = Ticket(0);
 #[derive(Debug)]
 pub struct Endpoint {
     now: Instant,
+    clocks: Option<DriverClocks>,
+    /// Notices suspends by those clocks.
+    suspends: Option<Clocks>,
     node: Node,
     out: Outbox,
     /// Events for the node that follow from performing its actions.
@@ -116,8 +134,8 @@ pub struct Endpoint {
 
     io: VecDeque<Io>,
     events: Events,
-    /// The driver is taking the tasks of a turn.
-    is_in_turn: bool,
+    store: Store,
+    turns: Turns,
     /// The application has made room at a receiver since the last turn.
     has_made_room: bool,
 
@@ -135,12 +153,13 @@ pub struct Endpoint {
     interposition: Interposition,
 
     host: ProcessHost,
-    /// The actors that have a step to take.
-    ready: VecDeque<Serial>,
+    /// The process of the lease server, and its options.
+    lease_server: Option<(Serial, LeaseOptions)>,
+    requests: Requests,
+    group_sends: GroupSends,
     /// Why the node refused the process that the application is spawning.
     not_spawned: Option<CommandError>,
     catch: Catch,
-    waker: Option<Waker>,
     subscriptions: BTreeMap<HandlerId, Subscription>,
     senders: Senders,
 }
@@ -173,7 +192,7 @@ impl Endpoint {
         options: EndpointOptions,
         manager: &mut MakeManager<'_>,
     ) -> Result<Self, StartError> {
-        let EndpointOptions { config, encryption, stored, limits, mut entropy, .. } = options;
+        let EndpointOptions { config, encryption, mut stored, limits, mut entropy, .. } = options;
         limits.validate()?;
         let encrypts = config.secret.is_some() && encryption != EncryptionMode::Off;
         let encryptor = if encrypts { Encryptor::new()? } else { None };
@@ -181,6 +200,7 @@ impl Endpoint {
             return Err(StartError::CannotEncrypt);
         }
         let last = stored.as_ref().map_or(Incarnation::NONE, |stored| stored.incarnation);
+        let store = Store::open(&mut stored, &config.manager);
         let mut start = NodeOptions {
             spec: NodeSpec::new(options.name, options.addresses, &config.channels, options.tags)?,
             incarnation: last.at_restart(options.since_1970),
@@ -195,7 +215,8 @@ impl Endpoint {
         let mut endpoint = Self {
             now,
             catch: options.host.catch,
-            waker: options.waker,
+            suspends: options.clocks.as_ref().map(|clocks| Clocks::new(clocks.read(), now)),
+            clocks: options.clocks,
             host: ProcessHost::new(now, &node, options.host),
             node,
             out,
@@ -207,7 +228,8 @@ impl Endpoint {
             last_ticket: 0,
             io: VecDeque::new(),
             events: Events::new(limits.events),
-            is_in_turn: false,
+            store,
+            turns: Turns::new(options.waker),
             has_made_room: false,
             connections: BTreeMap::new(),
             accepted: 0,
@@ -218,7 +240,9 @@ impl Endpoint {
             encryptor,
             requires_encryption: encryption == EncryptionMode::Required,
             interposition: Interposition::default(),
-            ready: VecDeque::new(),
+            lease_server: None,
+            requests: Requests::default(),
+            group_sends: GroupSends::default(),
             not_spawned: None,
             subscriptions: BTreeMap::new(),
             senders: Senders::default(),
@@ -240,18 +264,6 @@ impl Endpoint {
         &self.node
     }
 
-    /// The next task for the driver. Call it until it returns `None`, once in each turn of the loop.
-    /// The first call of a turn fires timers and runs actors.
-    pub fn poll_io(&mut self, now: Instant) -> Option<Io> {
-        self.set_time(now);
-        if !self.is_in_turn {
-            self.turn();
-        }
-        let io = self.io.pop_front();
-        self.is_in_turn = io.is_some();
-        io
-    }
-
     /// The next event for the application. Call it until it returns `None`, in each turn of the loop.
     pub fn poll_event(&mut self) -> Option<EndpointEvent> {
         self.events.pop()
@@ -261,8 +273,11 @@ impl Endpoint {
     /// other call may change it. A time that has passed means at once.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        let is_idle = self.io.is_empty() && self.events.is_empty() && self.ready.is_empty();
-        if !is_idle || self.has_made_room || !self.next_reads.is_empty() {
+        let is_idle = self.io.is_empty() && self.events.is_empty() && !self.turns.has_steps();
+        let has_news = self.requests.has_news
+            || self.requests.handles.has_drops()
+            || self.store.has_confirmations();
+        if !is_idle || has_news || self.has_made_room || !self.next_reads.is_empty() {
             return Some(self.now);
         }
         let timers = [
@@ -272,6 +287,7 @@ impl Endpoint {
             self.interposition.wake_at(),
             self.discoveries.wake_at(),
             self.senders.wake_at,
+            self.group_sends.wake_at(),
         ];
         let patience = self.blocked.iter().map(|id| self.connections.get(id)?.patient_until);
         timers.into_iter().chain(patience).flatten().min()
@@ -394,34 +410,6 @@ impl Endpoint {
         Ticket(self.last_ticket)
     }
 
-    /// Does a bounded part of the work that waits.
-    fn turn(&mut self) {
-        self.has_made_room = false;
-        self.continue_actors();
-        if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
-            self.handle(Event::Wake);
-        }
-        self.expire_connections();
-        self.end_delays();
-        self.poll_discoveries();
-        self.settle();
-        for _ in 0..STEPS_A_TURN {
-            let Some(process) = self.ready.pop_front() else { break };
-            self.host.run(self.now, process);
-            self.senders.on_room();
-            self.settle();
-        }
-        if let Some(waker) = &self.waker {
-            self.host.resume(self.now, waker);
-            self.settle();
-        }
-        for id in self.blocked.clone() {
-            self.take_frames(id);
-        }
-        self.settle();
-        self.io.extend(mem::take(&mut self.next_reads).into_iter().map(Io::Read));
-    }
-
     /// Gives the node an event, and performs all that follows from it.
     fn handle(&mut self, event: Event) {
         self.feedback.push_back(event);
@@ -464,6 +452,15 @@ impl Endpoint {
 
     /// Performs one action. Events that follow from it wait in `feedback`.
     fn perform(&mut self, action: Action) {
+        if Downs::concerns(self.id(), &action) {
+            self.requests.downs.on_action(self.now, &action);
+        }
+        let action = match action {
+            Action::Serve(request) if self.is_for_store(&request) => {
+                return self.store_fence(request);
+            }
+            action => action,
+        };
         let Some(action) = self.host.on_action(&self.node, action) else { return };
         match action {
             Action::Open { connection, addresses, timeout } => {
@@ -479,11 +476,7 @@ impl Endpoint {
                     self.events.push(EndpointEvent::Reply { ticket, result });
                 }
             }
-            Action::Persist(state) => {
-                // Only the newest state matters.
-                self.io.retain(|io| !matches!(io, Io::Store(_)));
-                self.io.push_back(Io::Store(state));
-            }
+            Action::Persist(state) => self.store_membership(state),
             Action::Ask { id, question } => {
                 self.events.offer(EndpointEvent::Question { id, question });
             }

@@ -2,8 +2,10 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::panic::RefUnwindSafe;
 use core::task::Waker;
 
 use crate::config::Config;
@@ -12,7 +14,8 @@ use crate::interface::Snapshot;
 use crate::messaging::interposition::DELAYED_MESSAGES;
 use crate::node::process_host::HostOptions;
 use crate::processes::host::PROCESS_GRACE;
-use crate::types::{Address, ConfigError, Duration, NodeName, Seed, SpecError, Tag};
+use crate::processes::leases::Clocks;
+use crate::types::{Address, ConfigError, Duration, Instant, NodeName, Seed, SpecError, Tag};
 
 /// What an [`Endpoint`](super::Endpoint) starts with.
 #[derive(Debug)]
@@ -38,6 +41,7 @@ pub struct EndpointOptions {
     /// any future, such as a channel from a worker thread. Each turn then asks every actor that
     /// [waits](crate::processes::Actor::is_waiting). Without it they may await only their context.
     pub waker: Option<Waker>,
+    pub(super) clocks: Option<DriverClocks>,
     pub(super) since_1970: Duration,
     pub(super) entropy: Entropy,
 }
@@ -64,9 +68,24 @@ impl EndpointOptions {
             host: HostOptions::default(),
             limits: Limits::default(),
             waker: None,
+            clocks: None,
             since_1970,
             entropy: Entropy(Box::new(entropy)),
         }
+    }
+
+    /// Lets the endpoint read the clocks of the driver. `now` is the clock of all other calls, and
+    /// `since_1970` the time of day.
+    ///
+    /// Each step of an actor then has its own time. So [`Limits::turn_time`] holds, and any number of keyed
+    /// servers and holders of leases run in one turn. The endpoint also notices a suspend of the machine,
+    /// during which only the time of day goes on.
+    pub fn set_clocks(
+        &mut self,
+        now: impl Fn() -> Instant + Send + Sync + RefUnwindSafe + 'static,
+        since_1970: impl Fn() -> Duration + Send + Sync + RefUnwindSafe + 'static,
+    ) {
+        self.clocks = Some(DriverClocks { now: Arc::new(now), since_1970: Arc::new(since_1970) });
     }
 }
 
@@ -100,6 +119,11 @@ pub struct Limits {
     pub flush_deadline: Duration,
     /// How long processes may take to end when the node stops. Then they are killed. Default 5 s.
     pub process_grace: Duration,
+    /// How many steps of actors run in one turn. Default 1,024.
+    pub turn_steps: usize,
+    /// No further step begins in a turn that has lasted this long. An endpoint without
+    /// [clocks](EndpointOptions::set_clocks) sees no time pass within one call. Default 10 ms.
+    pub turn_time: Duration,
 }
 
 impl Default for Limits {
@@ -111,6 +135,8 @@ impl Default for Limits {
             delayed_messages: DELAYED_MESSAGES,
             flush_deadline: FLUSH_DEADLINE,
             process_grace: PROCESS_GRACE,
+            turn_steps: 1024,
+            turn_time: Duration::from_millis(10),
         }
     }
 }
@@ -122,6 +148,7 @@ impl Limits {
             ("limits.queue.control_frames", self.queue.control_frames),
             ("limits.queue.signal_bytes", self.queue.signal_bytes / 2),
             ("limits.read_chunk", self.read_chunk),
+            ("limits.turn_steps", self.turn_steps),
         ];
         let zero = counts.into_iter().find(|(_, count)| *count == 0);
         zero.map_or(Ok(()), |(key, _)| Err(ConfigError::Zero { key }))
@@ -146,6 +173,30 @@ pub enum StartError {
     /// The key for TLS could not be made, for this reason.
     #[error("no key for TLS could be made: {0}")]
     NoTlsKey(String),
+}
+
+/// The clocks of the driver.
+#[derive(Clone)]
+pub(super) struct DriverClocks {
+    now: Arc<dyn Fn() -> Instant + Send + Sync + RefUnwindSafe>,
+    since_1970: Arc<dyn Fn() -> Duration + Send + Sync + RefUnwindSafe>,
+}
+
+impl DriverClocks {
+    pub(super) fn now(&self) -> Instant {
+        (self.now)()
+    }
+
+    /// Returns a reading for [`Clocks`].
+    pub(super) fn read(&self) -> (Duration, Duration) {
+        Clocks::read(|| self.now().since(Instant::ZERO), &*self.since_1970)
+    }
+}
+
+impl fmt::Debug for DriverClocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DriverClocks")
+    }
 }
 
 /// The driver's source of random bytes.

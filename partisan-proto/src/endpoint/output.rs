@@ -34,6 +34,9 @@ pub enum Io {
     /// Replace the stored state with these bytes, so that a crash leaves the old or the new ones. They
     /// are for [`EndpointOptions::stored`](super::EndpointOptions::stored) at the next start. A node
     /// that stores nothing must join its cluster again after a restart.
+    ///
+    /// A voter of leases keeps its highest fencing number there. It relies on the bytes from the next turn
+    /// on, so a loss of power must not undo them by then.
     Store(Bytes),
 }
 
@@ -44,7 +47,8 @@ pub enum EndpointEvent {
     /// A mailbox that was empty has messages. Take them with [`recv`](super::Endpoint::recv), now or
     /// later: no further event comes before the mailbox is empty again.
     Messages(Destination),
-    /// The same for an attached process and [`receive`](super::Endpoint::receive).
+    /// The same for an attached process and [`receive`](super::Endpoint::receive), or a listener and
+    /// [`take_event`](super::Endpoint::take_event).
     Inputs(ProcessId),
     /// The same for a subscription and [`recv_broadcast`](super::Endpoint::recv_broadcast).
     Broadcasts(HandlerId),
@@ -95,6 +99,8 @@ pub enum EndpointEvent {
     /// This many notifications, questions, reports and ends were dropped here, because
     /// [`Limits::events`](super::Limits::events) events waited.
     Missed(u64),
+    /// A request has its outcome: see [`take_outcome`](super::Endpoint::take_outcome).
+    Outcome(Ticket),
 }
 
 /// The events that the application has not taken.

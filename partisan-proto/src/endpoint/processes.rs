@@ -9,7 +9,7 @@ use super::{Endpoint, EndpointEvent, STOP_TICKET};
 use crate::interface::{Action, Command, Event, SpawnOptions};
 use crate::node::built_in::Tags;
 use crate::node::process_host::{HostEvent, ProcessHost};
-use crate::processes::host::{NameRefused, Service};
+use crate::processes::host::NameRefused;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{
     CloseReason, CommandError, ExitReason, Failure, Instant, ProcessId, ProcessName, Serial,
@@ -29,23 +29,7 @@ impl Endpoint {
         actor: impl Actor + 'static,
         options: SpawnOptions,
     ) -> Result<ProcessId, CommandError> {
-        let process = self.host.spawn(Box::new(actor), options);
-        self.confirm_spawn(now, process)
-    }
-
-    /// Starts a server of the library, such as that of groups or of leases. Call it under
-    /// [`Service::name`], like any other server.
-    ///
-    /// # Errors
-    /// As [`Endpoint::spawn`].
-    pub fn start_service(
-        &mut self,
-        now: Instant,
-        service: Service,
-    ) -> Result<ProcessId, CommandError> {
-        let (actor, options) = service.program();
-        let process = self.host.spawn(actor, options);
-        self.confirm_spawn(now, process)
+        self.spawn_boxed(now, Box::new(actor), options)
     }
 
     /// Spawns a process that the application plays itself, with [`Endpoint::act`] and
@@ -68,7 +52,8 @@ impl Endpoint {
     ///
     /// # Errors
     /// `QueueFull` while too much output waits: try again at [`EndpointEvent::Writable`].
-    /// `NoSuchProcess` if the process has ended or is not attached. `code` has not run then.
+    /// `NoSuchProcess` if the process has ended or is not attached; a holder ends with its lease. `code`
+    /// has not run then.
     pub fn act<R>(
         &mut self,
         now: Instant,
@@ -76,6 +61,10 @@ impl Endpoint {
         code: impl FnOnce(&mut ActorContext<'_>) -> R,
     ) -> Result<R, CommandError> {
         self.set_time(now);
+        if self.node.is_holder(process.serial) {
+            self.read_clock();
+            self.fire_timers();
+        }
         let result = self.host.act(self.now, self.own(process)?, code);
         self.settle();
         result.inspect_err(|error| self.on_refused(error))
@@ -143,9 +132,30 @@ impl Endpoint {
     }
 
     /// The number of a process, if it belongs to this run of this node.
-    fn own(&self, process: ProcessId) -> Result<Serial, CommandError> {
+    pub(super) fn own(&self, process: ProcessId) -> Result<Serial, CommandError> {
         let is_own = process == self.process_id(process.serial);
         is_own.then_some(process.serial).ok_or(CommandError::NoSuchProcess(process.serial))
+    }
+
+    pub(super) fn lives(&self, process: Serial) -> bool {
+        self.host.waiting(&Destination::of(&self.process_id(process).into())).is_some()
+    }
+
+    pub(super) fn spawn_boxed(
+        &mut self,
+        now: Instant,
+        actor: Box<dyn Actor>,
+        options: SpawnOptions,
+    ) -> Result<ProcessId, CommandError> {
+        let process = self.host.spawn(actor, options);
+        self.confirm_spawn(now, process)
+    }
+
+    /// A process has got an input, or has ended. Returns whether the endpoint plays it itself.
+    fn on_news(&mut self, process: Serial) -> bool {
+        let is_caller = self.requests.caller.is_some_and(|caller| caller.serial == process);
+        self.requests.has_news |= is_caller;
+        is_caller || self.group_sends.on_news(process)
     }
 
     fn process_id(&self, serial: Serial) -> ProcessId {
@@ -167,9 +177,15 @@ impl Endpoint {
             HostEvent::Node(event) => {
                 self.host.handle(&mut self.node, self.now, event, &mut self.out)
             }
-            HostEvent::Ready(process) => self.ready.push_back(process),
+            HostEvent::Ready(process) => {
+                // A renewal must not wait behind the steps of the holders.
+                let is_urgent = self.lease_server.as_ref().is_some_and(|(it, _)| *it == process);
+                self.turns.on_ready(process, is_urgent);
+            }
             HostEvent::Readable(Destination::Process(ProcessAt { serial, .. })) => {
-                self.events.announce(EndpointEvent::Inputs(self.process_id(serial)));
+                if !self.on_news(serial) {
+                    self.events.announce(EndpointEvent::Inputs(self.process_id(serial)));
+                }
             }
             HostEvent::Readable(mailbox) => self.events.announce(EndpointEvent::Messages(mailbox)),
             HostEvent::Report { process, report } => {
@@ -177,7 +193,9 @@ impl Endpoint {
             }
             HostEvent::NotSpawned { error, .. } => self.not_spawned = Some(error),
             HostEvent::Ended { process, reason } => {
-                self.events.offer(EndpointEvent::Ended { process, reason });
+                if !self.on_news(process.serial) {
+                    self.events.offer(EndpointEvent::Ended { process, reason });
+                }
             }
             HostEvent::Stopped => {
                 let stop = Event::Command { ticket: STOP_TICKET, command: Command::Stop };

@@ -1,5 +1,8 @@
 //! Endpoints that are wired in memory.
 
+mod leases;
+mod requests;
+
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -627,7 +630,7 @@ fn a_command_gives_no_process_the_name_of_a_mailbox() {
 #[test]
 fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
     use core::sync::atomic::{AtomicBool, Ordering};
-    use core::task::Poll;
+    use core::task::{Poll, Waker};
     use std::sync::OnceLock;
 
     use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};

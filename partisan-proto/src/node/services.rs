@@ -5,6 +5,7 @@
 
 use alloc::boxed::Box;
 
+use super::Node;
 use super::calls::NodeCalls;
 use super::departure::Departure;
 use super::transport::NodeTransport;
@@ -15,7 +16,7 @@ use crate::messaging::delivery::Deliveries;
 use crate::messaging::relay::Relay;
 use crate::processes::Processes;
 use crate::processes::host::PROCESS_GRACE;
-use crate::types::{Duration, Incarnation, Seed};
+use crate::types::{Duration, Incarnation, Instant, ProcessName, Seed, Serial};
 
 /// Creates the optional parts together when one of them is first needed. Many nodes never need
 /// them: in a large overlay such a node stores only a pointer.
@@ -122,6 +123,18 @@ impl Services {
             Some(parts) => inspect(parts),
             None => inspect(&OptionalParts::new(self.birth, config)),
         }
+    }
+}
+
+impl Node {
+    /// Whether a process of the application holds a lease.
+    pub(crate) fn is_holder(&self, process: Serial) -> bool {
+        self.services.get().is_some_and(|parts| parts.processes.is_holder(process))
+    }
+
+    /// When a holder is killed unless its lease is renewed. `None` if it does not hold the lease.
+    pub(crate) fn kill_time(&self, holder: Serial, name: ProcessName) -> Option<Instant> {
+        self.services.get()?.processes.kill_time(holder, name)
     }
 }
 

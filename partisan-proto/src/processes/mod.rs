@@ -44,6 +44,7 @@
 //! | [`leases`] | names that never belong to two processes, given by votes |
 //! | [`mailbox`] | which message a mailbox takes, and which sender waits |
 //! | [`keyed`] | one server for each key, somewhere in the cluster |
+//! | [`client`] | typed requests to the servers of groups, topics, leases and keys |
 //! | [`host`] | the rules by which drivers run actors |
 //! | [`overview`] | what the application does on a node, for its operators |
 //! | [`description`] | what the messages of a process mean, for reports |
@@ -62,6 +63,7 @@
 
 pub mod behaviour;
 pub mod call;
+pub mod client;
 pub mod description;
 pub mod groups;
 pub mod host;

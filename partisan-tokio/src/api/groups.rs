@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
+use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
-    GROUP_SERVER, GroupCall, GroupChange, GroupCounts, GroupReply, GroupServer, MAX_JOINED,
-    MAX_VALUE_BYTES, MAX_WAITING, MemberChange, MemberProtocol, MemberReply, MemberRequest,
-    NAME_PATIENCE, Value, ValueError,
+    GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
+    MemberReply, MemberRequest, NAME_PATIENCE, ValueError,
 };
 use partisan_proto::types::{CallError, Failure, NameError, read_whole};
-use partisan_proto::{ChannelId, CommandError, ProcessId, ProcessName, Target};
+use partisan_proto::{ChannelId, ProcessId, ProcessName, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
-use tokio::task::coop;
 
+use super::client::of_call;
 use crate::driver::services::Slot;
 use crate::types::sync::Mutex;
 use crate::{
-    CallOptions, Node, Process, RequestError, SendError, ServerHandle, ServerStartError,
-    SpawnOptions, StartOptions, View,
+    Node, Process, RequestError, SendError, ServerHandle, ServerStartError, SpawnOptions,
+    StartOptions, View,
 };
 
 /// A follower of a group with more members than this pauses after each update.
@@ -38,6 +38,9 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
 
 /// A group of processes that all nodes know (Erlang's `pg`). What it promises is documented in
 /// [`partisan_proto::processes::groups`].
+///
+/// If the future of a join or a leave is dropped, the change may have been made. A later change never
+/// overtakes it, so the opposite request undoes it. The dropped future of a read or a follower leaves nothing.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -57,6 +60,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
 pub struct Group {
     server: ServerHandle<GroupServer>,
     name: ProcessName,
+    group: client::Group,
     /// The last result of [`Group::pick`].
     picked: Arc<Mutex<Option<ProcessId>>>,
 }
@@ -114,8 +118,8 @@ impl Node {
     /// # Errors
     /// [`GroupError::Name`] if the name is too long; [`GroupError::Start`].
     pub async fn group(&self, name: &str) -> Result<Group, GroupError> {
-        let (server, name) = (self.group_server().await?, ProcessName::escape(name)?);
-        Ok(Group { server, name, picked: Arc::default() })
+        let (server, group) = (self.group_server().await?, client::Group::new(name)?);
+        Ok(Group { server, name: group.name().clone(), group, picked: Arc::default() })
     }
 
     /// The names of all groups that have a process (`pg:which_groups/0`). [`ProcessName::unescape`]
@@ -124,14 +128,8 @@ impl Node {
     /// # Errors
     /// [`GroupError::Start`]; [`GroupError::Request`].
     pub async fn groups(&self) -> Result<Vec<ProcessName>, GroupError> {
-        let server = self.group_server().await?;
-        if let Some(names) = self.read_groups(GroupServer::groups).await {
-            return Ok(names);
-        }
-        match server.call(&GroupCall::Groups).await? {
-            GroupReply::Groups(names) => Ok(names),
-            other => Err(refused(other, None)),
-        }
+        self.group_server().await?;
+        self.ask_groups(client::Group::all()).await
     }
 
     /// The numbers of groups and members; zero until the node uses groups. This waits for
@@ -146,7 +144,8 @@ impl Node {
     /// the processes is soon asked to end: see [`partisan_proto::processes::groups`].
     ///
     /// A node that has just started or joined first learns the names of its cluster. One that still looks for
-    /// its cluster waits for it, at most for [`NAME_PATIENCE`].
+    /// its cluster waits for it, at most for [`NAME_PATIENCE`]. A future that is dropped meanwhile registers
+    /// nothing. After that wait the name may be registered: [`Node::unregister_in_cluster`] frees it.
     ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
@@ -156,10 +155,10 @@ impl Node {
         name: &str,
         process: ProcessId,
     ) -> Result<(), GroupError> {
-        let call = GroupCall::Register(ProcessName::new(name)?, process);
-        let server = self.group_server().await?;
+        let request = GlobalName::new(name)?.register(process);
+        self.group_server().await?;
         self.await_cluster().await;
-        done(server.call_with(&call, NAME_PATIENCE * 3).await?, process)
+        self.ask_groups(request).await
     }
 
     /// Waits for the first session of a node that looks for its cluster.
@@ -172,7 +171,8 @@ impl Node {
         }
     }
 
-    /// Frees the cluster name of a process of this node (`global:unregister_name/1`).
+    /// Frees the cluster name of a process of this node (`global:unregister_name/1`). That may also
+    /// happen if the future is dropped.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -181,8 +181,9 @@ impl Node {
         name: &str,
         process: ProcessId,
     ) -> Result<(), GroupError> {
-        let call = GroupCall::Unregister(ProcessName::new(name)?, process);
-        done(self.group_server().await?.call(&call).await?, process)
+        let request = GlobalName::new(name)?.unregister(process);
+        self.group_server().await?;
+        self.ask_groups(request).await
     }
 
     /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows.
@@ -190,12 +191,9 @@ impl Node {
     /// # Errors
     /// [`GroupError`].
     pub async fn whereis_in_cluster(&self, name: &str) -> Result<Option<ProcessId>, GroupError> {
-        let call = GroupCall::Whereis(ProcessName::new(name)?);
-        match self.group_server().await?.call(&call).await? {
-            GroupReply::Taken(holder) => Ok(Some(holder)),
-            GroupReply::Free => Ok(None),
-            other => Err(refused(other, None)),
-        }
+        let request = GlobalName::new(name)?.whereis();
+        self.group_server().await?;
+        self.ask_groups(request).await
     }
 
     /// The group server of this node, started if necessary.
@@ -209,6 +207,7 @@ impl Node {
         server: ServerRef<S>,
         slot: &Slot<S>,
     ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.budget.spend().await;
         if let Target::Name(_, name) = server.target()
             && self.driver.mailboxes.of_process(server.target()).is_none()
         {
@@ -222,25 +221,20 @@ impl Node {
         Ok(self.server(server))
     }
 
-    /// Reads the state of the group server. `None` if it must be called instead.
-    async fn read_groups<R>(&self, read: impl FnOnce(&GroupServer) -> R) -> Option<R> {
-        // A task that reads in a loop lets the server run.
-        coop::consume_budget().await;
-        self.driver.services.groups.get().map(|server| read(&server.read()))
+    async fn ask_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
+        self.ask(request).await?.map_err(|error| match error {
+            ServiceError::NotHere(process) => GroupError::NotHere(process),
+            ServiceError::Taken(holder) => GroupError::Taken(holder),
+            ServiceError::Full => GroupError::Full,
+            ServiceError::Value(error) => error.into(),
+            ServiceError::ValuesFull => GroupError::ValuesFull,
+            error => of_call(error).into(),
+        })
     }
 
     /// Checks that a channel can carry messages for many receivers.
     pub(super) fn check_fan_out(&self, channel: ChannelId) -> Result<(), SendError> {
-        let channels = &self.config().channels;
-        Err(match channels.name(channel) {
-            None => CommandError::UnknownChannel(channel.0),
-            Some(_) if channel == ChannelId::MEMBERSHIP => CommandError::ReservedChannel,
-            Some(_) if channels.is_monotonic(channel) => {
-                CommandError::NotSupported("groups and topics on monotonic channels")
-            }
-            Some(_) => return Ok(()),
-        }
-        .into())
+        Ok(client::check_fan_out(&self.config().channels, channel)?)
     }
 }
 
@@ -257,7 +251,7 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn join(&self, process: ProcessId) -> Result<(), GroupError> {
-        done(self.server.call(&GroupCall::Join(self.name.clone(), process)).await?, process)
+        self.server.node().ask_groups(self.group.join(process)).await
     }
 
     /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a
@@ -270,8 +264,7 @@ impl Group {
         process: ProcessId,
         value: &V,
     ) -> Result<(), GroupError> {
-        let request = MemberRequest::Join(self.name.clone(), process, Value::new(value)?);
-        self.change(request, process).await
+        self.server.node().ask_groups(self.group.join_with(process, value)).await
     }
 
     /// Removes a process of this node (`pg:leave/2`).
@@ -279,7 +272,7 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn leave(&self, process: ProcessId) -> Result<(), GroupError> {
-        done(self.server.call(&GroupCall::Leave(self.name.clone(), process)).await?, process)
+        self.server.node().ask_groups(self.group.leave(process)).await
     }
 
     /// The processes of the group on all nodes (`pg:get_members/1`). Those of this node come first.
@@ -287,10 +280,7 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn processes(&self) -> Result<Vec<ProcessId>, GroupError> {
-        match self.server.node().read_groups(|server| server.processes(&self.name)).await {
-            Some(processes) => Ok(processes),
-            None => processes(self.server.call(&GroupCall::Processes(self.name.clone())).await?),
-        }
+        self.server.node().ask_groups(self.group.processes()).await
     }
 
     /// The number of processes on all nodes.
@@ -298,10 +288,7 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn count(&self) -> Result<usize, GroupError> {
-        match self.ask(MemberRequest::Count(self.name.clone())).await? {
-            MemberReply::Count(count) => Ok(count),
-            _ => Err(not_understood()),
-        }
+        self.server.node().ask_groups(self.group.count()).await
     }
 
     /// The value of a process, if it is a member and has one.
@@ -312,10 +299,7 @@ impl Group {
         &self,
         process: ProcessId,
     ) -> Result<Option<V>, GroupError> {
-        match self.ask(MemberRequest::Value(self.name.clone(), process)).await? {
-            MemberReply::Value(value) => value.as_ref().map(decode).transpose(),
-            _ => Err(not_understood()),
-        }
+        self.server.node().ask_groups(self.group.value(process)).await
     }
 
     /// The members that have a value, in the order of their identifiers.
@@ -323,23 +307,18 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`], also if a value has another type.
     pub async fn values<V: DeserializeOwned>(&self) -> Result<Vec<(ProcessId, V)>, GroupError> {
-        match self.ask(MemberRequest::Values(self.name.clone())).await? {
-            MemberReply::Values(values) => {
-                values.iter().map(|(process, value)| Ok((*process, decode(value)?))).collect()
-            }
-            _ => Err(not_understood()),
-        }
+        self.server.node().ask_groups(self.group.values()).await
     }
 
-    /// Chooses a process to do some work: one of this node if there is any, in turn.
+    /// Chooses a process to do some work: one of this node if there is any, in turn. It is none about
+    /// which a monitor of its identifier has given a process of this node a `Down`.
     ///
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn pick(&self) -> Result<Option<ProcessId>, GroupError> {
         loop {
             let last = *self.picked.lock();
-            let reply = self.ask(MemberRequest::Pick(self.name.clone(), last)).await?;
-            let MemberReply::Picked(next) = reply else { return Err(not_understood()) };
+            let next = self.server.node().ask_groups(self.group.pick(last)).await?;
             let mut picked = self.picked.lock();
             // Otherwise another task has had this turn.
             if *picked == last {
@@ -356,7 +335,7 @@ impl Group {
     /// [`GroupError`].
     pub async fn changes(&self) -> Result<MemberChanges, GroupError> {
         let process = self.attach().await?;
-        self.change(MemberRequest::Follow(self.name.clone(), process.id()), process.id()).await?;
+        self.server.node().ask_groups(self.group.changes().feed(process.id())).await?;
         Ok(MemberChanges(process))
     }
 
@@ -380,29 +359,14 @@ impl Group {
     /// [`GroupError`].
     pub async fn follow(&self) -> Result<watch::Receiver<Vec<ProcessId>>, GroupError> {
         let (begin, begun) = oneshot::channel();
-        let name = self.name.clone();
-        let follower = self.server.node().spawn(|process| follow(process, name, begin)).await;
+        let group = self.group.clone();
+        let follower = self.server.node().spawn(|process| follow(process, group, begin)).await;
         follower.map_err(ServerStartError::from)?;
         begun.await.map_err(|_| RequestError::Stopped)?
     }
 
     async fn ask(&self, request: MemberRequest) -> Result<MemberReply, GroupError> {
-        let node = self.server.node();
-        if let Some(reply) = node.read_groups(|server| server.read(&request)).await.flatten() {
-            return Ok(reply);
-        }
-        let server: ServerHandle<MemberProtocol> = node.server(GroupServer::members_on(node.id()));
-        Ok(server.call(&request.into()).await?)
-    }
-
-    async fn change(&self, request: MemberRequest, process: ProcessId) -> Result<(), GroupError> {
-        match self.ask(request).await? {
-            MemberReply::Done => Ok(()),
-            MemberReply::NotHere => Err(GroupError::NotHere(process)),
-            MemberReply::Full => Err(GroupError::Full),
-            MemberReply::ValuesFull => Err(GroupError::ValuesFull),
-            _ => Err(not_understood()),
-        }
+        self.server.node().ask_groups(request.into()).await
     }
 
     async fn attach(&self) -> Result<Process, ServerStartError> {
@@ -434,12 +398,13 @@ impl Stream for MemberChanges {
 type Followed = Result<watch::Receiver<Vec<ProcessId>>, GroupError>;
 
 /// Gets the changes of a group for as long as there is a receiver.
-async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender<Followed>) {
-    let present = match watch(&process, group).await {
+async fn follow(mut process: Process, group: client::Group, begin: oneshot::Sender<Followed>) {
+    let mut present = match process.node().ask_groups(group.watch(process.id())).await {
         Ok(present) => present,
         // This fails when nobody waits any more.
         Err(error) => return drop(begin.send(Err(error))),
     };
+    present.sort_unstable();
     let (sender, receiver) = watch::channel(present);
     if begin.send(Ok(receiver)).is_err() {
         return;
@@ -474,45 +439,6 @@ async fn follow(mut process: Process, group: ProcessName, begin: oneshot::Sender
     }
 }
 
-/// Asks for the changes of a group. Returns its present processes, sorted.
-async fn watch(process: &Process, group: ProcessName) -> Result<Vec<ProcessId>, GroupError> {
-    let call = GroupCall::Watch(group, process.id());
-    let call = ServerRef::<GroupServer>::write_call(&call).map_err(RequestError::Encode)?;
-    let server = (process.node().id(), ProcessName::new(GROUP_SERVER)?);
-    let reply = process.call_bytes(server, call, CallOptions::default()).await?;
-    let reply = ServerRef::<GroupServer>::read_reply(&reply).map_err(RequestError::Decode)?;
-    let mut present = processes(reply)?;
-    present.sort_unstable();
-    Ok(present)
-}
-
-fn processes(reply: GroupReply) -> Result<Vec<ProcessId>, GroupError> {
-    match reply {
-        GroupReply::Processes(processes) => Ok(processes),
-        other => Err(refused(other, None)),
-    }
-}
-
-fn done(reply: GroupReply, process: ProcessId) -> Result<(), GroupError> {
-    match reply {
-        GroupReply::Done => Ok(()),
-        other => Err(refused(other, Some(process))),
-    }
-}
-
-fn refused(reply: GroupReply, process: Option<ProcessId>) -> GroupError {
-    match (reply, process) {
-        (GroupReply::NotHere, Some(process)) => GroupError::NotHere(process),
-        (GroupReply::Full, _) => GroupError::Full,
-        (GroupReply::Taken(holder), _) => GroupError::Taken(holder),
-        _ => not_understood(),
-    }
-}
-
 fn not_understood() -> GroupError {
     RequestError::from(CallError::Failed(Failure::NotUnderstood)).into()
-}
-
-fn decode<V: DeserializeOwned>(value: &Value) -> Result<V, GroupError> {
-    Ok(value.decode().map_err(RequestError::Decode)?)
 }

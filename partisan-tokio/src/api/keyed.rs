@@ -1,30 +1,22 @@
 //! One server for each key, somewhere in the cluster.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol, ServerRef};
+use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol};
+use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
-    Activation, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, KeyedProtocol, Locations,
-    SharedLocations, nested_request,
+    Activation, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations, SharedLocations,
 };
 use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{ProcessId, Target};
 
 use crate::api::Node;
-use crate::api::calls::CallOptions;
 use crate::api::leases::Leases;
 use crate::api::process::actor::is_in_keyed_server;
 use crate::types::sync::Mutex;
 use crate::{NodeError, RequestError, SpawnOptions};
-
-/// The timeout of [`Keyed::call`].
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// How much longer than a call its router may take.
-const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 
 /// Calls the servers of one kind by their keys. Each key has one server in the cluster, which starts on
 /// demand. What keyed servers promise is documented in [`partisan_proto::processes::keyed`].
@@ -65,10 +57,9 @@ const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 /// ```
 pub struct Keyed<P> {
     node: Node,
-    router: ProcessId,
+    router: client::Keyed<P>,
     locations: LockedLocations,
     counts: KeyedCounts,
-    protocol: PhantomData<fn() -> P>,
 }
 
 /// Each part has its own lock, so that callers of different keys seldom wait for each other.
@@ -78,6 +69,8 @@ struct LockedLocations(Arc<[Mutex<Locations>]>);
 impl<P: Protocol> Keyed<P> {
     /// Lets the node of `leases` run its share of the servers of this kind, and call all of them. `create`
     /// makes the server of a key, with `ServerProcess::new` or `AsyncServerProcess::of_async`.
+    ///
+    /// Await this to its end. If the future is dropped, the node may host the kind without a handle of it.
     ///
     /// # Errors
     /// As [`Node::spawn_with`]. The name is taken if the node has this kind already: clone that handle.
@@ -98,12 +91,13 @@ impl<P: Protocol> Keyed<P> {
         Self::spawn(node, KeyRouter::client(options.clone()), &options).await
     }
 
-    /// Calls the server of a key, and waits for the answer for at most five seconds.
+    /// Calls the server of a key, and waits for the answer for at most five seconds. If the future is
+    /// dropped, the request may still be carried out within that time.
     ///
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
     pub async fn call(&self, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
-        self.call_with(key, call, TIMEOUT).await
+        self.call_with(key, call, client::Keyed::<P>::TIMEOUT).await
     }
 
     /// As [`Keyed::call`], with another timeout. A timeout above the length of a lease outlasts the crash of
@@ -118,6 +112,7 @@ impl<P: Protocol> Keyed<P> {
         mut timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
         if self.node.driver.has_stopped() {
+            self.node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
         let locations = &self.locations.0[Locations::part_of(key)];
@@ -149,7 +144,7 @@ impl<P: Protocol> Keyed<P> {
         let (locations, counts) = (LockedLocations(parts), router.counts());
         let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
         let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
-        Ok(Self { node: node.clone(), router, locations, counts, protocol: PhantomData })
+        Ok(Self { node: node.clone(), router: client::Keyed::new(router), locations, counts })
     }
 
     async fn call_router(
@@ -158,13 +153,14 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
-        let request = KeyedProtocol::<P>::write_call(key, timeout, call)?;
-        let request = if is_in_keyed_server() { nested_request(&request) } else { request };
-        let options = CallOptions::from(timeout.saturating_add(ROUTER_MARGIN));
-        match self.node.call_bytes(Target::from(self.router), request, options).await {
-            Ok(reply) => ServerRef::<KeyedProtocol<P>>::read_reply(&reply)
-                .map_err(|error| KeyedError::Decode(error.to_string()))?,
-            Err(error) => Err(KeyedError::of_router(of_call(error)?)),
+        let request = match is_in_keyed_server() {
+            true => self.router.call_nested(key, call, timeout),
+            false => self.router.call_with(key, call, timeout),
+        };
+        match self.node.ask(request).await {
+            Ok(Ok(reply)) => Ok(reply),
+            Ok(Err(ServiceError::Keyed(error))) => Err(error),
+            Ok(Err(_)) | Err(_) => Err(KeyedError::Stopped),
         }
     }
 }
@@ -177,15 +173,15 @@ impl SharedLocations for LockedLocations {
 
 impl<P> Clone for Keyed<P> {
     fn clone(&self) -> Self {
-        let Self { node, router, locations, counts, .. } = self;
+        let Self { node, router, locations, counts } = self;
         let (node, locations, counts) = (node.clone(), locations.clone(), counts.clone());
-        Self { node, router: *router, locations, counts, protocol: PhantomData }
+        Self { node, router: *router, locations, counts }
     }
 }
 
 impl<P> fmt::Debug for Keyed<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keyed").field("router", &self.router).finish_non_exhaustive()
+        self.router.fmt(f)
     }
 }
 

@@ -6,35 +6,27 @@ use std::time::{Duration, Instant};
 use futures_util::TryFutureExt;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::ServerProcess;
+use partisan_proto::processes::client::{self, Request, ServiceError};
 use partisan_proto::processes::leases::{
-    Clocks, FenceRequest, LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
-    MAX_LEASES,
+    Clocks, FENCE_STORE, LEASE_SERVER, LeaseOptions, LeaseServer, MAX_LEASES,
 };
-use partisan_proto::types::{CallError, Failure, NameError};
+use partisan_proto::types::NameError;
 use partisan_proto::{NodeId, ProcessId, ProcessName};
 use thiserror::Error;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
 
-use super::behaviour::{ServerHandle, ServerStartError, StartOptions};
+use super::behaviour::{ServerStartError, StartOptions};
 use super::calls::RequestError;
+use super::client::{WithdrawOnDrop, of_call};
 use crate::api::Node;
 use crate::driver::rpc::functions::typed;
 use crate::io::files::fence::FenceFile;
 use crate::types::sync::Mutex;
-use crate::{Input, Process, SendOptions};
-
-/// The function with which the lease server of a voter stores its highest fencing number.
-const STORE: &str = "partisan.leases.store";
-/// How long a request may take besides the time for its votes.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The leases of the cluster, for the processes of one node: see [`Node::leases`].
 #[derive(Clone, Debug)]
 pub struct Leases {
-    server: ServerHandle<LeaseServer>,
-    /// [`LeaseOptions::working_time`].
-    working_time: Duration,
+    node: Node,
+    client: client::Leases,
     /// `None` on a machine that is never suspended.
     clocks: Option<Arc<Mutex<Clocks>>>,
 }
@@ -47,10 +39,7 @@ pub struct Leases {
 #[derive(Debug)]
 pub struct Lease {
     leases: Leases,
-    name: ProcessName,
-    holder: ProcessId,
-    /// When the node asked for the votes that the lease rests on, by the clock of the node.
-    renewed: partisan_proto::Instant,
+    lease: client::Lease,
 }
 
 /// Why a request about a lease failed.
@@ -99,7 +88,8 @@ impl Node {
     ///
     /// Call this right after the start of each voter, and on each node whose processes need a lease,
     /// always with the same options. A voter is not [ready](Node::ready) from then until it votes,
-    /// which takes the length of a lease unless it is a [single node](LeaseOptions::single_node).
+    /// which takes the length of a lease unless it is a [single node](LeaseOptions::single_node). The lease
+    /// server may start also if the future is dropped.
     ///
     /// ```
     /// use partisan_tokio::{LeaseOptions, LocalCluster};
@@ -131,12 +121,10 @@ impl Node {
         }
         let reading = self.driver.machine.read_clocks();
         let clocks = reading.map(|it| Arc::new(Mutex::new(Clocks::new(it, self.driver.clock()))));
-        let (server, working_time) = (self.server((self.id(), name)), options.working_time());
-        let leases = Leases { server, working_time, clocks };
-        match leases.call(&LeaseCall::Compare(options)).await? {
-            LeaseReply::Done => Ok(leases),
-            other => Err(refused(other, None)),
-        }
+        let client = client::Leases::new(&options, self.driver.own.number());
+        let leases = Leases { node: self.clone(), client, clocks };
+        leases.ask(client::Leases::compare(options)).await?;
+        Ok(leases)
     }
 
     /// Creates a lease server. That of a voter uses the state directory, if the node has one.
@@ -149,7 +137,7 @@ impl Node {
         let file = FenceFile::new(self.driver.machine.disk(), directory, self.id());
         let stored = file.load().await;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
-        let name = ProcessName::new(STORE)?;
+        let name = ProcessName::new(FENCE_STORE)?;
         self.driver.functions.add_reserved(name.clone(), typed(store));
         Ok(server.with_store(Server::Function(self.id(), name), stored))
     }
@@ -159,15 +147,19 @@ impl Leases {
     /// Gets a lease for a process of this node. It is renewed until the process ends or gives it back. If it
     /// cannot be renewed, the process is killed.
     ///
+    /// A request that fails, or whose future is dropped, leaves no lease behind. One that the process has got
+    /// by another request stays.
+    ///
     /// # Errors
     /// [`LeaseError`].
     pub async fn hold(&self, name: &str, process: ProcessId) -> Result<Lease, LeaseError> {
-        let name = ProcessName::new(name)?;
         // So that a suspend is noticed before the request, and does not count against its votes.
         self.trusted_from();
-        let renewed = self.ask(&name, process).await?;
-        let mut lease = Lease { leases: self.clone(), name, holder: process, renewed };
+        let request = self.client.hold(name, process);
+        let guard = WithdrawOnDrop::new(&self.node, &request);
+        let mut lease = Lease { leases: self.clone(), lease: self.ask(request).await? };
         lease.check().await?;
+        guard.release();
         Ok(lease)
     }
 
@@ -179,20 +171,20 @@ impl Leases {
     /// # Errors
     /// [`LeaseError`].
     pub async fn acquire(&self, name: &str, process: ProcessId) -> Result<Instant, LeaseError> {
-        let until = self.ask(&ProcessName::new(name)?, process).await? + self.working_time;
-        Ok(Instant::now() + until.since(self.server.node().driver.clock()))
+        let request = self.client.hold(name, process);
+        let guard = WithdrawOnDrop::new(&self.node, &request);
+        let lease = self.ask(request).await?;
+        guard.release();
+        Ok(Instant::now()
+            + lease.remaining(self.node.driver.clock(), partisan_proto::Instant::ZERO))
     }
 
-    /// Gives back the lease of a process of this node.
+    /// Gives back the lease of a process of this node. If the future is dropped, that may or may not happen.
     ///
     /// # Errors
     /// [`LeaseError::Name`]; [`LeaseError::Request`].
     pub async fn release(&self, name: &str, process: ProcessId) -> Result<(), LeaseError> {
-        let call = LeaseCall::Release(ProcessName::new(name)?, process);
-        match self.call(&call).await? {
-            LeaseReply::Done => Ok(()),
-            other => Err(refused(other, Some(process))),
-        }
+        self.ask(self.client.release(name, process)).await
     }
 
     /// The process that holds a lease, on whatever node.
@@ -200,47 +192,29 @@ impl Leases {
     /// # Errors
     /// [`LeaseError::Unavailable`] if too few voters can tell; others of [`LeaseError`].
     pub async fn holder(&self, name: &str) -> Result<Option<ProcessId>, LeaseError> {
-        match self.call(&LeaseCall::Holder(ProcessName::new(name)?)).await? {
-            LeaseReply::Taken(holder) => Ok(Some(holder)),
-            LeaseReply::Free => Ok(None),
-            other => Err(refused(other, None)),
-        }
+        self.ask(self.client.holder(name)).await
     }
 
     pub(super) const fn node(&self) -> &Node {
-        self.server.node()
+        &self.node
     }
 
-    /// Gets a lease. Returns when the node asked for the votes that it rests on.
-    async fn ask(
-        &self,
-        name: &ProcessName,
-        process: ProcessId,
-    ) -> Result<partisan_proto::Instant, LeaseError> {
-        match self.call(&LeaseCall::Acquire(name.clone(), process)).await? {
-            LeaseReply::Held(until) => {
-                let working_time = u64::try_from(self.working_time.as_nanos()).unwrap_or(u64::MAX);
-                Ok(partisan_proto::Instant::from_nanos(
-                    until.as_nanos().saturating_sub(working_time),
-                ))
-            }
-            LeaseReply::Unavailable if !self.lives(process) => Err(LeaseError::Ended(process)),
-            other => Err(refused(other, Some(process))),
-        }
-    }
-
-    async fn call(&self, call: &LeaseCall) -> Result<LeaseReply, RequestError> {
-        self.server.call_with(call, self.working_time.saturating_add(REQUEST_TIMEOUT)).await
-    }
-
-    fn lives(&self, process: ProcessId) -> bool {
-        let driver = &self.server.node().driver;
-        !driver.has_stopped() && driver.mailboxes.of_process(&process.into()).is_some()
+    async fn ask<T>(&self, request: Request<T>) -> Result<T, LeaseError> {
+        self.node.ask(request).await?.map_err(|error| match error {
+            ServiceError::Name(error) => error.into(),
+            ServiceError::Taken(holder) => LeaseError::Taken(holder),
+            ServiceError::Unavailable => LeaseError::Unavailable,
+            ServiceError::OtherOptions(node) => LeaseError::OtherOptions(node),
+            ServiceError::NotHere(process) => LeaseError::NotHere(process),
+            ServiceError::Full => LeaseError::Full,
+            ServiceError::Ended(holder) => LeaseError::Ended(holder),
+            error => of_call(error).into(),
+        })
     }
 
     /// The time since which the clock of the node has not stood still.
     fn trusted_from(&self) -> partisan_proto::Instant {
-        let driver = &self.server.node().driver;
+        let driver = &self.node.driver;
         match self.clocks.as_ref().zip(driver.machine.read_clocks()) {
             Some((clocks, reading)) => clocks.lock().compare(reading, driver.clock()),
             None => partisan_proto::Instant::ZERO,
@@ -255,15 +229,14 @@ impl Lease {
     /// # Errors
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost; [`LeaseError::Request`].
     pub async fn check(&mut self) -> Result<(), LeaseError> {
+        self.leases.node.budget.spend().await;
         let mut has_asked = false;
         while !self.is_valid() {
             if std::mem::replace(&mut has_asked, true) {
-                tokio::time::sleep(self.leases.working_time / 32).await;
+                tokio::time::sleep(self.lease.refresh_pause()).await;
             }
-            if !self.leases.lives(self.holder) {
-                return Err(LeaseError::Ended(self.holder));
-            }
-            self.renewed = self.leases.ask(&self.name, self.holder).await?;
+            self.check_holder()?;
+            self.lease = self.leases.ask(self.lease.refresh()).await?;
         }
         Ok(())
     }
@@ -274,26 +247,10 @@ impl Lease {
     ///
     /// # Errors
     /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters have their
-    /// highest number; [`LeaseError::Start`] while the node stops.
+    /// highest number.
     pub async fn fence(&self) -> Result<u64, LeaseError> {
-        let Self { leases, holder, .. } = self;
-        let (name, holder) = (self.name.clone(), *holder);
-        let (server, patience) = (leases.server.reference().target().clone(), leases.working_time);
-        let (tell, told) = oneshot::channel();
-        // The request and its reply are plain messages, so they need a process.
-        let ask = move |mut process: Process| async move {
-            let request = FenceRequest { name, holder, reply_to: process.id() }.write();
-            _ = process.node().send_bytes_to(server, request, &SendOptions::default()).await;
-            if let Ok(Some(Input::Message(reply))) = timeout(patience, process.receive()).await {
-                _ = tell.send(FenceRequest::read_reply(&reply.payload).flatten());
-            }
-        };
-        leases.node().spawn(ask).await.map_err(ServerStartError::from)?;
-        match told.await {
-            Ok(Some(fence)) => Ok(fence),
-            _ if leases.lives(holder) => Err(LeaseError::Unavailable),
-            _ => Err(LeaseError::Ended(holder)),
-        }
+        self.check_holder()?;
+        self.leases.ask(self.lease.fence()).await
     }
 
     /// Whether the holder may take a step now, for code that cannot wait. This value learns of renewals only
@@ -306,13 +263,8 @@ impl Lease {
     /// For how long no other process can get the lease, unless the holder ends or gives it back.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let Self { leases, holder, renewed, .. } = self;
-        let left = (*renewed + leases.working_time).since(leases.server.node().driver.clock());
-        if leases.lives(*holder) && *renewed >= leases.trusted_from() {
-            left
-        } else {
-            Duration::ZERO
-        }
+        let (trusted_from, now) = (self.leases.trusted_from(), self.leases.node.driver.clock());
+        self.check_holder().map_or(Duration::ZERO, |()| self.lease.remaining(now, trusted_from))
     }
 
     /// Gives back the lease. Unlike [`Leases::release`], this leaves no value that still counts as valid.
@@ -320,18 +272,12 @@ impl Lease {
     /// # Errors
     /// [`LeaseError::Request`].
     pub async fn release(self) -> Result<(), LeaseError> {
-        self.leases.release(self.name.as_str(), self.holder).await
+        self.leases.ask(self.lease.release()).await
     }
-}
 
-fn refused(reply: LeaseReply, process: Option<ProcessId>) -> LeaseError {
-    match (reply, process) {
-        (LeaseReply::Taken(holder), _) => LeaseError::Taken(holder),
-        (LeaseReply::Unavailable, _) => LeaseError::Unavailable,
-        (LeaseReply::OtherOptions(node), _) => LeaseError::OtherOptions(node),
-        (LeaseReply::Full, _) => LeaseError::Full,
-        (LeaseReply::NotHere, Some(process)) => LeaseError::NotHere(process),
-        _ => RequestError::from(CallError::Failed(Failure::NotUnderstood)).into(),
+    fn check_holder(&self) -> Result<(), LeaseError> {
+        let holder = self.lease.holder();
+        if self.leases.node.is_down(holder) { Err(LeaseError::Ended(holder)) } else { Ok(()) }
     }
 }
 
@@ -352,10 +298,11 @@ mod tests {
         // The time of day has gone on for a minute more than the clock of the node.
         let (steady, of_day) = node.driver.machine.read_clocks().unwrap();
         let earlier = (steady, of_day - Duration::from_secs(60));
-        *leases.clocks.as_ref().unwrap().lock() = Clocks::new(earlier, lease.renewed);
+        *leases.clocks.as_ref().unwrap().lock() =
+            Clocks::new(earlier, partisan_proto::Instant::ZERO);
         let resumed = node.driver.clock();
         assert!(!lease.is_valid());
         lease.check().await.unwrap();
-        assert!(lease.renewed >= resumed && lease.is_valid());
+        assert!(!lease.lease.remaining(resumed, resumed).is_zero() && lease.is_valid());
     }
 }

@@ -3,6 +3,7 @@
 pub mod behaviour;
 pub(crate) mod broadcasts;
 pub(crate) mod calls;
+mod client;
 pub(crate) mod cluster;
 mod discovery;
 mod drain;

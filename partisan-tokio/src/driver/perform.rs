@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use partisan_proto::interface::LeaseStatus;
+use partisan_proto::processes::client::Downs;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
 use tracing::Instrument;
@@ -37,6 +38,9 @@ impl EventLoop {
     }
 
     pub(super) fn perform_one(&mut self, action: Action) {
+        if Downs::concerns(self.driver.me, &action) {
+            self.driver.services.downs.lock().on_action(self.driver.clock(), &action);
+        }
         match action {
             Action::Open { connection, addresses, timeout } => {
                 let events = self.driver.events.clone();

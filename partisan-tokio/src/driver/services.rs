@@ -12,6 +12,7 @@ use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol,
 };
+use partisan_proto::processes::client::Downs;
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{Draft, TopicName, TopicServer};
@@ -27,6 +28,7 @@ type Turns = Mutex<BTreeMap<TopicName, Weak<Turn>>>;
 pub(crate) struct Services {
     pub(crate) groups: Slot<GroupServer>,
     pub(crate) topics: Slot<TopicServer>,
+    pub(crate) downs: Mutex<Downs>,
     turns: Arc<Turns>,
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::Either;
+use partisan_proto::processes::leases::Clocks;
 use partisan_proto::types::Seed;
 use partisan_proto::wire::Destination;
 use partisan_proto::{Address, NodeName, OpenError};
@@ -16,9 +17,6 @@ use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
 use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
-
-/// How long the reading of both clocks may take.
-const READING_MAX: Duration = Duration::from_millis(5);
 
 /// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. The floors above
 /// cannot tell whether it is simulated. The default is the real machine.
@@ -93,12 +91,8 @@ impl Machine {
     /// is suspended. `None` for a machine whose steady clock never stands still, as virtual time.
     pub(crate) fn read_clocks(&self) -> Option<(Duration, Duration)> {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let read =
-            || (ORIGIN.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-        // The thread may be interrupted between the two.
-        let is_close = |(steady, _): &(Duration, _)| ORIGIN.elapsed() < *steady + READING_MAX;
-        let together = || std::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read);
-        self.0.is_none().then(together)
+        let of_day = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.0.is_none().then(|| Clocks::read(|| ORIGIN.elapsed(), of_day))
     }
 
     /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte

@@ -4,6 +4,8 @@ use crate::types::{Duration, Instant};
 
 /// The time of day may move this many milliseconds against the steady clock before that counts as a suspend.
 const TOLERANCE: usize = 20;
+/// How long the reading of both clocks may take.
+const READING_MAX: Duration = Duration::from_millis(5);
 
 /// Notices suspends of a machine: its steady clock stands still, and the time of day does not. Votes from
 /// before a suspend may have expired, so the holder of a lease must wait for the next renewal.
@@ -28,6 +30,16 @@ impl Clocks {
     #[must_use]
     pub fn new(reading: (Duration, Duration), now: Instant) -> Self {
         Self { offset: Offset::of(reading), trusted_from: now }
+    }
+
+    /// Reads both clocks together. It reads them again if the thread was interrupted between the two.
+    pub fn read(
+        steady: impl Fn() -> Duration,
+        of_day: impl Fn() -> Duration,
+    ) -> (Duration, Duration) {
+        let read = || (steady(), of_day());
+        let is_close = |(began, _): &(Duration, _)| steady() < *began + READING_MAX;
+        core::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read)
     }
 
     /// Takes a reading at the time `now` of the node. Returns the time from which votes can be trusted.

@@ -21,6 +21,7 @@ use super::peers::{Peers, send};
 use super::quorum::is_majority;
 use super::rounds::Rounds;
 use super::{LeaseOptions, MAX_FENCE, MAX_LEASES};
+use crate::processes::behaviour::Caller;
 use crate::processes::{ActorContext, Mail, VoterRoute};
 use crate::types::{
     Duration, Instant, NodeId, ProcessId, ProcessName, read_whole, write_behind, write_whole,
@@ -47,6 +48,20 @@ pub struct FenceRequest {
     pub holder: ProcessId,
     /// The process that gets the reply.
     pub reply_to: ProcessId,
+}
+
+/// A request for a fencing number, by a message or by a call.
+#[derive(Debug)]
+pub(super) struct Asked {
+    pub(super) name: ProcessName,
+    pub(super) holder: ProcessId,
+    pub(super) by: Asker,
+}
+
+#[derive(Debug)]
+pub(super) enum Asker {
+    Message(ProcessId),
+    Call(Caller<Option<u64>>),
 }
 
 /// What a lease server asks a voter. The encoding is a part of the wire format.
@@ -84,14 +99,14 @@ pub(super) struct Fences {
     paused_until: Instant,
     ballot: Option<Ballot>,
     /// The requests that have ended, each with its number if it got one.
-    pub(super) results: Vec<(FenceRequest, Option<u64>)>,
+    pub(super) results: Vec<(Asked, Option<u64>)>,
     /// The leases whose requests are tried again. A renewal gets the votes that their holders lack.
     pub(super) to_renew: Vec<ProcessName>,
 }
 
 #[derive(Debug)]
 struct Want {
-    request: FenceRequest,
+    request: Asked,
     since: Instant,
 }
 
@@ -126,13 +141,23 @@ impl FenceRequest {
     pub fn read_reply(payload: &[u8]) -> Option<Option<u64>> {
         read_whole(payload.strip_prefix(MARK)?).ok()
     }
+}
 
+impl Asked {
+    /// Reads a message as a [`FenceRequest`].
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
-        read_whole(payload.strip_prefix(MARK)?).ok()
+        let FenceRequest { name, holder, reply_to } =
+            read_whole(payload.strip_prefix(MARK)?).ok()?;
+        Some(Self { name, holder, by: Asker::Message(reply_to) })
     }
 
     pub(super) fn reply(&self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
-        cx.send(&self.reply_to.into(), write_behind(MARK, &fence).unwrap_or_default());
+        match self.by {
+            Asker::Message(to) => {
+                cx.send(&to.into(), write_behind(MARK, &fence).unwrap_or_default())
+            }
+            Asker::Call(caller) => caller.reply(cx, &fence),
+        }
     }
 }
 
@@ -161,7 +186,7 @@ impl Fences {
         Some(self.carry_since? + options.shortest() / 2)
     }
 
-    pub(super) fn request(&mut self, now: Instant, request: FenceRequest) {
+    pub(super) fn request(&mut self, now: Instant, request: Asked) {
         match self.waiting.len() < MAX_LEASES {
             true => self.waiting.push_back(Want { request, since: now }),
             false => self.results.push((request, None)),

@@ -99,6 +99,7 @@
 //! [`LeaseStatus`] tells of it. Nodes that are not connected cannot notice each other.
 
 mod backoff;
+mod bids;
 mod clocks;
 mod dissent;
 mod fences;
@@ -113,6 +114,7 @@ mod tally;
 mod tests;
 mod votes;
 
+pub(crate) use bids::{Bid, HolderCall};
 pub use clocks::Clocks;
 pub(crate) use clocks::Offset;
 pub use fences::FenceRequest;
@@ -128,6 +130,9 @@ use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
 /// The name under which each node runs its [`LeaseServer`].
 pub const LEASE_SERVER: &str = "partisan-leases";
+
+/// The reserved function with which a driver may offer the [store](LeaseServer::with_store) of a voter.
+pub const FENCE_STORE: &str = "partisan.leases.store";
 
 /// The greatest number of leases that the processes of one node may hold together.
 pub const MAX_LEASES: usize = 1 << 16;

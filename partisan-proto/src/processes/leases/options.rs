@@ -156,7 +156,7 @@ impl LeaseOptions {
         if self.is_single_node { Duration::ZERO } else { self.longest() }
     }
 
-    pub(super) fn kill_after(&self) -> Duration {
+    pub(crate) fn kill_after(&self) -> Duration {
         self.shortest() * 3 / 4
     }
 

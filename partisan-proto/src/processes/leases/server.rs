@@ -10,7 +10,8 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::fences::{FenceRequest, Fences};
+use super::bids::{Bid, BidNumber, Bids, HolderCall};
+use super::fences::{Asked, Asker, Fences};
 use super::highest::Highest;
 use super::rounds::{Item, Kind, Rounds, Subject};
 use super::{LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES};
@@ -56,6 +57,7 @@ pub struct LeaseServer {
 #[derive(Debug)]
 struct Claim {
     process: ProcessId,
+    bids: Bids,
     monitor: u64,
     /// Rounds up to this one do not count: their votes may have been given back.
     after: u64,
@@ -69,8 +71,8 @@ enum State {
     Candidate {
         since: Instant,
         tries: u32,
-        /// The requests for this name, each with its process.
-        callers: Vec<(ProcessId, Caller<LeaseReply>)>,
+        /// The requests for this name.
+        callers: Vec<Waiter>,
     },
     Holder {
         /// The start of the last round that won.
@@ -81,6 +83,15 @@ enum State {
         /// No other process may get the lease before this time.
         until: Instant,
     },
+}
+
+/// A request for a lease.
+#[derive(Clone, Copy, Debug)]
+struct Waiter {
+    process: ProcessId,
+    /// `None` if the request cannot be withdrawn.
+    bid: Option<BidNumber>,
+    caller: Caller<LeaseReply>,
 }
 
 impl LeaseServer {
@@ -122,7 +133,9 @@ impl LeaseServer {
     /// Serves a call whose name is as servers keep it.
     fn serve(&mut self, cx: &mut ActorContext<'_>, call: LeaseCall, caller: Caller<LeaseReply>) {
         let reply = match call {
-            LeaseCall::Acquire(name, process) => self.acquire(cx, (name, process), caller),
+            LeaseCall::Acquire(name, process) => {
+                self.acquire(cx, name, Waiter { process, bid: None, caller })
+            }
             LeaseCall::Release(name, process) => {
                 self.release(cx, name, process);
                 Some(LeaseReply::Done)
@@ -142,18 +155,55 @@ impl LeaseServer {
         }
     }
 
+    fn serve_holder(&mut self, cx: &mut ActorContext<'_>, call: HolderCall, from: ReplyTo) {
+        match call {
+            HolderCall::Hold(Bid { name, process, number }) => {
+                let waiter = Waiter { process, bid: Some(number), caller: Caller::new(from) };
+                if let Some(reply) = self.acquire(cx, Namespace::Leases.to_wire(&name), waiter) {
+                    waiter.caller.reply(cx, &reply);
+                }
+            }
+            HolderCall::Fence(name, holder) => {
+                let (name, by) = (Namespace::Leases.to_wire(&name), Asker::Call(Caller::new(from)));
+                self.ask_fence(cx, Asked { name, holder, by });
+            }
+        }
+        self.run(cx);
+    }
+
     fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
         if let Some(notice) = Notice::read(cx, from, payload) {
             self.is_leaving = notice != Notice::Left;
-        } else if let Some(mut request) = FenceRequest::read(payload) {
+        } else if let Some(mut request) = Asked::read(payload) {
             // Shards and applications ask in the same way, and only the holder tells their names apart.
             if !self.is_from_holder(cx.now(), &request) {
                 request.name = Namespace::Leases.to_wire(&request.name);
             }
-            match self.is_from_holder(cx.now(), &request) {
-                true => self.fences.request(cx.now(), request),
-                false => request.reply(cx, None),
+            self.ask_fence(cx, request);
+        } else if let Some(bid) = Bid::read_withdrawal(payload).filter(|_| from == cx.me().node) {
+            self.on_withdrawal(cx, &bid);
+        }
+    }
+
+    fn ask_fence(&mut self, cx: &mut ActorContext<'_>, request: Asked) {
+        match self.is_from_holder(cx.now(), &request) {
+            true => self.fences.request(cx.now(), request),
+            false => request.reply(cx, None),
+        }
+    }
+
+    /// Takes back one request for a lease, whether or not it has been answered.
+    fn on_withdrawal(&mut self, cx: &mut ActorContext<'_>, bid: &Bid) {
+        let name = Namespace::Leases.to_wire(&bid.name);
+        let Some(claim) = self.claims.get_mut(&name) else { return };
+        if let State::Candidate { callers, .. } = &mut claim.state {
+            for waiter in callers.extract_if(.., |it| it.bid == Some(bid.number)) {
+                self.callers -= 1;
+                waiter.caller.reply(cx, &LeaseReply::Unavailable);
             }
+        }
+        if claim.process == bid.process && claim.bids.withdraw(bid.number) {
+            self.release(cx, name, bid.process);
         }
     }
 
@@ -161,9 +211,10 @@ impl LeaseServer {
     fn acquire(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (name, process): (ProcessName, ProcessId),
-        caller: Caller<LeaseReply>,
+        name: ProcessName,
+        waiter: Waiter,
     ) -> Option<LeaseReply> {
+        let Waiter { process, bid, .. } = waiter;
         if (process.node, process.birth) != (cx.me().node, cx.me().birth) {
             return Some(LeaseReply::NotHere);
         }
@@ -172,22 +223,30 @@ impl LeaseServer {
         }
         let (now, is_full) = (cx.now(), self.claims.len() >= MAX_LEASES);
         match self.claims.get_mut(&name) {
-            Some(Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
+            Some(claim @ Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
+                if claim.process == process {
+                    claim.bids.add(bid, true);
+                }
                 return self.reply_about(now, &name, Some(process));
             }
             _ if self.callers >= MAX_LEASES => return Some(LeaseReply::Full),
-            Some(Claim { state: State::Candidate { callers, .. }, .. }) => {
-                callers.push((process, caller));
+            Some(Claim {
+                state: State::Candidate { callers, .. }, process: owner, bids, ..
+            }) => {
+                if *owner == process {
+                    bids.add(bid, false);
+                }
+                callers.push(waiter);
             }
             None if self.is_leaving => return Some(LeaseReply::Unavailable),
             None if is_full => return Some(LeaseReply::Full),
             None => {
                 let (monitor, after) = (cx.monitor(process), self.rounds.last());
-                let state =
-                    State::Candidate { since: now, tries: 0, callers: vec![(process, caller)] };
+                let state = State::Candidate { since: now, tries: 0, callers: vec![waiter] };
+                let bids = Bids::new(bid);
                 self.monitors.insert(monitor, name.clone());
                 self.to_acquire.insert((now, name.clone()));
-                self.claims.insert(name, Claim { process, monitor, after, due: now, state });
+                self.claims.insert(name, Claim { process, bids, monitor, after, due: now, state });
             }
         }
         self.callers += 1;
@@ -244,19 +303,19 @@ impl LeaseServer {
     /// for the name takes its place.
     fn withdraw(&mut self, cx: &mut ActorContext<'_>, name: &ProcessName) {
         let owner = self.claims.get(name).map(|claim| claim.process);
-        for (process, caller) in self.remove(cx.now(), name) {
-            let reply = match Some(process) == owner {
+        for waiter in self.remove(cx.now(), name) {
+            let reply = match Some(waiter.process) == owner {
                 true => Some(LeaseReply::Unavailable),
-                false => self.acquire(cx, (name.clone(), process), caller),
+                false => self.acquire(cx, name.clone(), waiter),
             };
             if let Some(reply) = reply {
-                caller.reply(cx, &reply);
+                waiter.caller.reply(cx, &reply);
             }
         }
     }
 
     /// Removes a claim and gives back its votes. Returns the requests that wait for it.
-    fn remove(&mut self, now: Instant, name: &ProcessName) -> Vec<(ProcessId, Caller<LeaseReply>)> {
+    fn remove(&mut self, now: Instant, name: &ProcessName) -> Vec<Waiter> {
         let Some(claim) = self.claims.remove(name) else { return Vec::new() };
         self.monitors.remove(&claim.monitor);
         self.to_renew.remove(&(claim.due, name.clone()));
@@ -329,7 +388,7 @@ impl LeaseServer {
         due
     }
 
-    fn is_from_holder(&self, now: Instant, request: &FenceRequest) -> bool {
+    fn is_from_holder(&self, now: Instant, request: &Asked) -> bool {
         let reply = self.reply_about(now, &request.name, Some(request.holder));
         matches!(reply, Some(LeaseReply::Held(_)))
     }
@@ -413,6 +472,10 @@ impl GenServer for LeaseServer {
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
+        if let Some(call) = HolderCall::read(call).filter(|_| from.node == cx.me().node) {
+            self.serve_holder(cx, call, from);
+            return true;
+        }
         read_library_call::<Self>(call)
             .map(|call| self.serve(cx, call, Caller::new(from)))
             .is_some()

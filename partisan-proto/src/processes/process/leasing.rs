@@ -144,13 +144,19 @@ impl Leasing {
         if self.deadlines.is_empty() {
             return;
         }
+        let names: Vec<_> = self.names_of(process).cloned().collect();
+        names.into_iter().for_each(|name| self.remove(process, name));
+    }
+
+    /// The names of the leases of a process.
+    fn names_of(&self, process: Serial) -> impl Iterator<Item = &ProcessName> {
         // No name sorts first, so the leases of the process lie on both sides of any name.
         let middle = (process, ProcessName::new(ORDERS).expect("the constant name is valid"));
-        let is_own = |((holder, _), _): &(&(Serial, ProcessName), &Instant)| *holder == process;
+        let is_own =
+            move |((holder, _), _): &(&(Serial, ProcessName), &Instant)| *holder == process;
         let before = self.deadlines.range(..middle.clone()).rev().take_while(is_own);
         let behind = self.deadlines.range(middle..).take_while(is_own);
-        let names: Vec<_> = before.chain(behind).map(|((_, name), _)| name.clone()).collect();
-        names.into_iter().for_each(|name| self.remove(process, name));
+        before.chain(behind).map(|((_, name), _)| name)
     }
 
     fn set_timer(&self, cx: &mut Context<'_>) {

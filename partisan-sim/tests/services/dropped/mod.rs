@@ -1,1 +1,157 @@
-//! Futures that their callers drop.
+//! Futures that their callers drop, and what a caller may rely on after a `Down`.
+
+use std::error::Error;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::poll;
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_tokio::{LeaseOptions, Leases, LocalCluster, Node, Process, SpawnOptions};
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use crate::{MINUTE, cluster, pass};
+
+const SECOND: Duration = Duration::from_secs(1);
+const LEASE: Duration = Duration::from_secs(4);
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+async fn attach(node: &Node) -> Process {
+    node.attach(SpawnOptions::default()).await.unwrap()
+}
+
+/// Two nodes. Returns the leases of the second, whose votes come from the first.
+async fn with_leases(simulation: &Simulation) -> Result<(LocalCluster, Leases), Box<dyn Error>> {
+    let cluster = cluster(simulation, 2).await?;
+    let options = LeaseOptions::new(&[cluster.node(0).name()]).length(LEASE);
+    cluster.node(0).leases(options.clone()).await?;
+    let leases = cluster.node(1).leases(options).await?;
+    pass(LEASE + SECOND).await;
+    Ok((cluster, leases))
+}
+
+/// Polls a future once, and drops it after this time. Its answer may have come by then.
+async fn abandon(future: impl Future, after: Duration) {
+    let mut future = pin!(future);
+    assert!(poll!(&mut future).is_pending());
+    if !after.is_zero() {
+        pass(after).await;
+    }
+}
+
+#[test]
+fn a_hold_that_is_dropped_at_any_time_leaves_no_lease() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, leases) = with_leases(&simulation).await?;
+        let (first, second) = (attach(cluster.node(1)).await, attach(cluster.node(1)).await);
+        for after in [0, 1, 3, 1_000].map(Duration::from_millis) {
+            abandon(leases.hold("writer", first.id()), after).await;
+            abandon(leases.acquire("reader", first.id()), after).await;
+            pass(SECOND).await;
+            assert_eq!(
+                (leases.holder("writer").await?, leases.holder("reader").await?),
+                (None, None)
+            );
+            // The next candidate of the same node waits behind the one that gives up.
+            let given_up =
+                abandon(leases.hold("writer", first.id()), after.min(SECOND / 1_000) / 2);
+            let next = async { leases.hold("writer", second.id()).await };
+            if let ((), Ok(lease)) = tokio::join!(given_up, next) {
+                lease.release().await?;
+            }
+            pass(SECOND).await;
+            assert_eq!(leases.holder("writer").await?, None);
+        }
+        pass(2 * LEASE).await;
+        assert!(leases.hold("writer", first.id()).await?.is_valid(), "it was not killed");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_hold_that_is_dropped_leaves_the_lease_that_another_one_has_got() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, leases) = with_leases(&simulation).await?;
+        let holder = attach(cluster.node(1)).await;
+        let hold = || leases.hold("writer", holder.id());
+        let ((), lease) = tokio::join!(abandon(hold(), SECOND), hold());
+        // Around the number of requests that the server tells apart.
+        for _ in 0..100 {
+            abandon(hold(), Duration::ZERO).await;
+            hold().await?;
+        }
+        pass(2 * LEASE).await;
+        lease?.check().await?;
+        assert_eq!(leases.holder("writer").await?, Some(holder.id()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_registration_that_times_out_while_the_node_learns_the_names_registers_nothing() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster(&simulation, 2).await?;
+        let (node, process) = (cluster.node(1), attach(cluster.node(1)).await);
+        // The other node runs no group server, so this one waits for a second.
+        timeout(SECOND / 2, node.register_in_cluster("clock", process.id())).await.unwrap_err();
+        pass(5 * SECOND).await;
+        assert_eq!(node.whereis_in_cluster("clock").await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn dropped_followers_and_requests_for_fencing_numbers_leave_no_process() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, leases) = with_leases(&simulation).await?;
+        let (node, holder) = (cluster.node(1), attach(cluster.node(1)).await);
+        let (group, lease) = (node.group("g").await?, leases.hold("writer", holder.id()).await?);
+        let before = node.processes();
+        for polls in 1..8 {
+            let (follow, changes, fence) = (group.follow(), group.changes(), lease.fence());
+            let mut all = pin!(async { tokio::join!(follow, changes, fence) });
+            for _ in 0..polls {
+                assert!(poll!(&mut all).is_pending());
+                yield_now().await;
+            }
+        }
+        pass(SECOND).await;
+        assert_eq!((node.processes(), node.group_counts().followers), (before, 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn pick_returns_no_process_whose_down_the_caller_has_seen() {
+    Sweep::new(0..3).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster(&simulation, 3).await?;
+        let groups = join_all(cluster.nodes().iter().map(|node| node.group("workers"))).await;
+        let (groups, mut members) = (groups.into_iter().collect::<Result<Vec<_>, _>>()?, vec![]);
+        for index in [1, 2, 1, 1, 0, 0] {
+            let member = attach(cluster.node(index)).await;
+            groups[index].join(member.id()).await?;
+            members.push(member);
+        }
+        pass(5 * SECOND).await;
+        while let Some(member) = members.pop() {
+            let (id, mut monitor) = (member.id(), cluster.node(0).monitor(member.id()).await?);
+            pass(SECOND).await;
+            match id.node == cluster.node(2).id() {
+                true => cluster.kill(2).await,
+                false => drop(member),
+            }
+            timeout(MINUTE, monitor.down()).await?;
+            for _ in 0..4 {
+                let picked = groups[0].pick().await?;
+                let lives = members.iter().any(|member| Some(member.id()) == picked);
+                assert!(
+                    lives || (picked.is_none() && members.is_empty()),
+                    "{picked:?} after {id:?}"
+                );
+            }
+        }
+        Ok(())
+    });
+}

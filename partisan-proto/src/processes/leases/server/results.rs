@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::{Claim, LeaseServer, State};
+use super::{Claim, LeaseServer, State, Waiter};
 use crate::interface::LeaseLoss;
 use crate::processes::leases::LeaseReply;
 use crate::processes::leases::rounds::{Decision, Kind, Subject};
@@ -96,7 +96,7 @@ impl LeaseServer {
                 Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
                 if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
                     self.callers -= callers.len();
-                    for (asking, caller) in callers {
+                    for Waiter { process: asking, caller, .. } in callers {
                         let reply = self.reply_about(now, name, Some(asking));
                         caller.reply(cx, &reply.unwrap_or(LeaseReply::Unavailable));
                     }
@@ -117,7 +117,7 @@ impl LeaseServer {
             _ => LeaseReply::Unavailable,
         };
         cx.demonitor(monitor);
-        self.remove(now, name).into_iter().for_each(|(_, caller)| caller.reply(cx, &reply));
+        self.remove(now, name).into_iter().for_each(|waiter| waiter.caller.reply(cx, &reply));
     }
 
     /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps

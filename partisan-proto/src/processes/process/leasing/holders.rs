@@ -1,10 +1,10 @@
-//! The holders of leases, for a node that leaves its cluster.
+//! The holders of leases, for a node that leaves its cluster and for the turns of an endpoint.
 
 use alloc::vec::Vec;
 
 use crate::interface::{Context, Transport};
 use crate::processes::Processes;
-use crate::types::{ExitReason, Serial};
+use crate::types::{ExitReason, Instant, ProcessName, Serial};
 
 impl Processes {
     /// Returns the processes that hold a lease, ascending.
@@ -12,6 +12,18 @@ impl Processes {
         let mut holders: Vec<_> = self.leasing.deadlines.keys().map(|(it, _)| *it).collect();
         holders.dedup();
         holders
+    }
+
+    /// Whether a process of the application holds a lease.
+    pub(crate) fn is_holder(&self, process: Serial) -> bool {
+        self.leasing.len() > 0
+            && self.table.get(&process).is_some_and(|it| !it.is_helper)
+            && self.leasing.names_of(process).next().is_some()
+    }
+
+    /// When a holder is killed unless its lease is renewed. `None` if it does not hold the lease.
+    pub(crate) fn kill_time(&self, holder: Serial, name: ProcessName) -> Option<Instant> {
+        self.leasing.deadlines.get(&(holder, name)).copied()
     }
 
     /// Whether a shard of keyed servers holds a lease. No other helper of the library holds one.

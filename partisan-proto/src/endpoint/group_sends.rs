@@ -1,0 +1,292 @@
+//! Carries the messages of the application for all members of a group. A [`Fanout`] has their rules.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::Endpoint;
+use super::handles::{Outcome, RequestHandle};
+use crate::interface::{Send, SpawnOptions};
+use crate::processes::Input;
+use crate::processes::client::{Group, Request, ServiceError, check_fan_out};
+use crate::processes::groups::{
+    Fanout, MemberReply, OFFER_PATIENCE, RECHECK, Recipient, SendOutcome,
+};
+use crate::types::{
+    CallError, CommandError, ExitReason, Failure, Instant, ProcessId, Serial, Ticket, write_whole,
+};
+use crate::wire::Destination;
+
+/// The most messages for one group that are under way, and the most bytes. One message may be longer.
+pub(super) const MAX_SENDS: usize = 1 << 12;
+const MAX_SEND_BYTES: usize = 16 << 20;
+
+/// The messages for groups that have no outcome yet.
+#[derive(Debug, Default)]
+pub(super) struct GroupSends {
+    /// By ticket, and so by deadline.
+    all: BTreeMap<Ticket, GroupSend>,
+    /// The number and the bytes of the messages for each group.
+    loads: BTreeMap<Group, (usize, usize)>,
+    /// The copies that wait for room at each process, in their order.
+    waiting: BTreeMap<ProcessId, VecDeque<(Ticket, Recipient)>>,
+    /// When the groups are next asked whether the processes for which copies wait are still members.
+    recheck_at: Option<Instant>,
+    /// Those questions.
+    rechecks: BTreeMap<Ticket, (Group, ProcessId)>,
+    /// The offers, by the process that gets their receipts.
+    offers: BTreeMap<Serial, Ticket>,
+    /// The offers that may have new receipts.
+    readable: Vec<Ticket>,
+}
+
+#[derive(Debug)]
+struct GroupSend {
+    group: Group,
+    fanout: Fanout,
+    bytes: usize,
+    deadline: Instant,
+    /// How many copies are not sent. `None` until the recipients are known.
+    unsent: Option<usize>,
+    receipts: Option<ProcessId>,
+}
+
+impl GroupSends {
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        let first = self.all.first_key_value().map(|(_, send)| send.deadline);
+        let receipts = self.readable.first().map(|_| Instant::ZERO);
+        [first, receipts, self.recheck_at].into_iter().flatten().min()
+    }
+
+    fn wait(&mut self, ticket: Ticket, recipient: Recipient) {
+        self.waiting.entry(recipient.process).or_default().push_back((ticket, recipient));
+    }
+
+    /// A process has got an input, or has ended. Returns whether it is that of an offer.
+    pub(super) fn on_news(&mut self, process: Serial) -> bool {
+        self.offers.get(&process).inspect(|ticket| self.readable.push(**ticket)).is_some()
+    }
+}
+
+/// Messages for groups.
+impl Endpoint {
+    /// Sends a message to every member of a group: one copy to each node, by way of other nodes where
+    /// necessary. Like all plain messages it may get lost with a connection.
+    ///
+    /// A copy waits for a member that does not read, for at most five seconds. The outcome is
+    /// [`ServiceError::Full`] while 4,096 messages for the group wait, or 16 MiB.
+    pub fn send_to_group(
+        &mut self,
+        now: Instant,
+        group: &Group,
+        message: &(impl Serialize + ?Sized),
+    ) -> RequestHandle<SendOutcome> {
+        self.send_fanout(now, group, write_whole(message), false)
+    }
+
+    /// As [`Endpoint::send_to_group`], but this passes over the members that have no room, and tells which
+    /// they are. It may overtake earlier messages.
+    pub fn offer_to_group(
+        &mut self,
+        now: Instant,
+        group: &Group,
+        message: &(impl Serialize + ?Sized),
+    ) -> RequestHandle<SendOutcome> {
+        self.send_fanout(now, group, write_whole(message), true)
+    }
+
+    /// Takes the outcome of a request that was made for a message. Returns any other outcome.
+    pub(super) fn on_recipients(&mut self, ticket: Ticket, outcome: Outcome) -> Option<Outcome> {
+        if let Some((group, member)) = self.group_sends.rechecks.remove(&ticket) {
+            if outcome.is_ok_and(|reply| reply.downcast_ref().is_some_and(Fanout::has_left)) {
+                self.drop_copies(&group, member);
+            }
+            return None;
+        }
+        let Some(send) = self.group_sends.all.get_mut(&ticket) else { return Some(outcome) };
+        let recipients = outcome.and_then(|reply| {
+            let reply = reply.downcast::<MemberReply>().ok();
+            let recipients = reply.and_then(|reply| send.fanout.on_reply(*reply));
+            recipients.ok_or(CallError::Failed(Failure::NotUnderstood).into())
+        });
+        let recipients = match recipients {
+            Ok(recipients) => recipients,
+            Err(error) => return self.remove_send(ticket).map(|_| Err(error)),
+        };
+        send.unsent = Some(recipients.len());
+        for recipient in recipients {
+            let is_behind = self.group_sends.waiting.contains_key(&recipient.process);
+            if !self.send_copy(ticket, &recipient, is_behind) {
+                self.group_sends.wait(ticket, recipient);
+            }
+        }
+        self.end_send_if_done(ticket);
+        None
+    }
+
+    /// Sends the copies that have room now, takes receipts, and gives up what has waited too long.
+    pub(super) fn continue_sends(&mut self) {
+        for (process, mut copies) in core::mem::take(&mut self.group_sends.waiting) {
+            while let Some(&(ticket, recipient)) = copies.front()
+                && self.send_copy(ticket, &recipient, false)
+            {
+                copies.pop_front();
+                self.end_send_if_done(ticket);
+            }
+            self.group_sends.waiting.extend((!copies.is_empty()).then_some((process, copies)));
+        }
+        while let Some(ticket) = self.group_sends.readable.pop() {
+            while let Some(send) = self.group_sends.all.get_mut(&ticket)
+                && let Some(input) = send.receipts.and_then(|it| self.host.receive(it.serial))
+            {
+                if let Input::Message { from, payload, .. } = input {
+                    send.fanout.on_message(from, &payload);
+                }
+            }
+            self.end_send_if_done(ticket);
+        }
+        while let Some((&ticket, send)) = self.group_sends.all.first_key_value()
+            && (send.deadline <= self.now || self.node.is_stopping())
+        {
+            self.end_send(ticket);
+        }
+        self.recheck();
+    }
+
+    /// Asks from time to time whether the members for which copies wait have left.
+    fn recheck(&mut self) {
+        let GroupSends { all, waiting, recheck_at, rechecks, .. } = &mut self.group_sends;
+        let is_due = recheck_at.take_if(|at| *at <= self.now).is_some() && rechecks.is_empty();
+        *recheck_at = recheck_at.or(Some(self.now + RECHECK)).filter(|_| !waiting.is_empty());
+        let firsts = waiting.values().take_while(|_| is_due).filter_map(|copies| {
+            let (ticket, recipient) = copies.front()?;
+            let GroupSend { fanout, group, .. } = all.get(ticket)?;
+            Some((fanout.recheck(recipient)?, (group.clone(), recipient.process)))
+        });
+        for (request, member) in firsts.collect::<Vec<_>>() {
+            let ticket = self.ticket();
+            self.group_sends.rechecks.insert(ticket, member);
+            self.begin(ticket, Request::from(request));
+        }
+    }
+
+    /// Drops the copies that wait for a process that has left a group.
+    fn drop_copies(&mut self, group: &Group, member: ProcessId) {
+        for (ticket, recipient) in self.group_sends.waiting.remove(&member).unwrap_or_default() {
+            match self.group_sends.all.get_mut(&ticket) {
+                Some(send) if send.group == *group => {
+                    send.unsent = send.unsent.map(|unsent| unsent - 1);
+                    self.end_send_if_done(ticket);
+                }
+                _ => self.group_sends.wait(ticket, recipient),
+            }
+        }
+    }
+
+    fn send_fanout(
+        &mut self,
+        now: Instant,
+        group: &Group,
+        payload: Result<Bytes, postcard::Error>,
+        is_offer: bool,
+    ) -> RequestHandle<SendOutcome> {
+        self.set_time(now);
+        let handle = self.new_handle(None);
+        let payload = payload.map_err(ServiceError::Encode);
+        match payload.and_then(|payload| self.add_send(handle.ticket(), group, payload, is_offer)) {
+            Ok(request) => self.begin(handle.ticket(), request),
+            Err(error) => self.complete(handle.ticket(), Err(error)),
+        }
+        handle
+    }
+
+    /// Returns the request for the recipients.
+    fn add_send(
+        &mut self,
+        ticket: Ticket,
+        group: &Group,
+        payload: Bytes,
+        is_offer: bool,
+    ) -> Result<Request<MemberReply>, ServiceError> {
+        check_fan_out(&self.node.config().channels, group.channel())?;
+        let (count, load) = self.group_sends.loads.get(group).copied().unwrap_or_default();
+        if count >= MAX_SENDS || load >= MAX_SEND_BYTES {
+            return Err(ServiceError::Full);
+        }
+        let receipts = is_offer.then(|| self.attach(self.now, SpawnOptions::default()));
+        let (receipts, bytes) = (receipts.transpose()?, payload.len());
+        let fanout = match receipts {
+            Some(receipts) => Fanout::offer(group.name(), receipts, payload),
+            None => Fanout::send(group.name(), payload),
+        };
+        let (request, group) = (fanout.request().into(), group.clone());
+        let (sends, deadline) = (&mut self.group_sends, self.now + OFFER_PATIENCE);
+        sends.loads.insert(group.clone(), (count + 1, load + bytes));
+        sends.offers.extend(receipts.map(|it| (it.serial, ticket)));
+        let send = GroupSend { group, fanout, bytes, deadline, unsent: None, receipts };
+        sends.all.insert(ticket, send);
+        Ok(request)
+    }
+
+    /// Returns `false` if the copy must wait. `is_behind` says that an earlier one does.
+    fn send_copy(&mut self, ticket: Ticket, recipient: &Recipient, is_behind: bool) -> bool {
+        let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
+            return true;
+        };
+        let (to, destination) =
+            (recipient.process.node, Destination::of(&recipient.process.into()));
+        let (channel, payload) = (group.channel(), fanout.copy(recipient).clone());
+        let copy = Send { to, channel, key: None, destination, relay: true, payload };
+        let sent =
+            if is_behind { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
+        let Some(send) = self.group_sends.all.get_mut(&ticket) else { return true };
+        if !matches!(sent, Err(CommandError::QueueFull(_) | CommandError::LaneDown(_))) {
+            send.fanout.on_sent(recipient, sent.is_ok());
+        } else if send.fanout.on_full(recipient) {
+            return false;
+        }
+        send.unsent = send.unsent.map(|unsent| unsent - 1);
+        true
+    }
+
+    fn end_send_if_done(&mut self, ticket: Ticket) {
+        let is_done = |send: &GroupSend| send.unsent == Some(0) && !send.fanout.awaits_receipts();
+        if self.group_sends.all.get(&ticket).is_some_and(is_done) {
+            self.end_send(ticket);
+        }
+    }
+
+    /// Gives a message its outcome. Its copies that wait are not sent.
+    fn end_send(&mut self, ticket: Ticket) {
+        let Some(GroupSend { mut fanout, unsent, .. }) = self.remove_send(ticket) else { return };
+        if unsent.is_some_and(|unsent| unsent > 0) {
+            self.group_sends.waiting.retain(|_, copies| {
+                let place = copies.iter().position(|(of, _)| *of == ticket);
+                if let Some((_, recipient)) = place.and_then(|place| copies.remove(place)) {
+                    fanout.on_sent(&recipient, false);
+                }
+                !copies.is_empty()
+            });
+        }
+        let outcome = unsent.map(|_| Box::new(fanout.into_outcome()) as _);
+        if outcome.is_none() {
+            self.requests.forget(ticket);
+        }
+        self.complete(ticket, outcome.ok_or(CallError::Timeout.into()));
+    }
+
+    fn remove_send(&mut self, ticket: Ticket) -> Option<GroupSend> {
+        let send = self.group_sends.all.remove(&ticket)?;
+        let (count, load) = self.group_sends.loads.remove(&send.group)?;
+        let rest = (count > 1).then(|| (send.group.clone(), (count - 1, load - send.bytes)));
+        self.group_sends.loads.extend(rest);
+        if let Some(receipts) = send.receipts {
+            self.end(self.now, receipts, ExitReason::Normal);
+            self.group_sends.offers.remove(&receipts.serial);
+        }
+        Some(send)
+    }
+}

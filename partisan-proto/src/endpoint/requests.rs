@@ -1,0 +1,266 @@
+//! Carries the typed [requests](crate::processes::client) of the application, and feeds its listeners.
+//!
+//! One attached process makes all calls, so they reach each server in their order.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::{fmt, mem};
+
+use bytes::Bytes;
+
+use super::handles::{Cleanup, Handles, Listener, Outcome, RequestHandle};
+use super::{Endpoint, EndpointEvent};
+use crate::interface::{Server, Signal, SpawnOptions};
+use crate::node::built_in;
+use crate::processes::client::{Downs, Request, ServiceError, Source, check_fan_out};
+use crate::processes::{ActorContext, Input};
+use crate::types::{
+    CallError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target, Ticket,
+};
+
+/// The requests of an endpoint.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// The process that makes the calls, from the first request on.
+    pub(super) caller: Option<ProcessId>,
+    /// Whether that process has inputs, or has ended.
+    pub(super) has_news: bool,
+    /// The requests that wait for an answer, by the number of their call.
+    open: BTreeMap<u64, (Ticket, Box<dyn AnyRequest>)>,
+    pub(super) handles: Handles,
+    pub(super) downs: Downs,
+}
+
+impl Requests {
+    /// Ignores the answer to a request.
+    pub(super) fn forget(&mut self, ticket: Ticket) {
+        self.open.retain(|_, (of, _)| *of != ticket);
+    }
+}
+
+/// A [`Request`] with an outcome of any type.
+trait AnyRequest: fmt::Debug + Send {
+    fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError>;
+
+    fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome>;
+}
+
+impl<T: Send + 'static> AnyRequest for Request<T> {
+    fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
+        Self::write(self, me)
+    }
+
+    fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome> {
+        let outcome = Self::on_answer(self, answer, (at.id(), &|process| at.is_down(process)))?;
+        Some(outcome.map(|value| Box::new(value) as _))
+    }
+}
+
+/// Typed requests and events.
+impl Endpoint {
+    /// Makes a request about a group, a topic, a lease or a key. It has exactly one outcome, of which
+    /// [`EndpointEvent::Outcome`] tells. Each server gets the requests in their order.
+    ///
+    /// ```
+    /// use partisan_proto::endpoint::Network;
+    /// use partisan_proto::processes::client::Group;
+    /// use partisan_proto::Duration;
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut network = Network::default();
+    /// let (first, now) = (network.start(|_| {})?, network.now());
+    /// let (players, me) = (Group::new("players")?, network[first].attach(now, Default::default())?);
+    /// network[first].request(now, players.join(me));
+    /// let count = network[first].request(now, players.count());
+    /// network.run_for(Duration::ZERO);
+    /// assert_eq!(network[first].take_outcome(&count), Some(Ok(1)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn request<T: Send + 'static>(
+        &mut self,
+        now: Instant,
+        request: Request<T>,
+    ) -> RequestHandle<T> {
+        self.set_time(now);
+        let withdrawal = request.withdrawal(self.id());
+        if withdrawal.is_some() {
+            // So that a suspend is noticed before the request, and does not count against its votes.
+            self.trusted_from();
+        }
+        let cleanup = withdrawal.map(|(server, payload)| Cleanup::Send(server, payload));
+        let handle = self.new_handle(cleanup);
+        self.begin(handle.ticket(), request);
+        handle
+    }
+
+    /// Takes the outcome of a request. `None` before it has come, and after it was taken.
+    pub fn take_outcome<T: 'static>(
+        &mut self,
+        request: &RequestHandle<T>,
+    ) -> Option<Result<T, ServiceError>> {
+        let outcome = self.requests.handles.take_outcome(&request.owner)?;
+        outcome.map(|value| value.downcast().ok().map(|value| *value)).transpose()
+    }
+
+    /// Attaches a process that gets the events of a topic or a group. [`EndpointEvent::Inputs`] tells when
+    /// it has some.
+    ///
+    /// # Errors
+    /// [`ServiceError::Node`], as for [`Endpoint::attach`].
+    pub fn listen<E>(
+        &mut self,
+        now: Instant,
+        source: Source<E>,
+    ) -> Result<Listener<E>, ServiceError> {
+        let (process, ticket) = (self.attach(now, SpawnOptions::default())?, self.ticket());
+        let owner = self.requests.handles.add(ticket, Some(Cleanup::End(process)));
+        let feed = self.request(now, source.feed(process));
+        Ok(Listener { process, source, feed, has_ended: false, _owner: owner })
+    }
+
+    /// Whether a listener gets all later events. For a topic that is so when the connected nodes have
+    /// confirmed the subscription. An [`EndpointEvent::Outcome`] comes then, and also if that has failed.
+    #[must_use]
+    pub fn is_listening<E>(&self, listener: &Listener<E>) -> bool {
+        matches!(self.requests.handles.outcome(&listener.feed.owner), Some(Ok(_)))
+            && !self.is_down(listener.process)
+    }
+
+    /// Takes the next event of a listener.
+    ///
+    /// A message of another type is a [`ServiceError::Decode`], and the listener goes on. Every other error
+    /// is its last event: it could not subscribe or join, or its process has ended.
+    pub fn take_event<E>(&mut self, listener: &mut Listener<E>) -> Option<Result<E, ServiceError>> {
+        let process = Some(listener.process).filter(|_| !listener.has_ended)?;
+        while let Some(input) = self.receive(process) {
+            match input {
+                Input::Message { payload, .. } => {
+                    if let Some(event) = listener.source.read(&payload) {
+                        return Some(event);
+                    }
+                }
+                Input::Request { reply_to, .. } => {
+                    self.handle(built_in::reply(reply_to, Err(Failure::NotUnderstood)));
+                }
+                Input::Signal(_) => {}
+            }
+        }
+        let error = match self.requests.handles.outcome(&listener.feed.owner) {
+            Some(Err(error)) => error.clone(),
+            _ if self.is_down(process) => ServiceError::Ended(process),
+            _ => return None,
+        };
+        listener.has_ended = true;
+        self.end(self.now, process, ExitReason::Normal);
+        Some(Err(error))
+    }
+
+    pub(super) fn new_handle<T>(&mut self, cleanup: Option<Cleanup>) -> RequestHandle<T> {
+        let ticket = self.ticket();
+        RequestHandle::new(self.requests.handles.add(ticket, cleanup))
+    }
+
+    /// Starts the servers that a request needs, and makes its first call.
+    pub(super) fn begin<T: Send + 'static>(&mut self, ticket: Ticket, request: Request<T>) {
+        let channels = &self.node.config().channels;
+        let mut result = request.channel().map_or(Ok(()), |it| check_fan_out(channels, it));
+        for service in request.services() {
+            if result.is_ok() && self.node.whereis(&service.name()).is_none() {
+                result = self.start_service(self.now, service.clone()).map(drop);
+            }
+        }
+        match result {
+            Ok(()) => self.call(ticket, Box::new(request)),
+            Err(error) => self.on_outcome(ticket, Err(error.into())),
+        }
+    }
+
+    /// Gives the open requests their answers. They fail if the process that made them has ended.
+    pub(super) fn take_answers(&mut self) {
+        while mem::take(&mut self.requests.has_news)
+            && let Some(caller) = self.requests.caller
+        {
+            while let Some(input) = self.host.receive(caller.serial) {
+                if let Input::Signal(Signal::Answer { number, result }) = input {
+                    self.on_answer(number, result);
+                }
+            }
+            if self.is_down(caller) {
+                while let Some((&number, _)) = self.requests.open.first_key_value() {
+                    let ended = Failure::Exited(ExitReason::Shutdown);
+                    self.on_answer(number, Err(CallError::Failed(ended)));
+                }
+                self.requests.caller = None;
+            }
+        }
+        self.continue_sends();
+    }
+
+    /// Ends what belongs to the handles that the application has dropped.
+    pub(super) fn end_dropped(&mut self) {
+        self.requests.handles.take_dropped().into_iter().for_each(|it| self.clean_up(it));
+    }
+
+    /// Gives the application an outcome.
+    pub(super) fn complete(&mut self, ticket: Ticket, outcome: Outcome) {
+        let (is_awaited, cleanup) = self.requests.handles.complete(ticket, outcome);
+        cleanup.into_iter().for_each(|it| self.clean_up(it));
+        if is_awaited {
+            self.events.push(EndpointEvent::Outcome(ticket));
+        }
+    }
+
+    fn call(&mut self, ticket: Ticket, request: Box<dyn AnyRequest>) {
+        let number = request.write(self.id()).and_then(|(server, payload, timeout)| {
+            self.as_caller(|cx| cx.call(Server::Process(server), payload, Some(timeout)))
+        });
+        match number {
+            Ok(number) => _ = self.requests.open.insert(number, (ticket, request)),
+            Err(error) => self.on_outcome(ticket, Err(error)),
+        }
+    }
+
+    fn on_answer(&mut self, number: u64, answer: Result<Bytes, CallError>) {
+        let Some((ticket, mut request)) = self.requests.open.remove(&number) else { return };
+        match request.on_answer(answer, self) {
+            Some(outcome) => self.on_outcome(ticket, outcome),
+            None => self.call(ticket, request),
+        }
+    }
+
+    fn on_outcome(&mut self, ticket: Ticket, outcome: Outcome) {
+        if let Some(outcome) = self.on_recipients(ticket, outcome) {
+            self.complete(ticket, outcome);
+        }
+    }
+
+    fn clean_up(&mut self, cleanup: Cleanup) {
+        match cleanup {
+            // This fails when the node stops, which ends the holder too.
+            Cleanup::Send(server, payload) => _ = self.as_caller(|cx| cx.send(&server, payload)),
+            Cleanup::End(process) => self.end(self.now, process, ExitReason::Normal),
+        }
+    }
+
+    fn as_caller<R>(
+        &mut self,
+        code: impl FnOnce(&mut ActorContext<'_>) -> R,
+    ) -> Result<R, ServiceError> {
+        let caller = match self.requests.caller {
+            Some(caller) => caller,
+            None => self.attach(self.now, SpawnOptions::default())?,
+        };
+        self.requests.caller = Some(caller);
+        Ok(self.act(self.now, caller, code)?)
+    }
+
+    fn is_down(&self, process: ProcessId) -> bool {
+        match self.own(process) {
+            Ok(serial) => !self.lives(serial),
+            Err(_) => {
+                process.node == self.id() || self.requests.downs.contains(process, || self.now)
+            }
+        }
+    }
+}

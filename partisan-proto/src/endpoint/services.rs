@@ -1,0 +1,123 @@
+//! The servers of the library on an endpoint: their start, and the check of a lease.
+
+use alloc::boxed::Box;
+
+use super::Endpoint;
+use crate::interface::{Server, SpawnOptions};
+use crate::processes::behaviour::{Behaviour, Engine, Protocol, ServerProcess};
+use crate::processes::client::{Keyed, Lease, Leases, ServiceError};
+use crate::processes::host::Service;
+use crate::processes::keyed::{Activation, KeyRouter, KeyedOptions};
+use crate::processes::leases::{FENCE_STORE, LeaseOptions, LeaseServer};
+use crate::types::{CommandError, Duration, Instant, ProcessId, ProcessName};
+
+/// Leases and keyed servers.
+impl Endpoint {
+    /// Starts a server of the library. A [request](Endpoint::request) starts those of groups and topics by
+    /// itself. A voter of leases keeps its highest fencing number in the state of
+    /// [`Io::Store`](super::Io::Store).
+    ///
+    /// # Errors
+    /// As [`Endpoint::spawn`].
+    pub fn start_service(
+        &mut self,
+        now: Instant,
+        service: Service,
+    ) -> Result<ProcessId, CommandError> {
+        let (mut actor, spawn) = service.clone().program();
+        let Service::Leases(options) = service else { return self.spawn_boxed(now, actor, spawn) };
+        if options.is_voter(self.id()) {
+            let store = ProcessName::new(FENCE_STORE).expect("the constant name is valid");
+            let server = LeaseServer::new(options.clone())
+                .with_store(Server::Function(self.id(), store), self.store.fence);
+            actor = Box::new(ServerProcess::new(server));
+        }
+        let process = self.spawn_boxed(now, actor, spawn)?;
+        self.lease_server = Some((process.serial, options));
+        Ok(process)
+    }
+
+    /// Returns the leases of the cluster, and starts the lease server unless it runs.
+    ///
+    /// Call this right after the start of each voter, and on each node that holds leases or hosts keyed
+    /// servers. A voter is not [ready](Endpoint::check_ready) until it votes, which takes the length of a
+    /// lease.
+    ///
+    /// # Errors
+    /// [`ServiceError::OtherOptions`] if the node uses others already; [`ServiceError::Node`].
+    pub fn leases(&mut self, now: Instant, options: LeaseOptions) -> Result<Leases, ServiceError> {
+        let leases = Leases::new(&options, self.ticket().0);
+        match self.lease_server.as_ref().filter(|(server, _)| self.lives(*server)) {
+            Some((_, own)) if *own == options => {}
+            Some(_) => return Err(ServiceError::OtherOptions(self.id())),
+            None => _ = self.start_service(now, Service::Leases(options))?,
+        }
+        Ok(leases)
+    }
+
+    /// Checks that the holder of a lease may take a step now. Returns for how long no other process can get
+    /// the lease, unless the holder ends or gives it back.
+    ///
+    /// # Errors
+    /// [`ServiceError::Ended`] if the lease is lost or given back. [`ServiceError::Suspended`] after a suspend
+    /// of the machine, until the next renewal; only an endpoint with
+    /// [clocks](super::EndpointOptions::set_clocks) notices that.
+    pub fn check_lease(&mut self, now: Instant, lease: &Lease) -> Result<Duration, ServiceError> {
+        self.set_time(now);
+        let (trusted_from, holder) = (self.trusted_from(), lease.holder());
+        self.fire_timers();
+        let kill_at =
+            self.own(holder).ok().and_then(|it| self.node.kill_time(it, lease.wire_name()));
+        let kill_at = kill_at.ok_or(ServiceError::Ended(holder))?;
+        let remaining = lease.remaining_by(kill_at, self.now, trusted_from);
+        if remaining.is_zero() { Err(ServiceError::Suspended) } else { Ok(remaining) }
+    }
+
+    /// Lets this node run its share of the [keyed servers](crate::processes::keyed) of one kind, and call all
+    /// of them. `create` makes the server of a key. The node takes no share before [`Endpoint::leases`].
+    ///
+    /// # Errors
+    /// As [`Endpoint::spawn`]. The name is taken if the node has this kind already.
+    pub fn start_keyed<E: Engine + 'static>(
+        &mut self,
+        now: Instant,
+        mut options: KeyedOptions,
+        create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
+    ) -> Result<Keyed<E::Protocol>, CommandError> {
+        if let Some(clocks) = self.clocks.clone() {
+            options = options.clocks(move || clocks.read());
+        }
+        self.start_router(now, options.router_name().clone(), KeyRouter::new(options, create))
+    }
+
+    /// Lets this node call the keyed servers of one kind, without running any.
+    ///
+    /// # Errors
+    /// As [`Endpoint::start_keyed`].
+    pub fn keyed_client<P: Protocol>(
+        &mut self,
+        now: Instant,
+        options: KeyedOptions,
+    ) -> Result<Keyed<P>, CommandError> {
+        self.start_router(now, options.router_name().clone(), KeyRouter::client(options))
+    }
+
+    /// Reads the clocks. Returns the time since which the machine has not been suspended.
+    pub(super) fn trusted_from(&mut self) -> Instant {
+        self.read_clock();
+        match self.suspends.as_mut().zip(self.clocks.as_ref()) {
+            Some((suspends, clocks)) => suspends.compare(clocks.read(), self.now),
+            None => Instant::ZERO,
+        }
+    }
+
+    fn start_router<P: Protocol>(
+        &mut self,
+        now: Instant,
+        name: ProcessName,
+        router: KeyRouter,
+    ) -> Result<Keyed<P>, CommandError> {
+        let options = SpawnOptions { name: Some(name), trap_exit: true, ..SpawnOptions::default() };
+        self.spawn(now, router, options).map(Keyed::new)
+    }
+}

@@ -1,0 +1,295 @@
+//! Leases and keyed servers on endpoints: the time of their steps, the bounds of a turn, fencing numbers.
+
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use core::task::{Poll, Waker};
+use std::sync::Mutex;
+
+use super::requests::{ask, outcome};
+use super::*;
+use crate::interface::Snapshot;
+use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
+use crate::processes::client::{Keyed, Lease, Leases, ServiceError};
+use crate::processes::keyed::KeyedOptions;
+
+const LENGTH: Duration = Duration::from_secs(2);
+/// How long a slow step takes.
+const STEP: Duration = Duration::from_millis(20);
+
+/// The clocks of a machine, which slow steps move, and the times at which these steps began.
+#[derive(Debug, Default)]
+struct Machine {
+    nanos: AtomicU64,
+    suspended_secs: AtomicU64,
+    steps: Mutex<Vec<Instant>>,
+    waiting: Mutex<Vec<Waker>>,
+}
+
+impl Machine {
+    fn now(&self) -> Instant {
+        Instant::from_nanos(self.nanos.load(Relaxed))
+    }
+
+    fn set(&self, now: Instant) {
+        self.nanos.fetch_max(now.as_nanos(), Relaxed);
+    }
+
+    fn slow_step(&self) {
+        self.steps.lock().unwrap().push(self.now());
+        self.set(self.now() + STEP);
+    }
+
+    fn lend_clocks(self: &Arc<Self>, options: &mut EndpointOptions) {
+        let (one, other) = (Arc::clone(self), Arc::clone(self));
+        let suspended = move |it: &Self| Duration::from_secs(it.suspended_secs.load(Relaxed));
+        let of_day = move || other.now().since(Instant::ZERO) + suspended(&other);
+        options.set_clocks(move || one.now(), of_day);
+    }
+
+    /// Runs the network, with these clocks at its time.
+    fn run(&self, net: &mut Network, span: Duration) {
+        for _ in 0..span.as_millis() / 10 {
+            net.run_for(Duration::from_millis(10));
+            self.set(net.now());
+        }
+    }
+
+    /// Runs an endpoint whose bytes go nowhere, until it has nothing to do at once. A careless driver reads
+    /// its clock once in a turn.
+    fn run_alone(&self, endpoint: &mut Endpoint, is_careless: bool) {
+        while endpoint.wake_at().is_some_and(|at| at <= self.now()) {
+            let began = self.now();
+            while endpoint.poll_io(if is_careless { began } else { self.now() }).is_some() {}
+            while endpoint.poll_event().is_some() {}
+        }
+    }
+}
+
+/// Takes one slow step for each input. As a server, it first waits for the moment that the call names.
+#[derive(Debug)]
+struct Slow(Arc<Machine>);
+
+impl Actor for Slow {
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {
+        self.0.slow_step();
+    }
+}
+
+impl Protocol for Slow {
+    type Call = Instant;
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Slow {
+    async fn handle_call(&mut self, from: Instant, _: &AsyncContext) {
+        let machine = &*self.0;
+        let wait = |task: &mut core::task::Context<'_>| match machine.now() < from {
+            true => {
+                machine.waiting.lock().unwrap().push(task.waker().clone());
+                Poll::Pending
+            }
+            false => Poll::Ready(()),
+        };
+        core::future::poll_fn(wait).await;
+        machine.slow_step();
+    }
+}
+
+/// Starts the lease servers. Endpoint 0 is the only voter.
+fn leases(net: &mut Network, index: usize) -> Leases {
+    let (now, voter) = (net.now(), net[0].node().spec().name().clone());
+    net[index].leases(now, LeaseOptions::new(&[voter]).length(LENGTH)).unwrap()
+}
+
+/// Two endpoints that are ready for leases. Endpoint 1 runs on the machine, and hosts keyed servers.
+fn pair(has_clocks: bool) -> (Network, Arc<Machine>, Leases, Keyed<Slow>) {
+    let machine = Arc::<Machine>::default();
+    let mut net = cluster(2, |index, options| {
+        options.waker = Some(Waker::noop().clone());
+        // So that only the lease can end a turn.
+        options.limits.turn_time = Duration::MAX;
+        if index == 1 && has_clocks {
+            machine.lend_clocks(options);
+        }
+    });
+    machine.set(net.now());
+    let ([_, leases], own, now) =
+        ([0, 1].map(|it| leases(&mut net, it)), Arc::clone(&machine), net.now());
+    let create = move |_| AsyncServerProcess::of_async(Slow(Arc::clone(&own)));
+    let keyed = net[1].start_keyed(now, KeyedOptions::new("slow").unwrap(), create).unwrap();
+    machine.run(&mut net, 2 * LENGTH);
+    (net, machine, leases, keyed)
+}
+
+fn hold(net: &mut Network, machine: &Machine, leases: &Leases, holder: ProcessId) -> Lease {
+    let now = net.now();
+    let bid = net[1].request(now, leases.hold("writer", holder));
+    machine.run(net, STEP);
+    net[1].take_outcome(&bid).unwrap().unwrap()
+}
+
+/// Checks that the slow steps have gone on for a good part of a lease that is not renewed, and no longer.
+fn assert_steps_end_in_time(machine: &Machine, cut_off: Instant) {
+    let last = machine.steps.lock().unwrap().last().unwrap().since(cut_off);
+    assert!(LENGTH / 4 < last && last < LENGTH * 7 / 8, "the last step began after {last:?}");
+}
+
+const DRIVERS: [(bool, bool); 3] = [(false, false), (false, true), (true, true)];
+
+#[test]
+fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
+    for (has_clocks, is_careless) in DRIVERS {
+        let (mut net, machine, leases, _) = pair(has_clocks);
+        let now = net.now();
+        let holder =
+            net[1].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
+        let (lease, me) = (hold(&mut net, &machine, &leases, holder), attach(&mut net, 1));
+        let now = net.now();
+        let work = |cx: &mut ActorContext<'_>| cx.send(&holder.into(), Bytes::new());
+        (0..500).for_each(|_| net[1].act(now, me, work).unwrap());
+        machine.run_alone(&mut net[1], is_careless);
+        assert_steps_end_in_time(&machine, now);
+        assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Ended(holder)));
+    }
+}
+
+#[test]
+fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_turn_takes() {
+    for ((has_clocks, is_careless), keys) in DRIVERS.into_iter().flat_map(|it| [(it, 1), (it, 150)])
+    {
+        let (mut net, machine, _, keyed) = pair(has_clocks);
+        let (now, from) = (net.now(), net.now() + SECOND / 10);
+        // One handler waits in each of many servers, or many requests wait behind one handler.
+        for key in (0..150).map(|number| number % keys) {
+            net[1].request(now, keyed.call(&alloc::format!("{key}"), &from));
+        }
+        machine.run(&mut net, SECOND / 20);
+        assert!(machine.steps.lock().unwrap().is_empty() && net[1].wake_at() > Some(net.now()));
+        machine.set(from);
+        mem::take(&mut *machine.waiting.lock().unwrap()).into_iter().for_each(Waker::wake);
+        while net[1].poll_io(from).is_some() {}
+        machine.run_alone(&mut net[1], is_careless);
+        assert_steps_end_in_time(&machine, now);
+    }
+}
+
+#[test]
+fn an_attached_holder_cannot_act_after_its_lease() {
+    let (mut net, machine, leases, _) = pair(false);
+    let me = attach(&mut net, 1);
+    let (lease, now) = (hold(&mut net, &machine, &leases, me), net.now());
+    assert!(net[1].check_lease(now, &lease).unwrap() > LENGTH / 2);
+    assert_eq!(net[1].act(now + LENGTH, me, |_| ()), Err(CommandError::NoSuchProcess(me.serial)));
+}
+
+#[test]
+fn after_a_suspend_a_lease_is_valid_only_when_it_was_renewed() {
+    let (mut net, machine, leases, _) = pair(true);
+    let me = attach(&mut net, 1);
+    let lease = hold(&mut net, &machine, &leases, me);
+    machine.suspended_secs.store(60, Relaxed);
+    assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Suspended));
+    machine.run(&mut net, LENGTH);
+    assert!(net[1].check_lease(machine.now(), &lease).is_ok());
+}
+
+#[test]
+fn a_turn_ends_at_its_steps_or_its_time() {
+    for (turn_steps, turn_time, expected) in
+        [(3, SECOND, 3), (100, 5 * STEP, 5), (9, Duration::ZERO, 1)]
+    {
+        let machine = Arc::<Machine>::default();
+        let mut net = cluster(1, |_, options| {
+            (options.limits.turn_steps, options.limits.turn_time) = (turn_steps, turn_time);
+            machine.lend_clocks(options);
+        });
+        let (now, me) = (net.now(), attach(&mut net, 0));
+        let slow = net[0].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
+        machine.run(&mut net, SECOND);
+        let work = |cx: &mut ActorContext<'_>| cx.send(&slow.into(), Bytes::new());
+        (0..50).for_each(|_| net[0].act(now, me, work).unwrap());
+        while net[0].poll_io(machine.now()).is_some() {}
+        assert_eq!(machine.steps.lock().unwrap().len(), expected);
+        assert!(net[0].wake_at().is_some_and(|at| at <= machine.now()));
+    }
+}
+
+#[test]
+fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
+    let without_time = |options: &mut EndpointOptions| options.since_1970 = Duration::ZERO;
+    let (mut net, mut last) = (cluster(1, |_, options| without_time(options)), 0);
+    for _ in 0..3 {
+        let (leases, me) = (leases(&mut net, 0), attach(&mut net, 0));
+        net.run_for(2 * LENGTH);
+        let lease = ask(&mut net, 0, leases.hold("writer", me)).unwrap();
+        // More than the voter stores at once.
+        for _ in 0..300 {
+            let fence = ask(&mut net, 0, lease.fence()).unwrap();
+            assert!(fence > last, "{fence} after {last}");
+            last = fence;
+        }
+        net.restart(0, without_time).unwrap();
+        assert_eq!(net[0].node().members().len(), 1);
+    }
+}
+
+#[test]
+fn a_voter_confirms_a_number_only_in_the_turn_after_it_is_stored() {
+    let mut net = cluster(1, |_, _| {});
+    let (now, me, name) = (net.now(), attach(&mut net, 0), net[0].node().spec().name().clone());
+    let (endpoint, mut stored) = (&mut net[0], 0);
+    let leases = endpoint.leases(now, LeaseOptions::single_node(&name)).unwrap();
+    let bid = endpoint.request(now, leases.hold("writer", me));
+    let (mut lease, mut fence, mut numbers) = (None, None, 0);
+    for now in (0..2_000).map(|millis| now + Duration::from_millis(millis)) {
+        let tasks: Vec<Io> = from_fn(|| endpoint.poll_io(now)).collect();
+        lease = lease.or_else(|| endpoint.take_outcome(&bid)?.ok());
+        if let Some(number) = fence.as_ref().and_then(|it| endpoint.take_outcome(it)) {
+            assert!(number.unwrap() <= stored);
+            (fence, numbers) = (None, numbers + 1);
+        }
+        fence = fence.or_else(|| Some(endpoint.request(now, lease.as_ref()?.fence())));
+        for task in tasks {
+            let Io::Store(bytes) = task else { continue };
+            let mut snapshot = Snapshot::decode(&bytes).ok();
+            stored = Store::open(&mut snapshot, &Config::default().manager).fence.unwrap();
+            assert!(snapshot.unwrap().entries.iter().all(|entry| entry.node == name.id()));
+        }
+    }
+    assert!(numbers > 1_000, "{numbers}");
+}
+
+#[test]
+fn a_request_for_a_lease_whose_handle_is_dropped_leaves_no_lease() {
+    let (mut net, _, leases, _) = pair(false);
+    let me = attach(&mut net, 1);
+    for is_answered in [false, true] {
+        let now = net.now();
+        let bid = net[1].request(now, leases.hold("writer", me));
+        if is_answered {
+            net.run_for(SECOND);
+        }
+        drop(bid);
+        net.run_for(SECOND);
+        assert_eq!(ask(&mut net, 1, leases.holder("writer")), Ok(None));
+    }
+    let now = net.now();
+    let [kept, dropped] = [(); 2].map(|()| net[1].request(now, leases.hold("writer", me)));
+    drop(dropped);
+    let lease = outcome(&mut net, 1, &kept).unwrap();
+    net[1].request(now, leases.hold("writer", me));
+    net.run_for(2 * LENGTH);
+    assert!(net[1].check_lease(now, &lease).is_ok(), "another request has got it");
+    assert_eq!(ask(&mut net, 1, lease.release()), Ok(()));
+    assert_eq!(ask(&mut net, 1, leases.holder("writer")), Ok(None));
+    assert_eq!(net[1].requests.handles.len(), 0);
+}
+
+#[test]
+fn a_second_lease_server_with_other_options_is_refused() {
+    let mut net = cluster(1, |_, _| {});
+    _ = [(); 2].map(|()| leases(&mut net, 0));
+    let (now, me) = (net.now(), net[0].id());
+    let other = net[0].leases(now, LeaseOptions::new(&[]));
+    assert_eq!(other.unwrap_err(), ServiceError::OtherOptions(me));
+}

@@ -1,0 +1,103 @@
+//! The processes of other nodes whose end a process of this node has been told.
+
+use alloc::collections::{BTreeMap, VecDeque};
+
+use crate::interface::{Action, Notification, Signal};
+use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Target};
+
+/// The most processes that a node remembers. One more replaces the oldest.
+const MAX_DOWNS: usize = 1 << 16;
+/// How long a process counts as down after its node was not connected. Groups give up a dead node sooner.
+const DISCONNECTED_TIME: Duration = Duration::from_secs(10);
+
+/// The processes of other nodes about which this node has delivered a [`Signal::Down`]; for drivers.
+///
+/// A monitor learns of an end before the groups do. With this record, [`Group::pick`](super::Group::pick)
+/// returns no process whose `Down` its caller has seen. A process that was only out of reach counts as down
+/// until its node is connected again, for at most ten seconds. A monitor of a name tells of no process.
+#[derive(Debug, Default)]
+pub struct Downs {
+    /// Each process with the time until which it counts as down, or `None` if it has ended.
+    until: BTreeMap<ProcessId, Option<Instant>>,
+    order: VecDeque<ProcessId>,
+}
+
+impl Downs {
+    /// Whether an action of the node `me` matters to [`Downs::on_action`].
+    #[inline]
+    #[must_use]
+    pub fn concerns(me: NodeId, action: &Action) -> bool {
+        match action {
+            Action::Signal { signal: Signal::Down { target, .. }, .. } => target.node() != me,
+            action => matches!(action, Action::Notify(Notification::NodeUp { .. })),
+        }
+    }
+
+    /// Notes such an action. Call this before the action is performed.
+    pub fn on_action(&mut self, now: Instant, action: &Action) {
+        match action {
+            Action::Signal {
+                signal: Signal::Down { target: Target::Process(process), reason, .. },
+                ..
+            } => {
+                let is_disconnected = *reason == ExitReason::NoConnection;
+                self.add(*process, is_disconnected.then(|| now + DISCONNECTED_TIME));
+            }
+            Action::Notify(Notification::NodeUp { instance, .. }) => {
+                let (node, birth) = (instance.node, instance.incarnation);
+                let later = self.until.range_mut(ProcessId { node, birth, serial: Serial(0) }..);
+                let of_run = later.take_while(|(it, _)| (it.node, it.birth) == (node, birth));
+                of_run.for_each(|(_, until)| *until = until.and(Some(now)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a process of another node is down. `now` is seldom called.
+    pub fn contains(&self, process: ProcessId, now: impl FnOnce() -> Instant) -> bool {
+        self.until.get(&process).is_some_and(|until| until.is_none_or(|until| now() < until))
+    }
+
+    fn add(&mut self, process: ProcessId, until: Option<Instant>) {
+        if let Some(known) = self.until.get_mut(&process) {
+            *known = known.and(until);
+            return;
+        }
+        if self.order.len() == MAX_DOWNS
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.until.remove(&oldest);
+        }
+        self.until.insert(process, until);
+        self.order.push_back(process);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Incarnation;
+
+    fn process(serial: u64) -> ProcessId {
+        ProcessId { node: NodeId::from_u64(2), birth: Incarnation(1), serial: Serial(serial) }
+    }
+
+    fn down(serial: u64, reason: ExitReason) -> Action {
+        let signal = Signal::Down { number: 1, target: process(serial).into(), reason, tag: 0 };
+        Action::Signal { process: Serial(1), signal }
+    }
+
+    #[test]
+    fn a_process_out_of_reach_is_down_for_a_while_and_the_oldest_end_is_forgotten() {
+        let (mut downs, later) = (Downs::default(), || Instant::ZERO + DISCONNECTED_TIME);
+        downs.on_action(Instant::ZERO, &down(1, ExitReason::Normal));
+        for serial in 1..=MAX_DOWNS as u64 {
+            downs.on_action(Instant::ZERO, &down(serial, ExitReason::NoConnection));
+        }
+        assert!(downs.contains(process(1), later) && downs.contains(process(2), || Instant::ZERO));
+        assert!(!downs.contains(process(2), later));
+        downs.on_action(Instant::ZERO, &down(u64::MAX, ExitReason::Normal));
+        assert!(!downs.contains(process(1), later));
+        assert_eq!(downs.until.len(), MAX_DOWNS);
+    }
+}

@@ -1,0 +1,94 @@
+//! Carries the typed requests of the core to the servers of the library.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use partisan_proto::processes::client::{Request, ServiceError};
+use partisan_proto::types::{CallError, Failure};
+use partisan_proto::{ProcessId, Target};
+use tokio::runtime::Handle;
+use tokio::task::coop;
+
+use crate::{Node, RequestError, SendOptions};
+
+/// Sends the [withdrawal](Request::withdrawal) of a request when this is dropped, unless it was released.
+pub(super) struct WithdrawOnDrop<'a>(&'a Node, Option<(Target, Bytes)>);
+
+impl Node {
+    /// Makes a request. The outer error is one that only this driver has.
+    pub(super) async fn ask<T>(
+        &self,
+        mut request: Request<T>,
+    ) -> Result<Result<T, ServiceError>, RequestError> {
+        let is_down = |process| self.is_down(process);
+        // A task that reads or fails in a loop lets the servers run.
+        coop::consume_budget().await;
+        if request.is_about_groups()
+            && let Some(server) = self.driver.services.groups.get()
+            && let Some(outcome) = request.read_from(&server.read(), (self.id, &is_down))
+        {
+            return Ok(outcome);
+        }
+        loop {
+            let call = match request.write(self.id) {
+                // On the heap, so that reads do not copy it with their futures.
+                Ok((server, payload, timeout)) => {
+                    Box::pin(self.call_bytes(server, payload, timeout))
+                }
+                Err(error) => return Ok(Err(error)),
+            };
+            let answer = match call.await {
+                Ok(answer) => Ok(answer),
+                Err(RequestError::Call(error)) => Err(error),
+                Err(error) => return Err(error),
+            };
+            if let Some(outcome) = request.on_answer(answer, (self.id, &is_down)) {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Whether a process of this node has ended, or a monitor has told that of one of another node.
+    pub(super) fn is_down(&self, process: ProcessId) -> bool {
+        let driver = &self.driver;
+        match process.node == self.id {
+            true => driver.has_stopped() || driver.mailboxes.of_process(&process.into()).is_none(),
+            false => driver.services.downs.lock().contains(process, || driver.clock()),
+        }
+    }
+}
+
+impl<'a> WithdrawOnDrop<'a> {
+    pub(super) fn new<T>(node: &'a Node, request: &Request<T>) -> Self {
+        Self(node, request.withdrawal(node.id))
+    }
+
+    pub(super) fn release(mut self) {
+        self.1 = None;
+    }
+}
+
+impl Drop for WithdrawOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some((server, payload)) = self.1.take() else { return };
+        let node = self.0.clone();
+        let mut send = Box::pin(coop::unconstrained(async move {
+            _ = node.send_bytes_to(server, payload, &SendOptions::default()).await;
+        }));
+        // At once if there is room, so that the next request of the caller comes behind it.
+        if send.as_mut().now_or_never().is_none()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(send);
+        }
+    }
+}
+
+/// The failure of a call that an error of a request stands for, if no error of a handle names it.
+pub(super) fn of_call(error: ServiceError) -> RequestError {
+    match error {
+        ServiceError::Call(error) => error.into(),
+        ServiceError::Encode(error) => RequestError::Encode(error),
+        ServiceError::Decode(error) => RequestError::Decode(error),
+        _ => CallError::Failed(Failure::NotUnderstood).into(),
+    }
+}
