@@ -1,8 +1,11 @@
-//! The example of an event loop on mio, over real TCP beside a tokio node.
+//! The examples of event loops on mio, over real TCP beside tokio nodes.
 
 #[expect(dead_code, reason = "its `main` does not run here")]
 #[path = "../../../partisan-proto/examples/mio.rs"]
 mod example;
+#[expect(dead_code, reason = "its `main` does not run here")]
+#[path = "../../../partisan-tokio/examples/tick/main.rs"]
+mod tick;
 
 use std::time::Duration;
 
@@ -70,4 +73,12 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
     let stored = Snapshot::decode(&std::fs::read(file).unwrap()).unwrap();
     assert!(stored.entries.iter().any(|entry| entry.node == node.id()));
     node.shutdown().await;
+}
+
+#[tokio::test]
+async fn the_loop_with_a_tick_referees_a_game_of_tokio_nodes() {
+    let (scores, ticks) =
+        tokio::time::timeout(Duration::from_secs(60), tick::run()).await.unwrap().unwrap();
+    assert_eq!(scores, [20, 20]);
+    assert!(ticks > 3 * 60, "the tick goes on while the voters wait: {ticks}");
 }
