@@ -348,6 +348,10 @@ impl SimulatedNetwork {
         self.0.lock().cuts.contains(&(from, to))
     }
 
+    fn is_slow(&self, link: (IpAddr, IpAddr)) -> bool {
+        self.0.lock().slow.contains_key(&link)
+    }
+
     fn is_paused(&self, machine: IpAddr) -> bool {
         self.0.lock().host_at(machine).is_some_and(|host| host.pauses.lock().of_machine > 0)
     }

@@ -18,6 +18,9 @@ use crate::types::sync::Mutex;
 
 /// How many bytes may be on their way on one connection, in each direction.
 const CAPACITY: usize = 256 << 10;
+/// The bytes of one write arrive together. On a slow link a write takes at most this many, so that both
+/// ends see the link make progress, as with packets.
+const SLOW_PIECE: usize = 16 << 10;
 
 /// Accepts the connections to one address.
 #[derive(Debug)]
@@ -219,7 +222,8 @@ impl AsyncWrite for SimulatedStream {
         if pipe.is_reset || pipe.is_shut || (pipe.is_closed && !pipe.is_lost) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        let fits = data.len().min(CAPACITY - pipe.bytes);
+        let piece = if self.network.is_slow((pipe.from, pipe.to)) { SLOW_PIECE } else { CAPACITY };
+        let fits = data.len().min(piece).min(CAPACITY - pipe.bytes);
         if (fits == 0 && !data.is_empty()) || self.network.is_paused(pipe.from) {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
