@@ -213,7 +213,11 @@ impl Node {
         {
             // So that it can say goodbye when the node stops.
             let options = StartOptions::default().name(name.clone()).trap_exit();
-            match self.start_behaviour(options, ServerProcess::new(slot.server())).await {
+            match self
+                .for_service()
+                .start_behaviour(options, ServerProcess::new(slot.server()))
+                .await
+            {
                 Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
                 Err(error) => return Err(error),
             }

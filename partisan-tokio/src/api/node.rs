@@ -17,6 +17,7 @@ use crate::driver::Driver;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::messaging::mailbox::Mailbox;
 use crate::driver::processes::Order;
+use crate::driver::services::Requests;
 use crate::driver::shared::NodeCounters;
 use crate::driver::view::View;
 use crate::io::files::store::Recovered;
@@ -29,11 +30,11 @@ use crate::types::scheduling::Budget;
 ///
 /// When the last handle is dropped, the node stops in the background as by [`Node::shutdown`], as
 /// long as the tokio runtime still runs. When the runtime ends first, the connections just break.
-/// Each running [`Process`](crate::Process) holds a handle.
+/// Each running [`Process`](crate::Process) holds a handle, except those that serve groups and topics.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,
-    pub(crate) requests: mpsc::Sender<LoopRequest>,
+    pub(crate) requests: Arc<Requests>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) order: Order,
     pub(crate) budget: Budget,
@@ -42,7 +43,13 @@ pub struct Node {
 impl Node {
     /// A handle of a running node.
     pub(super) fn new(driver: Arc<Driver>, requests: mpsc::Sender<LoopRequest>) -> Self {
+        let requests = driver.services.requests(requests);
         Self { id: driver.me, requests, driver, order: Order::default(), budget: Budget::default() }
+    }
+
+    /// A handle that does not keep the node running.
+    pub(super) fn for_service(&self) -> Self {
+        Self { requests: Requests::of_service((**self.requests).clone()), ..self.clone() }
     }
 
     /// The node's name.

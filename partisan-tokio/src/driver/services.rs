@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock, Weak};
 
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
@@ -17,8 +18,10 @@ use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{Draft, TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
-use partisan_proto::{ExitReason, Instant};
+use partisan_proto::{Command, ExitReason, Instant};
+use tokio::sync::{mpsc, oneshot};
 
+use super::event_loop::LoopRequest;
 use crate::types::sync::{Mutex, RwLock};
 
 type Turns = Mutex<BTreeMap<TopicName, Weak<Turn>>>;
@@ -30,9 +33,20 @@ pub(crate) struct Services {
     pub(crate) topics: Slot<TopicServer>,
     pub(crate) downs: Mutex<Downs>,
     turns: Arc<Turns>,
+    application: OnceLock<Weak<Requests>>,
 }
 
 impl Services {
+    /// The way to the event loop that the handles of the application share.
+    pub(crate) fn requests(&self, sender: mpsc::Sender<LoopRequest>) -> Arc<Requests> {
+        let mut first = None;
+        let shared = self.application.get_or_init(|| {
+            let (stop, sender) = (sender.clone().try_reserve_owned().ok(), sender.clone());
+            Arc::downgrade(first.insert(Arc::new(Requests { sender, stop })))
+        });
+        shared.upgrade().unwrap_or_else(|| Requests::of_service(sender))
+    }
+
     /// The turn that all handles of a topic share.
     pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
         let mut turns = self.turns.lock();
@@ -42,6 +56,36 @@ impl Services {
             turns.insert(topic.clone(), Arc::downgrade(&turn));
             turn
         })
+    }
+}
+
+/// The way of handles to the event loop. The node stops with the last handle of the application. Those
+/// of the servers here do not count, and still work during the stop.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    sender: mpsc::Sender<LoopRequest>,
+    stop: Option<mpsc::OwnedPermit<LoopRequest>>,
+}
+
+impl Requests {
+    pub(crate) fn of_service(sender: mpsc::Sender<LoopRequest>) -> Arc<Self> {
+        Arc::new(Self { sender, stop: None })
+    }
+}
+
+impl Deref for Requests {
+    type Target = mpsc::Sender<LoopRequest>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.sender
+    }
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        if let Some(stop) = self.stop.take() {
+            stop.send(LoopRequest::Command(Command::Stop, oneshot::channel().0));
+        }
     }
 }
 
