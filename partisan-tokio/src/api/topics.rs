@@ -251,7 +251,7 @@ impl Sending<'_> {
         let driver = &node.driver;
         let copy = WaitingCopy::new(driver.clock(), self.topic, courier, lane);
         let look = || {
-            let idle_since = None;
+            let idle_since = driver.idle_since(courier.node, lane.channel, lane.key);
             let published = driver.published.load();
             self.server.write().way_of(driver.clock(), &copy, published.view.routes(), idle_since)
         };

@@ -12,6 +12,7 @@ use partisan_tokio::{
 use tokio::time::timeout;
 
 use crate::groups::simulated;
+use crate::support::proxy::{Cut, Proxy};
 use crate::support::{DEADLINE, contact, eventually, pair, pair_of, pass, settings, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -183,4 +184,50 @@ async fn a_task_that_publishes_to_nobody_lets_other_tasks_run() {
     }
     assert!(other.is_finished());
     tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn a_node_that_uses_topics_stops_in_order_with_its_last_handle() {
+    let (a, b) = pair().await;
+    let mut subscriber = a.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+    let topic = b.topic::<u32>("t").await.unwrap();
+    let own = topic.subscribe().await.unwrap();
+    drop(b);
+    topic.publish(&1).await.unwrap();
+    assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
+    drop((topic, own));
+    eventually(|| a.peers().is_empty() && a.topic_counts().nodes == 0).await;
+    a.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_node_whose_connections_stand_still_holds_up_no_publisher_and_no_subscription() {
+    let mut config = crate::support::config();
+    config.connections.keep_alive.idle_timeout = 10 * DEADLINE;
+    let (tell, target) = tokio::sync::watch::channel(None);
+    let proxy = Proxy::start(target).await;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = partisan_tokio::Address::from(listener.local_addr().unwrap());
+    drop(listener);
+    tell.send_replace(Some(address.clone()));
+    let a = settings("a@127.0.0.1").advertise([proxy.address.clone()]).listen([address]);
+    let b = settings("b@127.0.0.1").listen([]).config(config.clone());
+    let (a, b) = (Node::start(a.config(config)).await.unwrap(), Node::start(b).await.unwrap());
+    b.sync_join(contact(&a), DEADLINE).await.unwrap();
+    let topic = a.topic::<String>("t").await.unwrap();
+    let mut here = topic.subscribe().await.unwrap();
+    let mut there = b.topic::<String>("t").await.unwrap().subscribe().await.unwrap();
+    while timeout(SECOND / 10, there.recv()).await.is_err() {
+        topic.publish(&String::new()).await.unwrap();
+        soon(here.recv()).await;
+    }
+    proxy.cut(Cut { there: true, back: true });
+    // This is more than the buffers of the sockets take.
+    let text = "x".repeat(1 << 19);
+    for _ in 0..64 {
+        soon(topic.publish(&text)).await.unwrap();
+        assert!(matches!(soon(here.recv()).await, Some(Message(_))));
+    }
+    soon(a.topic::<()>("new").await.unwrap().subscribe()).await.unwrap();
+    assert!(a.is_connected(b.id()));
 }

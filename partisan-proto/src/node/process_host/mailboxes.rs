@@ -21,6 +21,8 @@ pub(super) struct Mailboxes {
     pub(super) flow: FlowControl,
     /// The effects that may find room now.
     pub(super) woken: VecDeque<Head>,
+    /// The processes that get [`Offer::ROOM`] now.
+    pub(super) woken_offerers: Vec<Serial>,
     /// Until then senders wait for an inbox that the application has not opened.
     pub(super) grace_until: Option<Instant>,
 }
@@ -39,6 +41,8 @@ pub(super) struct Mailbox {
     pub(super) entries: VecDeque<Entry>,
     /// The messages of this node's processes that wait for room, the longest first.
     senders: VecDeque<Head>,
+    /// The processes that get [`Offer::ROOM`] when there is room.
+    offerers: Vec<Serial>,
 }
 
 #[derive(Clone, Debug)]
@@ -205,6 +209,15 @@ impl ProcessHost {
         }
     }
 
+    /// Gives a process [`Offer::ROOM`]. It comes first, since the mailbox behind it may be long.
+    pub(super) fn tell_of_room(&mut self, process: Serial) {
+        let key = Key::Process(process);
+        if let Some(mailbox) = self.mailboxes.all.get_mut(&key) {
+            mailbox.entries.push_front(Entry::Other(Input::Signal(Offer::ROOM)));
+            self.on_entry(key, false);
+        }
+    }
+
     /// Tells the driver if the receiver of a mailbox has something to do with its new entries.
     pub(super) fn on_entry(&mut self, key: Key, is_first: bool) {
         let Some(mailbox) = self.mailboxes.get(key) else { return };
@@ -232,6 +245,7 @@ impl Mailboxes {
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
             woken: VecDeque::new(),
+            woken_offerers: Vec::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
         }
     }
@@ -257,6 +271,7 @@ impl Mailboxes {
     fn remove(&mut self, key: Key) {
         if let Some(mut mailbox) = self.all.remove(&key) {
             mailbox.admission.close(&mut self.flow);
+            self.woken_offerers.append(&mut mailbox.offerers);
             self.woken.extend(mailbox.senders.drain(..));
         }
     }
@@ -288,6 +303,9 @@ impl Mailboxes {
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
+        if !mailbox.offerers.is_empty() && mailbox.admission.has_room() {
+            self.woken_offerers.append(&mut mailbox.offerers);
+        }
         // A sender that is woken may have ended. So the last message wakes all senders.
         if mailbox.admission.load().messages == 0 {
             self.woken.extend(mailbox.senders.drain(..));
@@ -300,10 +318,14 @@ impl Mailboxes {
     /// Adds a message that an actor passes on, unless the mailbox is full. A mailbox that was empty is
     /// added to `filled`.
     pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
-        let Offer { to, from, channel, payload, .. } = offer;
+        let Offer { to, from, channel, payload, wake } = offer;
         let key = Key::Process(to);
         let Some(mailbox) = self.all.get_mut(&key) else { return true };
         if !mailbox.admission.has_room() {
+            if let Some(new) = wake {
+                mailbox.offerers.retain(|other| *other != new && self.directory.contains(*other));
+                mailbox.offerers.push(new);
+            }
             return false;
         }
         mailbox.admission.add(payload.len(), &mut self.flow);
@@ -354,7 +376,13 @@ impl Mailboxes {
 
 impl Mailbox {
     const fn new(destination: Destination, admission: Admission) -> Self {
-        Self { destination, admission, entries: VecDeque::new(), senders: VecDeque::new() }
+        Self {
+            destination,
+            admission,
+            entries: VecDeque::new(),
+            senders: VecDeque::new(),
+            offerers: Vec::new(),
+        }
     }
 
     pub(super) fn has_signals(&self) -> bool {

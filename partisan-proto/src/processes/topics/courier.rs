@@ -19,6 +19,7 @@ use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::types::{
     ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, read_flat,
 };
+use crate::wire::detach;
 
 /// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
@@ -221,12 +222,11 @@ impl Courier {
         event: &[u8],
     ) {
         for (to, subscriber) in &mut self.subscribers {
-            let is_own = subscriber.own_copies > 0 && event.len() < message.len() / 4;
-            subscriber.own_copies = subscriber.own_copies.saturating_sub(is_own.into());
+            let kept = if subscriber.own_copies > 0 { message.len() } else { 0 };
+            subscriber.own_copies = subscriber.own_copies.saturating_sub(1);
             let wake = subscriber.wake(cx);
             let copy = || {
-                let payload =
-                    if is_own { Bytes::copy_from_slice(event) } else { message.slice_ref(event) };
+                let payload = detach(message.slice_ref(event), kept);
                 Offer { wake, ..Offer::new(*to, from.0, from.1, payload) }
             };
             if subscriber.tell(cx, &self.topic, *to) && cx.offer(copy()) {

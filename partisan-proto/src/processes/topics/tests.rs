@@ -10,6 +10,7 @@ use super::courier::{Courier, MAX_FEEDS, MAX_GONE};
 use super::interests::Interests;
 use super::news::{Batch, CourierNews, Details, FIRST_LINK, Link, Run, ServerNews, Stamp, Way};
 use super::peer::Peer;
+use super::progress::{Obstacle, Progress};
 use super::subscriptions::Subscriptions;
 use super::*;
 use crate::interface::Signal;
@@ -125,6 +126,42 @@ fn a_courier_goes_on_in_the_middle_of_a_run_of_publications() {
     let whole = publication(stamp(1, 4), &4_u64);
     (0..whole.len()).for_each(|cut| delivery.put(2, whole.slice(..cut)));
     assert_eq!((delivery.0.is_full(), delivery.events(7)), (false, vec![]));
+}
+
+#[test]
+fn a_subscriber_that_misses_publications_keeps_no_whole_message_for_one_of_them() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
+    delivery.1.full.insert(Serial(7));
+    delivery.publish(1, 0);
+    delivery.1.full.clear();
+    let run: Vec<_> = (1..100).map(|number| publication(stamp(1, number), &number)).collect();
+    let message = Bytes::from(run.concat());
+    delivery.put(2, message.clone());
+    let is_slice = |offer: &&_| {
+        let crate::processes::Offer { payload, .. } = offer;
+        message.as_ptr_range().contains(&payload.as_ptr())
+    };
+    let slices = [7, 8].map(|serial| delivery.1.take(serial).iter().filter(is_slice).count());
+    assert_eq!(slices, [0, 99]);
+}
+
+#[test]
+fn a_node_is_passed_over_after_seven_looks_without_progress() {
+    let (mut progress, lane) = (Progress::default(), crate::ConnectionId::dialled(1));
+    let at = |millis| Instant::ZERO + Duration::from_millis(millis);
+    let mut look = |now, idle_since, when_full| {
+        let lane = Some((lane, at(idle_since)));
+        progress.passes_over(
+            at(now),
+            when_full,
+            Obstacle { lane, unseen_bytes: 0, has_waited: true },
+        )
+    };
+    let miss = Some(WhenFull::Miss);
+    assert_eq!((0..800).find(|now| look(*now, 0, miss)), Some(700));
+    assert!(!look(800, 0, Some(WhenFull::Wait)) && !look(800, 0, None));
+    assert!(!look(900, 900, miss), "the lane has written");
+    assert!(!look(60_000, 900, miss), "the publisher has stood still itself");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use parking_lot::MutexGuard;
+use partisan_proto::processes::Offer;
 use partisan_proto::processes::mailbox::{Admission, Arrival};
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::wire::Destination;
@@ -160,6 +161,8 @@ struct State {
     is_awaited: bool,
     /// The line of the senders that wait for room, once there has been one.
     line: Option<Arc<tokio::sync::Mutex<()>>>,
+    /// The mailboxes of the processes that get [`Offer::ROOM`].
+    offerers: Vec<Weak<MailboxQueue>>,
 }
 
 impl State {
@@ -214,6 +217,7 @@ impl MailboxQueue {
             waits_for_signal: false,
             is_awaited: false,
             line: None,
+            offerers: Vec::new(),
         });
         let (label, taken, backlog) = Default::default();
         Self { owner, flow, state, room: Notify::new(), label, taken, backlog }
@@ -265,7 +269,7 @@ impl MailboxQueue {
         let result = change(&mut state.admission, &mut &*self.flow);
         if state.releases_senders() {
             drop(state);
-            self.room.notify_waiters();
+            self.on_room();
         }
         result
     }
@@ -324,6 +328,24 @@ impl MailboxQueue {
         }
     }
 
+    /// Gives another mailbox [`Offer::ROOM`] when this one has room or is closed.
+    pub(super) fn tell_of_room(&self, offerer: &Arc<Self>) {
+        let (mut state, new) = (self.state.lock(), Arc::downgrade(offerer));
+        if state.admission.admits_local() {
+            drop(state);
+            return offerer.push_signal(Offer::ROOM);
+        }
+        state.offerers.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&new));
+        state.offerers.push(new);
+        state.is_awaited = true;
+    }
+
+    fn on_room(&self) {
+        self.room.notify_waiters();
+        let offerers = mem::take(&mut self.state.lock().offerers);
+        offerers.iter().filter_map(Weak::upgrade).for_each(|it| it.push_signal(Offer::ROOM));
+    }
+
     /// Takes what there is. Returns `false` when no more can come.
     #[inline]
     pub(crate) fn poll_refill(
@@ -365,7 +387,7 @@ impl MailboxQueue {
         let releases_senders = state.releases_senders();
         drop(state);
         if releases_senders {
-            self.room.notify_waiters();
+            self.on_room();
         }
         match (taken.is_empty(), closed) {
             (false, _) => Taken::Some,
@@ -407,7 +429,7 @@ impl MailboxQueue {
         if let Some(receiver) = receiver {
             receiver.wake();
         }
-        self.room.notify_waiters();
+        self.on_room();
     }
 }
 

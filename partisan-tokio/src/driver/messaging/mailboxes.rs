@@ -211,9 +211,15 @@ impl Mailboxes {
 
     /// Delivers a message that an actor passes on. Returns `false` if the mailbox is full.
     #[inline]
-    pub(crate) fn offer(&self, Offer { to, from, channel, payload, .. }: Offer) -> bool {
-        let destination = Destination::Process(ProcessAt { birth: self.birth(), serial: to });
-        self.deliver_local(PeerLane::local(from, channel), &destination, payload).is_ok()
+    pub(crate) fn offer(&self, Offer { to, from, channel, payload, wake, .. }: Offer) -> bool {
+        let at = |serial| Destination::Process(ProcessAt { birth: self.birth(), serial });
+        let Err(full) = self.deliver_local(PeerLane::local(from, channel), &at(to), payload) else {
+            return true;
+        };
+        if let Some(offerer) = wake.and_then(|serial| self.find(&at(serial))) {
+            full.tell_of_room(&offerer);
+        }
+        false
     }
 
     /// Delivers a message whose connection has waited for room, even if there is none now. Returns

@@ -1,0 +1,107 @@
+//! Messages for a group beside a member that does not read, has left or is dead.
+
+use partisan_tokio::{Group, Node, Process, SendOptions, SpawnOptions};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::{MILLISECOND, SECOND, growth_of_traffic, run};
+use crate::pass;
+
+async fn member(node: &Node, mailbox: usize) -> Process {
+    let process = node.attach(SpawnOptions::default().mailbox(mailbox, 1 << 30)).await.unwrap();
+    node.group("g").await.unwrap().join(process.id()).await.unwrap();
+    process
+}
+
+/// Sends the numbers below `count`.
+fn send(group: Group, count: u32) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        for number in 0..count {
+            group.send(&number).await.unwrap();
+            pass(MILLISECOND).await;
+        }
+    })
+}
+
+#[test]
+fn a_member_that_has_left_blocks_its_group_no_longer() {
+    // The reader shares the courier of the blocker, or the blocker is alone on its node.
+    for (blocker, reader) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
+        run(2, async |_, cluster| {
+            let there = cluster.node(blocker).group("g").await?;
+            let blocker = member(cluster.node(blocker), 1).await;
+            let mut reader = member(cluster.node(reader), 1 << 10).await;
+            let group = cluster.node(0).group("g").await?;
+            pass(2 * SECOND).await;
+            let sender = send(group, 600);
+            pass(5 * SECOND).await;
+            assert!(!sender.is_finished());
+            there.leave(blocker.id()).await?;
+            timeout(2 * SECOND, sender).await??;
+            for number in 0..600_u32 {
+                let input = timeout(SECOND, reader.receive()).await?.ok_or("ended")?;
+                assert_eq!(partisan_proto::types::read_whole(input.payload().unwrap()), Ok(number));
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_courier_goes_on_as_soon_as_a_member_has_room() {
+    run(1, async |_, cluster| {
+        let (node, count) = (cluster.node(0), 200);
+        let (mut slow, _fast) = (member(node, 1).await, member(node, count).await);
+        let group = node.group("g").await?;
+        pass(SECOND).await;
+        for number in 0..count {
+            group.send(&number).await?;
+        }
+        pass(SECOND).await;
+        // Virtual time passes only while all tasks wait.
+        let read = async {
+            for _ in 0..count {
+                slow.receive().await;
+            }
+        };
+        Ok(timeout(MILLISECOND, read).await?)
+    });
+}
+
+#[test]
+fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
+    run(7, async |network, cluster| {
+        let _members =
+            (member(cluster.node(1), 1 << 10).await, member(cluster.node(2), 1 << 10).await);
+        let (group, dead) = (cluster.node(0).group("g").await?, cluster.node(1).id());
+        pass(2 * SECOND).await;
+        let sender = tokio::spawn(async move {
+            let mut is_told = false;
+            for _ in 0..500 {
+                let outcome = group.send_with(&"x".repeat(1_000), &SendOptions::default()).await;
+                is_told |= outcome.unwrap().unconfirmed.contains(&dead);
+                pass(10 * MILLISECOND).await;
+            }
+            is_told
+        });
+        assert!(growth_of_traffic(&network, || network.kill(dead)).await < 2);
+        assert!(timeout(SECOND, sender).await??);
+        Ok(())
+    });
+}
+
+#[test]
+fn messages_go_on_by_relay_when_only_the_direct_way_is_lost() {
+    run(3, async |network, cluster| {
+        let (from, to) = (cluster.node(0), cluster.node(1));
+        let (group, mut member) = (from.group("g").await?, member(to, 1).await);
+        pass(2 * SECOND).await;
+        network.cut(from.id(), to.id());
+        network.reset(from.id(), to.id());
+        pass(SECOND / 10).await;
+        assert!(!from.is_connected(to.id()));
+        assert_eq!(timeout(SECOND / 10, group.send(&())).await??, 1);
+        timeout(SECOND, member.receive()).await?.ok_or("ended")?;
+        Ok(())
+    });
+}
