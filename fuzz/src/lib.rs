@@ -21,6 +21,7 @@ mod messages;
 mod order;
 mod processes;
 mod references;
+mod services;
 mod settings;
 pub mod statem;
 mod watch;
@@ -38,6 +39,7 @@ pub use host::host;
 pub use messages::messages;
 pub use order::order;
 pub use references::references;
+pub use services::services;
 pub use wire::{wire_decode, wire_round_trip};
 
 /// The name of a target, which is also that of its corpus, and its function.
@@ -62,6 +64,7 @@ pub const TARGETS: &[Target] = &[
     ("order", order),
     ("discovery", discovery),
     ("endpoint", endpoint),
+    ("services", services),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
     ("erlang_machine", erlang_machine),

@@ -1,0 +1,401 @@
+//! Three nodes with all services, what their applications do, and the checks.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use arbitrary::Arbitrary;
+use bytes::Bytes;
+use partisan_proto::endpoint::{EndpointEvent, Network};
+use partisan_proto::interface::{Server, SpawnOptions};
+use partisan_proto::messaging::interposition::Passing;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess, ServerRef,
+};
+use partisan_proto::processes::groups::{
+    GroupCall, GroupServer, MemberReply, MemberRequest, Value,
+};
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::keyed::{HostRequest, KeyRouter, KeyedCall, KeyedOptions};
+use partisan_proto::processes::leases::{
+    FenceRequest, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
+};
+use partisan_proto::processes::topics::{
+    TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
+};
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::wire::{Frame, encode};
+use partisan_proto::{
+    ChannelId, Command, Contact, Duration, ExitReason, NodeId, NodeName, ProcessId, ProcessName,
+    Target,
+};
+
+use super::nonsense::{MAX_PAYLOADS, Tap};
+
+pub(super) const NODES: usize = 3;
+/// The node that talks nonsense.
+pub(super) const MEMBER: usize = NODES - 1;
+
+const SECOND: Duration = Duration::from_secs(1);
+const LEASE: Duration = Duration::from_secs(4);
+/// Group servers compare with one neighbor every ten seconds.
+const RECOVERY: Duration = Duration::from_secs(35);
+/// The most turns of all nodes in which no time passes.
+const MAX_TURNS: usize = 200;
+/// The most topic servers that one of them keeps of each other node.
+const SERVERS_OF_NODE: usize = 4;
+/// The number of names for topics, groups, leases and keys.
+const NAMES: u8 = 2;
+
+/// What an application does. Each has the number of a name.
+#[derive(Clone, Copy, Debug, Arbitrary)]
+pub(super) enum Use {
+    Subscribe(u8),
+    Publish(u8),
+    Join(u8),
+    Send(u8),
+    Acquire(u8),
+    Call(u8),
+    /// The process ends, and another takes its place.
+    End,
+}
+
+#[derive(Debug)]
+pub(super) struct Cluster {
+    network: Network,
+    /// The process that plays the application of each node.
+    users: Vec<ProcessId>,
+    servers: Vec<ProcessId>,
+    keyed: Option<KeyedOptions>,
+    tap: Arc<Mutex<Tap>>,
+}
+
+/// A keyed server that answers each call.
+#[derive(Debug)]
+struct Echo;
+
+impl Cluster {
+    pub(super) fn start(has_keys: bool) -> Self {
+        let (network, keyed) = (Network::default(), KeyedOptions::new("echo").ok());
+        let (users, servers, keyed) = (Vec::new(), Vec::new(), keyed.filter(|_| has_keys));
+        let mut cluster = Self { network, users, servers, keyed, tap: Arc::default() };
+        (0..NODES).for_each(|_| cluster.start_node());
+        let tap = Arc::clone(&cluster.tap);
+        let judge = move |passing: &Passing<'_>| tap.lock().unwrap().judge(passing);
+        cluster.network[MEMBER].interposers().add("tap", judge);
+        cluster.run_for(LEASE + 2 * SECOND);
+        // So the member has said something of each kind, and each node has couriers.
+        for what in [Use::Subscribe(0), Use::Join(0), Use::Publish(0), Use::Send(0), Use::Call(0)] {
+            (0..NODES).for_each(|node| cluster.perform(node, what));
+            cluster.run_for(SECOND / 10);
+        }
+        cluster
+    }
+
+    fn start_node(&mut self) {
+        let (node, now) = (self.network.start(|_| {}).unwrap(), self.network.now());
+        let endpoint = &mut self.network[node];
+        for service in [Service::Groups, Service::Topics, Service::Leases(lease_options())] {
+            self.servers.push(endpoint.start_service(now, service).unwrap());
+        }
+        if let Some(keyed) = &self.keyed {
+            let router = KeyRouter::new(keyed.clone(), |_| ServerProcess::new(Echo));
+            let name = Some(keyed.router_name().clone());
+            let options = SpawnOptions { name, trap_exit: true, ..SpawnOptions::default() };
+            self.servers.push(endpoint.spawn(now, router, options).unwrap());
+        }
+        if node > 0 {
+            endpoint.join(now, Contact::at(Network::address(0))).unwrap();
+        }
+        let [user, second] =
+            [(); 2].map(|()| endpoint.attach(now, SpawnOptions::default()).unwrap());
+        self.users.push(user);
+        let join = GroupCall::Join(name(0), second);
+        self.act(node, |cx| _ = GroupServer::on(second.node).call(cx, &join, None));
+    }
+
+    pub(super) fn tap(&self) -> MutexGuard<'_, Tap> {
+        self.tap.lock().unwrap()
+    }
+
+    pub(super) fn id(&self, node: usize) -> NodeId {
+        self.network[node].id()
+    }
+
+    /// One of the servers of a node.
+    pub(super) fn server(&self, node: usize, pick: u8) -> Target {
+        let count = self.servers.len() / NODES;
+        self.servers[node * count + usize::from(pick) % count].into()
+    }
+
+    /// One of the processes of a node, apart from most shards.
+    pub(super) fn process(&self, node: usize, pick: u8) -> ProcessId {
+        let actors = self.network[node].host().actors();
+        let is_courier = |label: &str| label.starts_with("group ") || label.starts_with("topic ");
+        let picked = actors.enumerate().filter(|(at, (_, it))| *at < 6 || is_courier(&it.label()));
+        let all: Vec<_> = picked.map(|(_, (id, _))| id).chain([self.users[node]]).collect();
+        all[usize::from(pick) % all.len()]
+    }
+
+    pub(super) fn act<R>(
+        &mut self,
+        node: usize,
+        code: impl FnOnce(&mut ActorContext<'_>) -> R,
+    ) -> R {
+        let now = self.network.now();
+        let result = self.network[node].act(now, self.users[node], code).unwrap();
+        self.settle();
+        result
+    }
+
+    /// Gives a node a frame on its membership connection to the member.
+    pub(super) fn forge(&mut self, node: usize, frame: &Frame) {
+        let (now, member, mut bytes) = (self.network.now(), self.id(MEMBER), Vec::new());
+        encode(frame, &mut bytes);
+        let endpoint = &mut self.network[node];
+        if let Some(connection) = endpoint.node().routes().membership_connection(member)
+            && let Some(buffer) = endpoint.read_buffer(connection)
+        {
+            buffer[..bytes.len()].copy_from_slice(&bytes);
+            endpoint.on_read(now, connection, bytes.len());
+        }
+    }
+
+    pub(super) fn end_sessions(&mut self) {
+        for node in 0..MEMBER {
+            let (now, peer) = (self.network.now(), self.id(node));
+            self.network[MEMBER].command(now, Command::Disconnect(peer));
+        }
+    }
+
+    pub(super) fn perform(&mut self, node: usize, what: Use) {
+        let (id, user, now) = (self.id(node), self.users[node], self.network.now());
+        match what {
+            Use::Subscribe(pick) => _ = self.subscribe(node, topic(pick)),
+            Use::Publish(pick) => self.publish(node, &topic(pick)),
+            Use::Join(pick) => {
+                let join = MemberRequest::Join(name(pick), user, Value::new(&pick).unwrap());
+                self.ask(node, &GroupServer::members_on(id), &join.into(), Duration::ZERO);
+            }
+            Use::Send(pick) => self.send(node, name(pick)),
+            Use::Acquire(pick) => {
+                let acquire = LeaseCall::Acquire(name(pick), self.spare(node));
+                self.ask(node, &LeaseServer::on(id), &acquire, Duration::ZERO);
+            }
+            Use::Call(pick) => _ = self.call(node, name(pick).as_str(), Duration::ZERO),
+            Use::End => {
+                self.network[node].end(now, user, ExitReason::Normal);
+                self.users[node] = self.spare(node);
+            }
+        }
+    }
+
+    fn spare(&mut self, node: usize) -> ProcessId {
+        let now = self.network.now();
+        self.network[node].attach(now, SpawnOptions::default()).unwrap()
+    }
+
+    fn subscribe(&mut self, node: usize, topic: TopicName) -> Option<TopicReply> {
+        let call = TopicCall::Subscribe(topic, self.users[node], WhenFull::Miss);
+        self.ask(node, &TopicServer::on(self.id(node)), &call, SECOND)
+    }
+
+    fn publish(&mut self, node: usize, topic: &TopicName) {
+        let call = TopicCall::publish(topic, ChannelId::DEFAULT, &node).unwrap();
+        self.ask(node, &TopicServer::on(self.id(node)), &call, SECOND);
+    }
+
+    fn send(&mut self, node: usize, group: ProcessName) {
+        let (server, request) =
+            (GroupServer::members_on(self.id(node)), MemberRequest::Recipients(group));
+        if let Some(MemberReply::Recipients(all)) = self.ask(node, &server, &request.into(), SECOND)
+        {
+            let hello = Bytes::from_static(b"hello");
+            self.act(node, |cx| {
+                all.iter().for_each(|to| cx.send(&to.process.into(), hello.clone()))
+            });
+        }
+    }
+
+    /// Whether the server of a key answers, if there are keyed servers.
+    fn call(&mut self, node: usize, key: &str, patience: Duration) -> bool {
+        let Some(keyed) = &self.keyed else { return true };
+        let call = KeyedCall { key: key.to_owned(), timeout: 5 * SECOND, call: () };
+        self.ask(node, &keyed.router::<Echo>(self.id(node)), &call, patience) == Some(Ok(()))
+    }
+
+    /// Makes a call, and drops the other inputs of the application until its answer comes.
+    fn ask<P: Protocol>(
+        &mut self,
+        node: usize,
+        server: &ServerRef<P>,
+        call: &P::Call,
+        patience: Duration,
+    ) -> Option<P::Reply> {
+        let call = self.act(node, |cx| server.call(cx, call, None).unwrap());
+        self.await_input(node, patience, |input| match input {
+            Input::Signal(signal) => call.answer(&signal)?.ok(),
+            _ => None,
+        })
+    }
+
+    fn await_input<T>(
+        &mut self,
+        node: usize,
+        patience: Duration,
+        mut read: impl FnMut(Input) -> Option<T>,
+    ) -> Option<T> {
+        let until = self.network.now() + patience;
+        loop {
+            let user = self.users[node];
+            let found = std::iter::from_fn(|| self.network[node].receive(user)).find_map(&mut read);
+            if found.is_some() || self.network.now() >= until {
+                return found;
+            }
+            self.run_for(SECOND / 20);
+        }
+    }
+
+    /// Runs all nodes, and checks their bounds after each second.
+    pub(super) fn run_for(&mut self, mut span: Duration) {
+        loop {
+            self.settle();
+            self.network.run_for(span.min(SECOND));
+            self.check_bounds();
+            span = span.saturating_sub(SECOND);
+            if span.is_zero() {
+                return;
+            }
+        }
+    }
+
+    fn settle(&mut self) {
+        assert!((0..MAX_TURNS).any(|_| !self.network.step()), "the work does not end");
+    }
+
+    fn check_bounds(&mut self) {
+        let payloads = std::mem::take(&mut self.tap().payloads);
+        assert!(payloads <= MAX_PAYLOADS, "the messages do not end");
+        for node in 0..NODES {
+            for event in self.network.events(node) {
+                if let EndpointEvent::Ended { process, reason } = event {
+                    let has_panicked = matches!(reason, ExitReason::Panicked { .. });
+                    assert!(
+                        !has_panicked && !self.servers.contains(&process),
+                        "{process:?}: {reason}"
+                    );
+                }
+            }
+            let host = self.network[node].host();
+            assert!(host.actors().all(|(_, actor)| !actor.is_full()), "a process is blocked");
+            let topics = host.overview(self.network.now()).topics.unwrap();
+            let most = (NODES - 1) * SERVERS_OF_NODE + self.tap().for_groups;
+            assert!(topics.counts.nodes <= most, "{:?}", topics.counts);
+        }
+    }
+
+    pub(super) fn check_recovery(&mut self) {
+        if let Some(name) = self.keyed.as_ref().map(|keyed| keyed.router_name().clone()) {
+            // Members may drain a host.
+            for node in 0..NODES {
+                let router = Server::Process((self.id(node), name.clone()).into());
+                self.act(node, |cx| cx.call(router, HostRequest::Undrain.write(), None));
+            }
+        }
+        self.run_for(RECOVERY);
+        self.users = (0..NODES).map(|node| self.spare(node)).collect();
+        self.check_topic(&topic(0));
+        self.check_topic(&TopicName::new("new").unwrap());
+        self.check_group();
+        for node in 0..NODES {
+            self.check_lease(node);
+            for key in [name(0).as_str(), "a", "b", "c", "d"] {
+                assert!(self.call(node, key, 6 * SECOND), "{node} gets no answer of the key {key}");
+            }
+        }
+    }
+
+    fn check_topic(&mut self, topic: &TopicName) {
+        for node in 0..NODES {
+            assert_eq!(self.subscribe(node, topic.clone()), Some(TopicReply::Done), "{node}");
+        }
+        for from in 0..NODES {
+            // The first publication may only show that a courier has counted a damaged number.
+            let call = TopicCall::publish(topic, ChannelId::DEFAULT, &from).unwrap();
+            for _ in 0..2 {
+                self.act(from, |cx| _ = TopicServer::on(cx.me().node).call(cx, &call, None));
+            }
+            for node in 0..NODES {
+                let arrived = self.await_input(node, SECOND, |input| {
+                    let Input::Message { payload, .. } = input else { return None };
+                    (TopicEvent::read_unnamed(&payload)? == TopicEvent::Message(from)).then_some(())
+                });
+                assert!(arrived.is_some(), "{node} gets nothing of {from} in {topic}");
+            }
+        }
+    }
+
+    fn check_group(&mut self) {
+        (0..NODES).for_each(|node| self.perform(node, Use::Join(0)));
+        self.run_for(SECOND);
+        for node in 0..NODES {
+            let (server, values) =
+                (GroupServer::members_on(self.id(node)), MemberRequest::Values(name(0)));
+            let known = self.ask(node, &server, &values.into(), SECOND);
+            let Some(MemberReply::Values(known)) = known else { panic!("{known:?}") };
+            let is_known = |user: &ProcessId| known.iter().any(|(member, _)| member == user);
+            assert!(self.users.iter().all(is_known), "{node} knows only {known:?}");
+        }
+        self.send(0, name(0));
+        for node in 0..NODES {
+            let is_message = |input| matches!(input, Input::Message { .. }).then_some(());
+            assert!(self.await_input(node, SECOND, is_message).is_some(), "{node} gets no message");
+        }
+    }
+
+    /// A used name is free or has a holder that runs, and a new one gets a fencing number.
+    fn check_lease(&mut self, node: usize) {
+        let (server, holder) = (LeaseServer::on(self.id(node)), self.users[node]);
+        let used = self.ask(node, &server, &LeaseCall::Acquire(name(0), holder), LEASE);
+        assert!(matches!(used, Some(LeaseReply::Held(_) | LeaseReply::Taken(_))), "{used:?}");
+        let name = ProcessName::new(&format!("new{node}")).unwrap();
+        let new = self.ask(node, &server, &LeaseCall::Acquire(name.clone(), holder), LEASE);
+        assert!(matches!(new, Some(LeaseReply::Held(_))), "{node}: {new:?}");
+        let request = FenceRequest { name, holder, reply_to: holder }.write();
+        self.act(node, |cx| cx.send(server.target(), request));
+        let fence = self.await_input(node, LEASE, |input| match input {
+            Input::Message { payload, .. } => FenceRequest::read_reply(&payload),
+            _ => None,
+        });
+        assert!(matches!(fence, Some(Some(_))), "{node} gets no fencing number: {fence:?}");
+    }
+}
+
+impl Protocol for Echo {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl GenServer for Echo {
+    type Continue = ();
+
+    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+        CallResult::reply(())
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+pub(super) fn lease_options() -> LeaseOptions {
+    let voter = |node| NodeName::new(&format!("node{node}@memory")).unwrap();
+    LeaseOptions::new(&(0..NODES).map(voter).collect::<Vec<_>>()).length(LEASE)
+}
+
+pub(super) fn name(pick: u8) -> ProcessName {
+    ProcessName::new(&format!("n{}", pick % NAMES)).unwrap()
+}
+
+pub(super) fn topic(pick: u8) -> TopicName {
+    TopicName::new(name(pick).as_str()).unwrap()
+}

@@ -1,0 +1,61 @@
+//! A member talks nonsense to the servers of groups, topics, leases and keys.
+//!
+//! Three whole nodes run all four. The last one sends arbitrary payloads, repeats its earlier ones with
+//! changes, and damages those on their way. The promises:
+//!
+//! - No server ends or panics.
+//! - Each step causes a bounded amount of work, and leaves no mailbox with a backlog.
+//! - A topic server keeps few servers of one node.
+//! - Some time after a new session all four work again, on each node.
+
+mod cluster;
+mod nonsense;
+
+use arbitrary::{Arbitrary, Unstructured};
+use partisan_proto::Duration;
+
+use self::cluster::{Cluster, NODES, Use};
+use self::nonsense::{Change, Nonsense};
+
+const MAX_STEPS: usize = 128;
+
+#[derive(Debug, Arbitrary)]
+enum Step {
+    /// In units of 4 ms.
+    Wait(u8),
+    /// The application of a node uses a service.
+    Use(u8, Use),
+    /// The member says this to a node.
+    Say(u8, [Nonsense; 4]),
+    /// The member damages a payload, after it has passed on some others, and a node uses a service.
+    Damage(u8, Change, u8, Use),
+    NewSession,
+}
+
+/// A member talks nonsense to the servers of groups, topics, leases and keys. They keep their bounds,
+/// and work again afterwards.
+pub fn services(data: &[u8]) {
+    let mut data = Unstructured::new(data);
+    // Keyed servers renew 256 leases, which takes most of the time.
+    let mut cluster = Cluster::start(data.ratio(1, 4_u8).unwrap_or(false));
+    for _ in 0..MAX_STEPS {
+        let Some(Ok(step)) = (!data.is_empty()).then(|| Step::arbitrary(&mut data)) else { break };
+        let node = |pick: u8| usize::from(pick) % NODES;
+        match step {
+            Step::Wait(span) => cluster.run_for(Duration::from_millis(4) * span.into()),
+            Step::Use(pick, what) => cluster.perform(node(pick), what),
+            Step::Say(pick, all) => {
+                all.into_iter().for_each(|it| it.say(&mut cluster, usize::from(pick % 2)))
+            }
+            Step::Damage(after, change, pick, what) => {
+                cluster.tap().damage = Some((after % 4, change));
+                cluster.perform(node(pick), what);
+            }
+            Step::NewSession => cluster.end_sessions(),
+        }
+        cluster.run_for(Duration::ZERO);
+    }
+    cluster.tap().damage = None;
+    cluster.end_sessions();
+    cluster.check_recovery();
+}
