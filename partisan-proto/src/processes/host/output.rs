@@ -148,6 +148,13 @@ impl Output {
         {
             state.revoke(now(), number);
         }
+        // A courier with a full mailbox asks its server whether it may go on.
+        if self.is_service
+            && let Effect::Act(ProcessAct::Reply { reply_to, .. }) = &effect
+            && reply_to.node == self.here
+        {
+            return Some(effect);
+        }
         let line = Line::of(&effect, self.here, whereis);
         match line.and_then(|line| state.lines.ahead_of(line, &effect, self.here)) {
             Some(line) => self.keep(now(), line, effect),
