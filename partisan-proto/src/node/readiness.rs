@@ -247,6 +247,14 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_begins_to_stop_is_not_ready() {
+        let (node, mut readiness) = start();
+        assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
+        readiness.on_stop();
+        assert_eq!(readiness.check_ready(&node, Instant::ZERO), Err(NotReady::Stopping));
+    }
+
+    #[test]
     fn a_node_whose_join_fails_is_not_ready_and_names_the_contact() {
         let (mut node, readiness) = start();
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));

@@ -129,6 +129,46 @@ fn an_actor_ends_after_its_output() {
 }
 
 #[test]
+fn the_output_of_a_crashed_actor_is_dropped_after_its_grace() {
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+    assert!(!passes(&mut output, Effect::End(ExitReason::panicked("a bug"))));
+    assert!(matches!((output.poll(NOW), output.poll(NOW)), (Some(Due::Head(_)), None)));
+    let late = NOW + CRASH_GRACE;
+    assert_eq!(output.wake_at(), Some(late));
+    assert!(matches!(output.poll(late), Some(Due::Report(Report::OutputLost { effects: 1 }))));
+    assert!(matches!(output.poll(late), Some(Due::End(ExitReason::Panicked(_)))));
+    assert!(output.is_idle());
+}
+
+#[test]
+fn the_output_of_a_server_of_the_library_is_bounded_over_all_destinations() {
+    let mut output = Output::new(process(1, 1), Some(&name(LEASE_SERVER)));
+    let payload = Bytes::from(alloc::vec![0; 1 << 20]);
+    for peer in 2..1_000 {
+        let Effect::Send(send) = send(process(peer, 7), "") else { unreachable!() };
+        block(&mut output, Effect::Send(Send { payload: payload.clone(), ..send }));
+    }
+    assert_eq!(drain(&mut output).0.len(), OUTPUT_BYTES_MAX >> 20);
+}
+
+#[test]
+fn only_a_step_that_changes_what_others_see_needs_the_thread_of_the_node() {
+    let (message, call) = (|| send(process(1, 2), ""), || call(1, process(1, 2), SECOND));
+    let timer = |after| {
+        let (target, payload) = (process(1, 1).into(), Bytes::new());
+        Effect::Act(ProcessAct::SendAfter { number: 2, after, target, payload })
+    };
+    assert_eq!(Scope::of(&[call(), timer(SECOND), call()]), Scope::Acts);
+    assert_eq!(Scope::of(&[timer(SECOND), message(), call()]), Scope::Messages);
+    assert_eq!(Scope::of(&[message(), timer(Duration::ZERO)]), Scope::Messages);
+    for first in [call(), timer(Duration::ZERO), Effect::Register(name("a"))] {
+        assert_eq!(Scope::of(&[first, message()]), Scope::Node);
+    }
+    assert_eq!(Scope::of(&[message(), Effect::End(ExitReason::Normal)]), Scope::Node);
+}
+
+#[test]
 fn an_actor_pauses_and_then_ends_at_its_bounds() {
     for target in [Target::from(process(2, 7)), Target::from((NodeId::from_u64(1), name("me")))] {
         let (mut output, is_itself) = (output(), target.node() == NodeId::from_u64(1));
