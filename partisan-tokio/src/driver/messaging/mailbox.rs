@@ -157,6 +157,8 @@ struct State {
     receiver: Option<Waker>,
     /// The receiver searches all entries each time it is woken, and only a signal can let it go on.
     waits_for_signal: bool,
+    /// False if the last search found no signal at all, and none has come since.
+    may_have_signal: bool,
     /// A task waits for room.
     is_awaited: bool,
     /// The line of the senders that wait for room, once there has been one.
@@ -215,6 +217,7 @@ impl MailboxQueue {
             admission,
             receiver: None,
             waits_for_signal: false,
+            may_have_signal: false,
             is_awaited: false,
             line: None,
             offerers: Vec::new(),
@@ -294,7 +297,7 @@ impl MailboxQueue {
         let mut state = self.state.lock();
         if !state.admission.is_closed() {
             state.entries.push_back(Entry::Signal(Box::new(signal)));
-            state.waits_for_signal = false;
+            (state.waits_for_signal, state.may_have_signal) = (false, true);
         }
         self.wake(state);
     }

@@ -18,7 +18,12 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
-        let queued = taken.iter().chain(&state.entries).map(|entry| match entry {
+        // Each effect that leaves wakes the actor, and its mailbox may be long.
+        let (searched, mut has_signal) =
+            (if state.may_have_signal { usize::MAX } else { 0 }, false);
+        let queued = taken.iter().chain(&state.entries).take(searched);
+        let queued = queued.inspect(|entry| has_signal |= matches!(entry, Entry::Signal(_)));
+        let queued = queued.map(|entry| match entry {
             Entry::Message(message) => Queued::Work(message.from),
             Entry::Request(reply_to, _) => Queued::Work(reply_to.node),
             Entry::Signal(signal) => Queued::Signal(signal),
@@ -29,6 +34,7 @@ impl MailboxQueue {
                 None => taken.remove(position),
             }
         });
+        state.may_have_signal = has_signal;
         match signal {
             Some(signal) => taken.push_front(signal),
             None if state.admission.is_closed() => return Poll::Ready(false),
