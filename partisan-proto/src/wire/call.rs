@@ -105,3 +105,37 @@ impl RequestHeader {
 impl Header for RequestHeader {}
 
 impl Header for ReplyHeader {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Serial;
+
+    fn header(owner: u64, number: u64) -> RequestHeader {
+        let request = RequestId { owner: Serial(owner), number };
+        RequestHeader { birth: Incarnation(1), request, to: ServerAt::Name("a".parse().unwrap()) }
+    }
+
+    #[test]
+    fn a_timeout_is_rounded_up_and_leaves_the_identifier_as_it_was() {
+        let (micros, plain) =
+            (|it| Some(Duration::from_micros(it)), header((1 << 40) - 1, (1 << 48) - 1));
+        for (sent, read) in
+            [(None, None), (micros(0), micros(0)), (micros(1_000_001), micros(1_001_000))]
+        {
+            let mut timed = plain.clone().with_timeout(sent);
+            assert_eq!((timed.take_timeout(), &timed), (Some(read), &plain));
+        }
+    }
+
+    #[test]
+    fn values_that_do_not_fit_travel_without_a_timeout() {
+        let second = Duration::from_secs(1);
+        for (owner, number, timeout) in
+            [(1 << 40, 1, second), (1, u64::MAX, second), (1, 1, Duration::MAX)]
+        {
+            let mut sent = header(owner, number).with_timeout(Some(timeout));
+            assert_eq!((sent.take_timeout(), sent), (None, header(owner, number)));
+        }
+    }
+}

@@ -111,6 +111,8 @@ fn show(frame: &Frame) -> String {
             format!("Newest({header:?}, {} bytes)", payload.len())
         }
         Frame::Request { header, payload } => {
+            let mut header = header.clone();
+            header.take_timeout();
             format!("Request({header:?}, {} bytes)", payload.len())
         }
         Frame::Reply { header, payload } => format!("Reply({header:?}, {} bytes)", payload.len()),

@@ -47,10 +47,15 @@ async fn echo(mut process: Process, helper: ProcessId) {
     }
 }
 
+/// Answers half of the requests later. Its node cannot know that a caller has gone, so these may come late.
 async fn help(mut process: Process) {
     while let Some(Input::Message(message)) = process.receive().await {
         let (reply_to, number): (ReplyTo, u64) = message.decode().unwrap();
-        let _ = process.node().reply(reply_to, encoded(number)).await;
+        let node = process.node().clone();
+        tokio::spawn(async move {
+            pass(Duration::from_millis(if number % 8 == 2 { 0 } else { number % 700 })).await;
+            let _ = node.reply(reply_to, encoded(number)).await;
+        });
     }
 }
 

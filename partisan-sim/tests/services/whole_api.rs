@@ -236,6 +236,7 @@ async fn functions(task: &Task) -> Outcome {
         node.spawn_on(peer, name.as_str(), &(), SpawnOptions::default()).await;
         node.whereis_on(peer, &name, SECOND).await;
         node.processes_on(peer, SECOND).await;
+        assert_eq!(node.time_left(), None);
         (node.unregister_function(name.as_str()), node.unregister_spawnable(name.as_str()));
     }
     Ok(())

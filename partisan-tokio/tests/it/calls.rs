@@ -376,7 +376,8 @@ async fn a_caller_that_ends_leaves_nothing_behind() {
     b.exit(caller, ExitReason::Kill).await.unwrap();
     nothing_is_left(&[&a, &b]).await;
     request.reply(&1_u64).await.unwrap();
-    eventually(|| b.counters().protocol.calls.late == 1).await;
+    eventually(|| a.counters().protocol.calls.unsent == 1).await;
+    assert_eq!(b.counters().protocol.calls.late, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

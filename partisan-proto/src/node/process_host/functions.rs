@@ -13,7 +13,7 @@ use super::mailboxes::{Entry, Key};
 use crate::interface::{Request, Servant};
 use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
-use crate::processes::call::Turn;
+use crate::processes::call::{Take, Turn};
 use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
 use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
@@ -126,7 +126,7 @@ impl ProcessHost {
         else {
             return true;
         };
-        let turn = entry.runner.callers.take(self.now, process, reply_to, false);
+        let turn = entry.runner.callers.take(self.now, process, reply_to, Take::First);
         if turn == Turn::Refuse {
             self.tell_node(built_in::reply(*reply_to, Err(Failure::Overloaded)));
         }

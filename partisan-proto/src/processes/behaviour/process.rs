@@ -25,7 +25,7 @@ use super::envelope::{self, RequestKind};
 use super::report::{Report, cut, shown};
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
-use crate::processes::call::ServerKind;
+use crate::processes::call::{ServerKind, Take};
 use crate::processes::description::Description;
 use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
@@ -262,7 +262,7 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
-            cx.take_exempt_request(reply_to);
+            cx.take_request(reply_to, Take::Exempt);
             return match request {
                 Ok(request) => self.serve(cx, reply_to, request),
                 Err(_) => self.refuse(cx, reply_to),
@@ -308,7 +308,7 @@ impl<E: Engine> Behaviour<E> {
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         cx.deadline = None;
         let is_call = match &input {
-            Input::Request { reply_to, .. } if !cx.take_request(*reply_to) => return,
+            Input::Request { reply_to, .. } if !cx.take_request(*reply_to, Take::First) => return,
             input => matches!(input, Input::Request { .. }),
         };
         self.handling = Some(input);

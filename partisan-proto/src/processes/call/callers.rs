@@ -9,7 +9,7 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 
 use super::counters::{ServerKind, Tally};
-use super::queue::{ServerQueue, Serving, Turn};
+use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::wait::Wait;
 use crate::processes::host::is_service;
 use crate::types::ordered::OrderedMap;
@@ -102,16 +102,10 @@ impl Callers {
         }
     }
 
-    /// The process `me` takes a request. If `is_exempt`, it begins the request in any case.
+    /// The process `me` takes a request.
     #[inline]
-    pub(crate) fn take(
-        &mut self,
-        now: Instant,
-        me: Serial,
-        request: &ReplyTo,
-        is_exempt: bool,
-    ) -> Turn {
-        let serving = Serving { is_exempt, ..self.serving };
+    pub(crate) fn take(&mut self, now: Instant, me: Serial, request: &ReplyTo, take: Take) -> Turn {
+        let serving = Serving { take, ..self.serving };
         match &mut self.source {
             Source::Unknown => Turn::Begin(None),
             Source::Shared(callers) => callers.take_request(request, me, serving),

@@ -72,6 +72,7 @@ pub(crate) use self::callers::Callers;
 pub use self::callers::SharedCallers;
 pub use self::counters::{CallCounters, ServerKind};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
+pub(crate) use self::queue::Take;
 pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
 pub use self::table::CallTable;

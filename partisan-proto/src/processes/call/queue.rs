@@ -26,8 +26,18 @@ pub struct Serving {
     pub kind: ServerKind,
     /// If true, it begins every request, as in Erlang.
     pub begins_all: bool,
-    /// If true, it begins this one request in any case.
-    pub is_exempt: bool,
+    pub(super) take: Take,
+}
+
+/// Why a server takes a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Take {
+    #[default]
+    First,
+    /// It handles this one request in any case.
+    Exempt,
+    /// It has postponed the request, which has a timeout.
+    Again,
 }
 
 /// What a server does with the request that it has taken from its queue; for drivers.
@@ -66,7 +76,7 @@ impl Serving {
     /// Creates the description of a server.
     #[must_use]
     pub const fn new(kind: ServerKind, begins_all: bool) -> Self {
-        Self { kind, begins_all, is_exempt: false }
+        Self { kind, begins_all, take: Take::First }
     }
 }
 
@@ -141,18 +151,18 @@ impl ServerQueue {
         &mut self,
         now: Instant,
         (request, wait): (&ReplyTo, Option<&mut Wait>),
-        Serving { kind, begins_all, is_exempt }: Serving,
+        Serving { kind, begins_all, take }: Serving,
         tally: &Tally,
     ) -> Turn {
         if begins_all {
             self.overload = None;
         }
-        let is_exempt = is_exempt || begins_all;
-        if self.unwanted.remove(request) && !is_exempt {
+        let is_exempt = take == Take::Exempt || begins_all;
+        let has_gone = self.unwanted.remove(request) || (take == Take::Again && wait.is_none());
+        if has_gone && !is_exempt {
             return Turn::Skip;
         }
-        // The request is exempt, and its caller has gone.
-        let Some(wait) = wait else { return Turn::Begin(Some(Duration::ZERO)) };
+        let Some(wait) = wait else { return Turn::Begin(has_gone.then_some(Duration::ZERO)) };
         self.uncount(wait);
         let (delay, left) = (wait.age(now), wait.left(now));
         wait.stage = Stage::Taken(delay);

@@ -137,7 +137,7 @@ impl Requests {
         KeyedCall { key, timeout, call: payload }: KeyedCall<Bytes>,
         is_nested: bool,
     ) {
-        if has_gone(cx, &reply_to) {
+        if cx.has_gone(&reply_to) {
             return;
         }
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
@@ -373,7 +373,7 @@ impl Requests {
             None => cx.monitor(server),
             // It expires in this step, and is certain not to have run.
             Some(call) if call.deadline <= cx.now() => return,
-            Some(call) if has_gone(cx, &call.reply_to) => return self.forget(cx, id),
+            Some(call) if cx.has_gone(&call.reply_to) => return self.forget(cx, id),
             Some(Call { payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
@@ -440,7 +440,7 @@ impl Requests {
 
     fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let calls = self.entries.iter().filter_map(|(id, it)| Some((*id, it.call.as_ref()?)));
-        let gone = calls.filter(|(_, call)| has_gone(cx, &call.reply_to));
+        let gone = calls.filter(|(_, call)| cx.has_gone(&call.reply_to));
         let gone: Vec<u64> = gone.map(|(id, _)| id).collect();
         gone.into_iter().for_each(|id| self.forget(cx, id));
         self.is_sweeping = false;
@@ -491,10 +491,6 @@ impl Requests {
         self.failed += u64::from(outcome.is_err());
         answer_call(cx, to, outcome);
     }
-}
-
-fn has_gone(cx: &ActorContext<'_>, caller: &ReplyTo) -> bool {
-    cx.time_left_of(caller) == Some(Duration::ZERO)
 }
 
 /// Reads the outcome of a question.

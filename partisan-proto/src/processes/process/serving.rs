@@ -1,7 +1,7 @@
 //! What an actor knows about its callers during a step.
 
 use super::{ActorContext, Input};
-use crate::processes::call::{Callers, ServerKind, Turn};
+use crate::processes::call::{Callers, ServerKind, Take, Turn};
 use crate::types::{Duration, Failure, ReplyTo};
 
 impl<'a> ActorContext<'a> {
@@ -42,7 +42,7 @@ impl<'a> ActorContext<'a> {
         self.deadline = None;
         match (input, &self.callers) {
             (Input::Request { reply_to, .. }, Some(callers)) if !callers.is_deferring => {
-                self.take_request(*reply_to)
+                self.take_request(*reply_to, Take::First)
             }
             _ => true,
         }
@@ -50,8 +50,8 @@ impl<'a> ActorContext<'a> {
 
     /// Whether the actor begins a request now. If not, the request needs no answer.
     #[inline]
-    pub(crate) fn take_request(&mut self, request: ReplyTo) -> bool {
-        match self.turn(&request, false) {
+    pub(crate) fn take_request(&mut self, request: ReplyTo, take: Take) -> bool {
+        match self.turn(&request, take) {
             Turn::Begin(left) => {
                 self.deadline = left.map(|left| self.now() + left);
                 return true;
@@ -62,14 +62,9 @@ impl<'a> ActorContext<'a> {
         false
     }
 
-    /// As [`ActorContext::take_request`], for a request that the actor handles in any case.
-    pub(crate) fn take_exempt_request(&mut self, request: ReplyTo) {
-        self.turn(&request, true);
-    }
-
     /// Fails a request that the actor has not taken.
     pub(crate) fn refuse_request(&mut self, request: ReplyTo, failure: Failure) {
-        self.take_exempt_request(request);
+        self.turn(&request, Take::Exempt);
         self.reply(request, Err(failure));
     }
 
@@ -79,14 +74,19 @@ impl<'a> ActorContext<'a> {
         self.callers.as_ref()?.time_left(self.now(), request)
     }
 
+    /// Whether the caller of a request that this process has received is known to have gone.
+    pub(crate) fn has_gone(&self, request: &ReplyTo) -> bool {
+        self.time_left_of(request) == Some(Duration::ZERO)
+    }
+
     /// Whether the driver tells when a caller has gone.
     pub(crate) fn knows_callers(&self) -> bool {
         self.callers.as_ref().is_some_and(|callers| callers.are_known())
     }
 
     #[inline]
-    fn turn(&mut self, request: &ReplyTo, is_exempt: bool) -> Turn {
+    fn turn(&mut self, request: &ReplyTo, take: Take) -> Turn {
         let (now, me) = (self.now(), self.me().serial);
-        self.callers.as_mut().map_or(Turn::Begin(None), |it| it.take(now, me, request, is_exempt))
+        self.callers.as_mut().map_or(Turn::Begin(None), |it| it.take(now, me, request, take))
     }
 }

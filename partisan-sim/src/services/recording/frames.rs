@@ -33,6 +33,8 @@ impl Recording {
                 message(header.target, &header.destination, payload, Some(remark))
             }
             Frame::Request { header, payload } => {
+                let mut header = header.clone();
+                header.take_timeout();
                 let call = ReplyTo { node: from, birth: header.birth, request: header.request };
                 let server = self.processes.of_server(to, &header.to);
                 self.calls.on_request(call, (to, server), payload)

@@ -104,6 +104,59 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected, stops: None }
 }
 
+/// A server skips the requests whose callers have gone, unless they have no timeout or it asks for them.
+pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
+    const LONG: Duration = Duration::from_secs(600);
+    // It takes no request until the client has called a process of its node, behind the withdrawals.
+    let server = |takes_late: bool, is_awake: Arc<AtomicBool>| {
+        let (was_woken, log) = (Arc::clone(&is_awake), log.clone());
+        let server = Scripted::new(move |cx, input| match input {
+            None => {
+                cx.send_after(MOMENT, cx.me(), Bytes::new());
+                if takes_late {
+                    cx.carry_out_late_requests();
+                }
+            }
+            Some(Input::Request { reply_to, payload }) if payload == "last" => {
+                assert!(cx.time_left().is_some_and(|left| left <= LONG && left > LONG / 2));
+                cx.reply(reply_to, Ok(payload));
+            }
+            Some(Input::Signal(_)) if was_woken.load(Ordering::SeqCst) => {}
+            Some(Input::Signal(_)) => _ = cx.send_after(MOMENT, cx.me(), Bytes::new()),
+            Some(request) => log.push(describe(&request)),
+        });
+        server.full_while(move || !is_awake.load(Ordering::SeqCst))
+    };
+    let (mut steps, mut processes, mut expected) = (Steps::default(), Vec::new(), Vec::new());
+    for (index, node, text) in [(0, a, "near"), (1, b, "far"), (1, b, "erlang")] {
+        let ask = move |cx: &mut ActorContext<'_>, payload: &'static str, timeout| {
+            cx.call(Server::Process(at(node, text)), payload.into(), timeout)
+        };
+        steps = steps.then(move |cx, _| {
+            for (payload, timeout) in [("dropped", Some(LONG)), ("untimed", None)] {
+                let number = ask(cx, payload, timeout);
+                cx.abandon(number);
+            }
+            ask(cx, "expired", Some(MOMENT))
+        });
+        let is_awake = Arc::new(AtomicBool::new(false));
+        processes.push((index, text, server(text == "erlang", Arc::clone(&is_awake))));
+        steps = steps.then(move |cx, _| call(cx, at(node, "echo"), "behind")).then(move |cx, _| {
+            ask(cx, "last", Some(LONG));
+            is_awake.store(true, Ordering::SeqCst);
+        });
+        expected.extend(["Timeout", "answer behind"]);
+        expected.extend(match text {
+            "erlang" => {
+                &["request dropped", "request untimed", "request expired", "answer last"][..]
+            }
+            _ => &["request untimed", "answer last"],
+        });
+    }
+    processes.extend([(0, "echo", echo()), (1, "echo", echo()), (0, "client", steps.client(log))]);
+    Case { processes, expected, stops: None }
+}
+
 /// Senders wait for a full mailbox and lose nothing. A call to it is refused.
 pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     /// Each sender sends more than the mailbox holds.

@@ -71,7 +71,7 @@ macro_rules! under_every_driver {
 }
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
-under_every_driver!(steps, crash, oldest_first, panics, last_step);
+under_every_driver!(steps, crash, oldest_first, panics, last_step, late_requests);
 
 fn config() -> Config {
     let mut config = Config::default();

@@ -2,11 +2,12 @@
 //!
 //! All other vectors contain messages as 0.1.0 writes them.
 
+use partisan_proto::types::RequestId;
 use partisan_proto::wire::{
     Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
-    ReceiverId, RenewedCertificate, Role,
+    ReceiverId, RenewedCertificate, RequestHeader, Role, ServerAt,
 };
-use partisan_proto::{NodeId, Refusal};
+use partisan_proto::{Duration, Incarnation, NodeId, Refusal, Serial};
 
 use super::{Vector, control, hello};
 
@@ -15,6 +16,12 @@ struct Hops(u16);
 
 impl Custom for Hops {
     const NAME: &str = "ring";
+}
+
+fn request(timeout: Option<Duration>) -> Frame {
+    let (birth, request) = (Incarnation(3), RequestId { owner: Serial(5), number: 300 });
+    let header = RequestHeader { birth, request, to: ServerAt::Name("shop".parse().unwrap()) };
+    Frame::Request { header: header.with_timeout(timeout).into(), payload: b"ask"[..].into() }
 }
 
 pub(super) fn vectors() -> Vec<Vector> {
@@ -71,6 +78,8 @@ pub(super) fn vectors() -> Vec<Vector> {
                 signature: Bounded::from_first([0x5a; 4]),
             }))),
         ),
+        ("request_timeout", "a request with 5 s left", request(Some(Duration::from_secs(5)))),
+        ("request_no_timeout", "a request that is always carried out", request(None)),
         ("custom", "a message of a custom manager", control(custom)),
         (
             "refuse_unencrypted",

@@ -7,6 +7,7 @@ use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::postponed::{Postponed, Queued};
 use super::timeouts::Timeouts;
 use super::{Action, Entry, Event, First, GenStatem, Initial, Outcome, Timeout, To, Transition};
 use crate::interface::Signal;
@@ -27,9 +28,8 @@ pub struct StatemEngine<M: GenStatem> {
     given: Option<Initial<M>>,
     /// The actions of `init`, for after the start.
     first: Vec<Action<M>>,
-    queue: VecDeque<Event<M>>,
-    /// The oldest first.
-    postponed: VecDeque<Event<M>>,
+    queue: VecDeque<Queued<M>>,
+    postponed: Postponed<M>,
     pub(super) max_postponed: usize,
     timeouts: Timeouts<M::Timer, M::Content>,
 }
@@ -50,7 +50,7 @@ impl<M: GenStatem> StatemEngine<M> {
             given,
             first: Vec::new(),
             queue: VecDeque::new(),
-            postponed: VecDeque::new(),
+            postponed: Postponed::new(),
             max_postponed: DEFAULT_POSTPONED,
             timeouts: Timeouts::new(),
         }
@@ -67,17 +67,19 @@ impl<M: GenStatem> StatemEngine<M> {
     }
 
     /// Handles an event, and all events that come before the next one of the mailbox.
-    fn run(&mut self, cx: &mut ActorContext<'_>, event: Event<M>) -> Flow {
-        self.handle(cx, event)?;
+    fn run(&mut self, cx: &mut ActorContext<'_>, event: Event<M>, bytes: usize) -> Flow {
+        let has_timeout = cx.time_left().is_some();
+        self.handle(cx, Queued { event, bytes, has_timeout })?;
         self.drain(cx)
     }
 
     fn drain(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         loop {
             let event = match self.queue.pop_front() {
-                Some(event) => event,
+                Some(event) if event.is_taken(cx) => event,
+                Some(_) => continue,
                 None => match self.timeouts.next_zero() {
-                    Some((timeout, content)) => Event::Timeout(timeout, content),
+                    Some((timeout, content)) => Event::Timeout(timeout, content).into(),
                     None => return ControlFlow::Continue(()),
                 },
             };
@@ -85,12 +87,12 @@ impl<M: GenStatem> StatemEngine<M> {
         }
     }
 
-    fn handle(&mut self, cx: &mut ActorContext<'_>, event: Event<M>) -> Flow {
+    fn handle(&mut self, cx: &mut ActorContext<'_>, queued: Queued<M>) -> Flow {
         let Some(state) = &self.state else {
             return ControlFlow::Continue(());
         };
         self.timeouts.cancel(cx, &Timeout::Event);
-        let Transition { to, actions } = self.machine.handle_event(state, &event, cx);
+        let Transition { to, actions } = self.machine.handle_event(state, &queued.event, cx);
         let mut plan = Plan::new();
         plan.add(cx, actions);
         let (next, enter) = match to {
@@ -104,7 +106,7 @@ impl<M: GenStatem> StatemEngine<M> {
         };
         let changed = enter && next.is_some();
         self.go_to(cx, next, enter, &mut plan)?;
-        self.follow(cx, Some(event), changed, plan)
+        self.follow(cx, Some(queued), changed, plan)
     }
 
     /// Calls [`GenStatem::enter`] if `enter` is set and the machine wants it, then changes the
@@ -135,21 +137,19 @@ impl<M: GenStatem> StatemEngine<M> {
     fn follow(
         &mut self,
         cx: &mut ActorContext<'_>,
-        event: Option<Event<M>>,
+        event: Option<Queued<M>>,
         changed: bool,
         plan: Plan<M>,
     ) -> Flow {
         if let Some(event) = event.filter(|_| plan.postpone) {
-            self.postponed.push_back(event);
+            self.postponed.push(cx, event, self.max_postponed);
         }
         if changed {
             self.timeouts.cancel(cx, &Timeout::State);
-            // Postponed events come before the queued ones, the oldest first.
-            self.postponed.append(&mut self.queue);
-            core::mem::swap(&mut self.postponed, &mut self.queue);
+            self.postponed.move_before(&mut self.queue);
         }
         for event in plan.inserted.into_iter().rev() {
-            self.queue.push_front(event);
+            self.queue.push_front(event.into());
         }
         for action in plan.timeouts {
             match action {
@@ -161,7 +161,7 @@ impl<M: GenStatem> StatemEngine<M> {
                 Action::Reply(..) | Action::Postpone(_) | Action::NextEvent(_) => {}
             }
         }
-        if self.postponed.len() > self.max_postponed {
+        if self.postponed.exceeds(self.max_postponed) {
             return ControlFlow::Break(ExitReason::SystemLimit);
         }
         ControlFlow::Continue(())
@@ -232,24 +232,26 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let call = envelope::read(call)?;
-        Ok(self.run(cx, Event::Call(Caller::new(reply_to), call)))
+        Ok(self.run(cx, Event::Call(Caller::new(reply_to), envelope::read(call)?), call.len()))
     }
 
     fn cast(&mut self, cx: &mut ActorContext<'_>, cast: &[u8]) -> Result<Flow, postcard::Error> {
-        let cast = envelope::read(cast)?;
-        Ok(self.run(cx, Event::Cast(cast)))
+        Ok(self.run(cx, Event::Cast(envelope::read(cast)?), cast.len()))
     }
 
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow {
         match &info {
             Info::Signal(Signal::Timer { number, payload }) if envelope::is_timer(payload) => {
                 match self.timeouts.due(*number) {
-                    Some((timeout, content)) => self.run(cx, Event::Timeout(timeout, content)),
+                    Some((timeout, content)) => self.run(cx, Event::Timeout(timeout, content), 0),
                     None => ControlFlow::Continue(()),
                 }
             }
-            _ => self.run(cx, Event::Info(info)),
+            Info::Message { payload, .. } => {
+                let bytes = payload.len();
+                self.run(cx, Event::Info(info), bytes)
+            }
+            Info::Signal(_) => self.run(cx, Event::Info(info), 0),
         }
     }
 

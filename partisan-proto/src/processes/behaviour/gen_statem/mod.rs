@@ -77,7 +77,8 @@
 //! **After each event** the replies are sent in order. If the state changed, the new state is
 //! entered, provided that [`GenStatem::STATE_ENTER`] is set. A postponed event is kept until the
 //! state changes. Then all postponed events are queued before the other events, the oldest first.
-//! Inserted events come before them.
+//! Inserted events come before them. A postponed call counts as not begun: it is dropped when its
+//! caller has gone, and an overloaded machine may refuse it.
 //!
 //! **Timeouts.** Any event cancels the event timeout. A change of state cancels the state timeout.
 //! Named timeouts continue. Starting a timeout replaces a running one of the same kind. If the
@@ -127,6 +128,7 @@
 
 mod engine;
 mod outcome;
+mod postponed;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -235,8 +237,9 @@ impl<M: GenStatem> StatemProcess<M> {
         Self::of(StatemEngine::new(machine, Some(initial)))
     }
 
-    /// Sets how many events may be postponed. One more ends the machine with
-    /// [`ExitReason::SystemLimit`].
+    /// Sets how many events may be postponed. They may have come with 256 MiB together. One more
+    /// ends the machine with [`ExitReason::SystemLimit`], unless it is a call with a timeout: that fails
+    /// with [`Failure::Overloaded`](crate::types::Failure::Overloaded), from 64 MiB on.
     #[must_use]
     pub const fn max_postponed(mut self, events: usize) -> Self {
         self.engine_mut().max_postponed = events;

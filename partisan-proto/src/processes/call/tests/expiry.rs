@@ -1,0 +1,69 @@
+//! Callers of released nodes, which name no timeouts, and the pace of a connection in a `Node`.
+
+use super::super::queue::ServerQueue;
+use super::super::wait::{Limit, Wait};
+use super::*;
+use crate::processes::call::counters::Tally;
+use crate::types::RequestId;
+
+#[test]
+fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
+    let (mut queue, tally) = (ServerQueue::default(), Tally::default());
+    let at = Instant::from_millis;
+    let arrived = |millis| Wait::new(Some(at(millis)), Limit::Unknown);
+    let request = |number| {
+        let request = RequestId { owner: Serial(1), number };
+        ReplyTo { node: NodeId::from_u64(1), birth: Incarnation(1), request }
+    };
+    let take = |queue: &mut ServerQueue, number, mut wait: Option<Wait>, now| {
+        queue.take((&request(number), wait.as_mut()), Serving::default(), &tally, || at(now))
+    };
+    // A call that is canceled at once is skipped, and is no sign of an overload.
+    queue.on_end(request(1), &arrived(900), Some(at(910)));
+    assert_eq!(take(&mut queue, 1, None, 920), Turn::Skip);
+    assert_eq!(take(&mut queue, 2, Some(arrived(0)), 920), Turn::Begin(None));
+
+    queue.on_end(request(3), &arrived(0), Some(at(1_000)));
+    assert_eq!(take(&mut queue, 3, None, 1_000), Turn::Skip);
+    assert_eq!(take(&mut queue, 4, Some(arrived(200)), 1_000), Turn::Refuse);
+    assert_eq!(take(&mut queue, 5, Some(arrived(300)), 1_000), Turn::Begin(None));
+    assert_eq!(take(&mut queue, 6, Some(arrived(400)), 1_500), Turn::Begin(None));
+    assert!(queue.is_idle());
+}
+
+#[test]
+fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
+    let mut net = cluster(2);
+    let server = process(pid(&net, 1, 2));
+    call(&mut net, 0, 1, server);
+    net.settle();
+    let lane = net.node(1).routes().lane(net.id(0), Lane::default().channel, None, 0, |_| 0);
+    net.handle(1, Event::Congested { connection: lane.unwrap() });
+    let request = served(&mut net, 1).pop().unwrap();
+    reply(&mut net, 1, request.reply_to, "answer");
+    assert!(net.node(1).has_unsent_calls());
+    net.run_for(5 * SECOND);
+    assert!(!net.node(1).has_unsent_calls());
+    assert_eq!(net.node(1).counters().calls.unsent, 1);
+}
+
+#[test]
+fn after_a_call_has_expired_on_a_lane_only_two_portions_are_under_way() {
+    let mut net = cluster(2);
+    let (server, lane) = (process(pid(&net, 1, 2)), Lane::default());
+    let connection = net.node(0).routes().lane(net.id(1), lane.channel, None, 0, |_| 0).unwrap();
+    net.handle(0, Event::Congested { connection });
+    call(&mut net, 0, 1, server.clone());
+    net.run_for(5 * SECOND);
+    net.handle(0, Event::Drained { connection });
+    for number in 2..12 {
+        let (server, payload) = (server.clone(), vec![0; 20_000].into());
+        let act = ProcessAct::Call { number, server, payload, timeout: None, lane }.into();
+        net.handle(0, Event::Process { process: Serial(1), act });
+    }
+    assert!(net.node(0).has_unsent_calls());
+    net.settle();
+    let numbers = served(&mut net, 1).into_iter().map(|it| it.reply_to.request.number);
+    assert_eq!(numbers.collect::<Vec<_>>(), Vec::from_iter(2..12));
+    assert_eq!(net.node(0).counters().calls.late, 0, "the answers to probes are no late answers");
+}
