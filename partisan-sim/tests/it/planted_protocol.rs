@@ -164,7 +164,7 @@ fn a_monitor_that_is_forgotten_early_is_found() {
 
 #[test]
 fn a_late_answer_that_ends_another_call_is_found() {
-    let runs = Scenario { seed: 20, ..mesh(3, Load::Processes, &[]) };
+    let runs = Scenario { seed: 37, ..mesh(3, Load::Processes, &[]) };
     find(Bug::LateAnswerEndsNextCall, &runs, ViolationKind::Call, &[]);
 }
 
