@@ -38,7 +38,8 @@ pub struct DeliveryConfig {
     /// The greatest number of messages without an acknowledgement, 1 to 16,777,216. The node
     /// refuses to send more. Default 65,536.
     pub max_outstanding: usize,
-    /// The greatest total size of their payloads, 1 KiB to 1 TiB. Default 64 MiB.
+    /// The greatest total size of their payloads, 1 KiB to 1 TiB. It also bounds the received messages of
+    /// [`max_waiting`](Self::max_waiting). Default 64 MiB.
     pub max_outstanding_bytes: usize,
     /// How far the messages of one sender may always be out of order, 1 to 65,536. The receiver
     /// accepts a message that is further ahead only while it has fewer gaps than this to remember.

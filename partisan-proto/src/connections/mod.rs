@@ -31,6 +31,7 @@ mod moved;
 mod pending;
 mod proof;
 mod queue;
+mod records;
 mod room;
 mod round_trips;
 mod session;
@@ -46,6 +47,7 @@ pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use pending::{Overflow, Pending};
 pub use queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits};
+pub use records::RecordFrame;
 pub use round_trips::RoundTrips;
 pub use shares::LaneShares;
 

@@ -6,8 +6,8 @@
 
 use super::Connections;
 use crate::interface::{Context, Room, Share, Timer};
-use crate::types::ConnectionId;
 use crate::types::planted::Bug;
+use crate::types::{ConnectionId, Duration};
 use crate::wire::Frame;
 
 impl Connections {
@@ -56,7 +56,8 @@ impl Connections {
             *flushed = flushed.saturating_add(frame.payload_frame_len() as u32);
             if *flushed >= u32::from(lane.share_kib) << 10 {
                 lane.paused |= share;
-                cx.timers.set(Timer::Flush(id), cx.now);
+                // A timer that is due at once would fire before the driver could report.
+                cx.set_timer(Timer::Flush(id), Duration::from_nanos(1));
             }
         }
         true

@@ -9,7 +9,7 @@ use crate::interface::{Event, Share};
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
-use crate::wire::{BroadcastMessage, Frame, Frames};
+use crate::wire::{AppHeader, BroadcastMessage, Frame, Frames};
 
 /// The interposers of a node, and the frames that they delay.
 #[derive(Debug, Default)]
@@ -181,11 +181,22 @@ impl Endpoint {
         if side == Side::Receiving {
             return connection.arrived.push_back(frame);
         }
-        let may_compress = self.node.connections.lane_of(id).is_some_and(|(peer, channel)| {
+        let lane = self.node.connections.lane_of(id);
+        let may_compress = lane.is_some_and(|(peer, channel)| {
             let routes = self.node.routes().peer(peer);
             routes.is_some_and(|routes| routes.compresses(&self.node.config().channels, channel))
         });
-        if let Err(reason) = connection.enqueue(&frame, may_compress, self.encryptor.as_ref()) {
+        // An interposer may have changed a record, whose end its receiver would then miss.
+        let may_join = !may_compress && self.interposition.interposers.is_empty();
+        let is_record = lane.is_some_and(|(peer, _)| self.host.is_publication(peer, &frame));
+        let queued = match frame {
+            Frame::App { destination, payload } if may_join && is_record => {
+                connection.queue.enqueue_record(&AppHeader { destination }, &payload);
+                Ok(())
+            }
+            frame => connection.enqueue(&frame, may_compress, self.encryptor.as_ref()),
+        };
+        if let Err(reason) = queued {
             return self.fail(id, reason);
         }
         self.report_room(id);

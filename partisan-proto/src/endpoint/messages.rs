@@ -27,6 +27,8 @@ pub(super) struct Senders {
     went_first: u8,
     /// The actors go on after the application has had its chance.
     actors_wait: bool,
+    /// The application has sent something since the actors began to wait.
+    has_sent: bool,
 }
 
 impl Senders {
@@ -45,6 +47,7 @@ impl Endpoint {
     /// the message cannot be sent. In each case nothing was sent.
     pub fn send(&mut self, now: Instant, send: Send) -> Result<Answer, CommandError> {
         self.set_time(now);
+        self.senders.has_sent = true;
         let result = match self.host.has_room(&self.node, &send) {
             true => self.execute(Command::Send(send)),
             false => Err(CommandError::QueueFull(send.to)),
@@ -92,6 +95,7 @@ impl Endpoint {
         broadcast: Broadcast,
     ) -> Result<MessageId, CommandError> {
         self.set_time(now);
+        self.senders.has_sent = true;
         if let Pace::Wait { node, .. } = self.node.broadcast_pace(self.now) {
             let error = CommandError::QueueFull(node);
             self.on_refused(&error);
@@ -187,7 +191,8 @@ impl Endpoint {
     /// These shares of a lane have room again. The application and the actors take turns at going first. Actors
     /// go on at once, so they would otherwise take all the room before the application learns of it.
     pub(super) fn on_lane_room(&mut self, shares: u8) {
-        let Senders { wake_at, went_first, actors_wait, .. } = &mut self.senders;
+        let Senders { wake_at, went_first, actors_wait, has_sent, .. } = &mut self.senders;
+        *actors_wait &= !core::mem::take(has_sent);
         if !*actors_wait {
             *went_first ^= shares;
         }
@@ -198,9 +203,9 @@ impl Endpoint {
         self.senders.on_room();
     }
 
-    /// Lets the actors use the room of a lane, once the application has taken its events.
+    /// Lets the actors use the room of a lane, once the application has used it or taken all its events.
     pub(super) fn continue_actors(&mut self) {
-        if self.senders.actors_wait && self.events.is_empty() {
+        if self.senders.actors_wait && (self.senders.has_sent || self.events.is_empty()) {
             self.senders.actors_wait = false;
             self.host.retry_blocked();
         }

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::connections::{LaneShares, QueueGauge, QueueLimits};
+use crate::connections::{LaneShares, QueueGauge, QueueLimits, RecordFrame};
 use crate::interface::Share;
-use crate::wire::{self, Frame};
+use crate::wire::{self, AppHeader, Frame};
 
 /// The capacity, in bytes, that a buffer of an empty queue keeps.
 const KEEP: usize = 16 << 10;
@@ -17,6 +17,7 @@ pub(super) struct SendQueue {
     pub(super) shares: LaneShares,
     control: Vec<u8>,
     payloads: Vec<u8>,
+    records: RecordFrame,
     /// The frames that are being written: all that were in one of the two buffers above.
     batch: Vec<u8>,
     batch_has_payloads: bool,
@@ -25,12 +26,13 @@ pub(super) struct SendQueue {
 }
 
 impl SendQueue {
-    pub(super) const fn new(limits: QueueLimits) -> Self {
+    pub(super) fn new(limits: QueueLimits) -> Self {
         Self {
             gauge: QueueGauge::new(limits),
             shares: LaneShares::new(limits.payload_bytes),
             control: Vec::new(),
             payloads: Vec::new(),
+            records: RecordFrame::default(),
             batch: Vec::new(),
             batch_has_payloads: false,
             written: 0,
@@ -61,11 +63,18 @@ impl SendQueue {
         true
     }
 
+    /// Adds a publication, which is not compressed.
+    pub(super) fn enqueue_record(&mut self, header: &AppHeader, record: &[u8]) {
+        let start = self.payloads.len();
+        self.records.put(header, record, &mut self.payloads);
+        self.shares.on_queued(Share::Messages, self.payloads.len() - start);
+    }
+
     /// The bytes to write next. Empty if nothing waits.
     pub(super) fn front(&mut self) -> &[u8] {
         if self.written == self.batch.len() {
             self.batch.clear();
-            self.written = 0;
+            (self.written, self.records) = Default::default();
             self.batch_has_payloads = self.control.is_empty();
             let next = if self.batch_has_payloads { &mut self.payloads } else { &mut self.control };
             mem::swap(&mut self.batch, next);

@@ -146,7 +146,7 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
 fn a_refused_sender_is_told_as_soon_as_the_queue_has_drained() {
     let mut net = small_pair();
     let sent = (0..).take_while(|_| send(&mut net, vec![0; 1018]).is_ok()).count();
-    assert_eq!((sent, send(&mut net, "")), (14, Err(CommandError::QueueFull(net[1].id()))));
+    assert_eq!((sent, send(&mut net, "")), (16, Err(CommandError::QueueFull(net[1].id()))));
     assert!(!net.events(0).contains(&EndpointEvent::Writable));
     net.run_for(Duration::ZERO);
     assert_eq!(net.events(0), [EndpointEvent::Writable]);
@@ -369,14 +369,15 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
 }
 
 #[test]
-fn the_signals_of_a_process_wait_while_the_queue_is_full() {
+fn the_signals_of_a_process_wait_only_while_their_own_share_is_full() {
     let mut net = small_pair();
     let (now, watcher, watched) = (net.now(), attach(&mut net, 0), attach(&mut net, 1));
     while send(&mut net, vec![0; 1018]).is_ok() {}
-    net[0].act(now, watcher, |cx| cx.monitor(watched)).unwrap();
-    assert!(net[0].node().process(watcher.serial).unwrap().monitors.is_empty());
+    net[0].act(now, watcher, |cx| (0..1000).for_each(|_| _ = cx.monitor(watched))).unwrap();
+    let set = net[0].node().process(watcher.serial).unwrap().monitors.len();
+    assert!((100..1000).contains(&set), "{set}");
     net.run_for(Duration::ZERO);
-    assert_eq!(net[1].node().process(watched.serial).unwrap().watched_by, 1);
+    assert_eq!(net[1].node().process(watched.serial).unwrap().watched_by, 1000);
 }
 
 #[test]

@@ -5,11 +5,12 @@ use core::ops::DerefMut;
 
 use bytes::Bytes;
 
+use super::Node;
 use super::parts::Parts;
 use super::services::OptionalParts;
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::interface::{Action, Change, Context, Lane, Request, Share, Signal, Timer};
+use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Signal, Timer};
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
@@ -26,6 +27,8 @@ pub(super) struct NodeCalls {
     birth: Incarnation,
     /// The call with the first deadline, for which a timer is set.
     timer: Option<(Instant, RequestId)>,
+    /// The frames in the actions before this index do not overtake the calls that wait.
+    pub(super) ordered: usize,
 }
 
 /// The node during one step, as the rules of calls see it.
@@ -38,11 +41,39 @@ pub(super) struct Step<'a, 'b> {
 
 impl NodeCalls {
     pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
-        Self { table: CallTable::of_node(config.calls.clone()), birth, timer: None }
+        Self { table: CallTable::of_node(config.calls.clone()), birth, timer: None, ordered: 0 }
+    }
+}
+
+impl Node {
+    /// Whether signals for this peer have room behind the calls that wait.
+    pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
+        let Some(table) = self.services.get().map(|parts| &parts.calls.table) else { return true };
+        let has_room = |route: CallRoute| table.has_room_behind(route, Share::Signals);
+        table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
+    }
+
+    /// Whether a process is a server of the library, or its helper. For drivers that keep a
+    /// [`CallTable`] of their own.
+    #[must_use]
+    pub fn is_library_process(&self, process: Serial) -> bool {
+        self.services.get().is_some_and(|parts| parts.processes.is_of_library(process))
     }
 }
 
 impl Parts<'_> {
+    /// Whether a message has room behind the calls that wait for its lane.
+    pub(super) fn has_room_behind_calls(&self, cx: &Context<'_>, send: &Send) -> bool {
+        let table = self.services.get().map(|parts| &parts.calls.table);
+        let Some(table) = table.filter(|table| table.blocked_routes().next().is_some()) else {
+            return true;
+        };
+        let (peer, share) = (send.to, Share::of_message(&send.destination, &send.payload));
+        let load = |connection| self.transport.connections.load(connection, share);
+        let lane = cx.routes.lane(peer, send.channel, send.key, 0, load).ok();
+        lane.is_none_or(|connection| table.has_room_behind(CallRoute { peer, connection }, share))
+    }
+
     /// Applies a rule of calls.
     pub(super) fn calls(
         &mut self,
@@ -80,6 +111,28 @@ impl OptionalParts {
         });
     }
 
+    /// Takes back the new frames of other parts that must [follow](Calls::follow) the calls that wait.
+    pub(super) fn keep_order(&mut self, cx: &mut Context<'_>, connections: &mut Connections) {
+        let Self { processes, calls, .. } = self;
+        if calls.table.blocked_routes().next().is_none() {
+            return;
+        }
+        for action in cx.actions.split_off(calls.ordered.min(cx.actions.len())) {
+            let Action::Send { connection, frame } = action else {
+                cx.act(action);
+                continue;
+            };
+            let route = connections.peer_of(connection).map(|peer| CallRoute { peer, connection });
+            let left = match route {
+                Some(route) => {
+                    Calls(Step { cx, connections, processes, calls }).follow(route, frame)
+                }
+                None => Some(frame),
+            };
+            left.into_iter().for_each(|frame| cx.send_on(connection, frame));
+        }
+    }
+
     /// Applies a rule of calls, and then sets the timer for the first deadline.
     pub(super) fn apply_to_calls(
         &mut self,
@@ -87,11 +140,13 @@ impl OptionalParts {
         connections: &mut Connections,
         rule: impl FnOnce(&mut Calls<Step<'_, '_>>),
     ) {
+        self.keep_order(cx, connections);
         let Self { processes, calls, .. } = self;
         rule(&mut Calls(Step { cx, connections, processes, calls }));
         if calls.table.take_needs_flush() {
             Calls(Step { cx, connections, processes, calls }).flush();
         }
+        calls.ordered = cx.actions.len();
         let first = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
         if first == calls.timer {
             return;

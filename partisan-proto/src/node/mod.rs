@@ -244,8 +244,14 @@ impl Node {
             changes,
             receivers,
         };
+        if let Some(optional) = parts.services.get_mut() {
+            optional.calls.ordered = cx.actions.len();
+        }
         step(&mut parts, &mut cx);
         parts.pass_changes(&mut cx);
+        if let Some(optional) = parts.services.get_mut() {
+            optional.keep_order(&mut cx, parts.transport.connections);
+        }
     }
 
     /// This node's identifier and its current incarnation.

@@ -301,6 +301,9 @@ impl Parts<'_> {
     pub(super) fn end(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         if let Some(services) = self.services.get_mut() {
             services.deliveries.acknowledge_all(cx);
+            if matches!(command, Command::Stop) {
+                self.calls(cx, |calls| calls.flush_followers());
+            }
         }
         match command {
             Command::Stop => {
@@ -340,6 +343,7 @@ impl Parts<'_> {
                 let parcel = Parcel { to, channel, key, cargo, destination, payload };
                 self.services.relay(cx).send(cx, &mut self.transport, parcel).map(Answer::Relayed)
             }
+            Ok(()) if !self.has_room_behind_calls(cx, &send) => Err(CommandError::QueueFull(to)),
             Ok(()) => {
                 let Send { key, destination, payload, .. } = send;
                 let frame = Frame::App { destination, payload };
@@ -405,7 +409,11 @@ impl Parts<'_> {
                 self.calls(cx, |calls| calls.abandon(RequestId { owner: process, number }));
             }
             ProcessAct::Call { number, server, payload, timeout, lane } => {
-                if self.services.processes(cx).lives(process) {
+                let parts = self.services.get_or_create(cx);
+                if parts.processes.lives(process) {
+                    if parts.processes.is_of_library(process) {
+                        parts.calls.table.add_library_process(process);
+                    }
                     let request = RequestId { owner: process, number };
                     let call = Call { request, server, payload, timeout, lane };
                     self.calls(cx, |calls| calls.call(call, ()));

@@ -63,3 +63,9 @@ pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> b
         }
     }
 }
+
+/// Whether a message for a courier of topics is a publication.
+#[inline]
+pub(crate) const fn is_record(payload: &[u8]) -> bool {
+    matches!(payload, [0x70, ..])
+}

@@ -81,6 +81,6 @@ pub mod streams;
 mod testing;
 pub mod topics;
 
-pub(crate) use marked::is_between_servers;
+pub(crate) use marked::{is_between_servers, is_record};
 pub use offer::Offer;
 pub use process::*;

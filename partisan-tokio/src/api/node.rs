@@ -433,6 +433,7 @@ impl Node {
         deadline: Duration,
         condition: impl Fn(&View) -> bool,
     ) -> Result<(), NodeError> {
+        self.budget.spend().await;
         let until = async {
             let mut version = self.driver.version.subscribe();
             loop {
@@ -481,6 +482,7 @@ impl Node {
 
     /// Waits until the node has stopped for any reason.
     pub async fn stopped(&self) {
+        self.budget.spend().await;
         let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.
         let _ = stopped.wait_for(|stopped| *stopped).await;

@@ -40,6 +40,7 @@ impl Node {
 
     /// Sends a message as [`Node::send_reliable`] does, but returns as soon as this node has it. So one
     /// task can have many messages on their way. They are sent in the order of these calls.
+    /// Cancel safe: when this future is dropped, nothing is sent.
     ///
     /// ```
     /// # async fn doc(node: &partisan_tokio::Node, to: partisan_tokio::NodeId)

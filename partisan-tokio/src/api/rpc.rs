@@ -133,6 +133,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<R, RequestError> {
+        self.budget.spend().await;
         self.call(function(node, name)?, argument, options).await
     }
 
@@ -147,6 +148,7 @@ impl Node {
         argument: Bytes,
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
+        self.budget.spend().await;
         self.call_bytes(function(node, name)?, argument, options).await
     }
 
@@ -162,6 +164,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
+        self.budget.spend().await;
         self.send_request(function(node, name)?, argument, options).await
     }
 
@@ -177,6 +180,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
+        self.budget.spend().await;
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
         let (CallOptions { timeout, lane }, own) = (options.into(), &self.driver.own);
@@ -197,6 +201,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
+        self.budget.spend().await;
         let name = match ProcessName::new(name) {
             Ok(name) => name,
             Err(error) => {

@@ -136,7 +136,8 @@ impl Node {
     /// This waits while the queue or the receiver's mailbox is full, and while the lane is dialed
     /// again. [`SendOptions::deadline`] limits the wait. When this returns, the message is queued;
     /// the sender does not learn whether it arrives. Cancel safe: when the wait is canceled,
-    /// nothing is sent.
+    /// nothing is sent and no place in a queue is kept. Only a relayed message, or one on a monotonic
+    /// channel, may have been sent.
     ///
     /// The message is serialized with postcard. The receiver reads it with
     /// [`Message::decode`](crate::Message::decode).
@@ -292,34 +293,6 @@ impl Node {
         })
     }
 
-    /// As [`Node::send_bytes`], but fails with `QueueFull` while the lane is full and has written nothing
-    /// for `patience`.
-    #[allow(dead_code, reason = "topics use it")]
-    pub(crate) async fn send_while_draining(
-        &self,
-        to: NodeId,
-        payload: Bytes,
-        options: &SendOptions,
-        patience: Duration,
-    ) -> Result<(), SendError> {
-        let Envelope { channel, key, .. } = options.envelope;
-        let stalled = async {
-            loop {
-                let idle = self.driver.idle_since(to, channel, key);
-                let idle = idle.map_or(Duration::ZERO, |since| self.driver.clock().since(since));
-                if idle >= patience {
-                    return Err(CommandError::QueueFull(to).into());
-                }
-                tokio::time::sleep(patience - idle).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            sent = self.send_bytes(to, payload, options) => sent,
-            stalled = stalled => stalled,
-        }
-    }
-
     async fn send_with_retries(
         &self,
         to: NodeId,
@@ -363,7 +336,8 @@ impl Node {
                             let frame =
                                 Outgoing::App { header, payload: Payload::Shared(&payload) };
                             // A closed lane leaves the routes soon; then the next attempt decides.
-                            if self.driver.enqueue(&lane, frame, Admit::Always).is_ok() {
+                            if self.driver.enqueue_behind_calls(&lane, frame, Admit::Always).is_ok()
+                            {
                                 return Ok(());
                             }
                         }
@@ -405,29 +379,16 @@ impl Node {
         }
     }
 
-    /// Waits until the event loop has the calls of this handle, so that a lane shows if they wait.
-    async fn own_calls_passed(&self) {
-        if self.order.is_behind() {
-            self.in_order().await;
-        }
-    }
-
     /// Waits until there is room for signals between processes on the connections to a node.
     pub(crate) async fn signal_room(&self, node: NodeId) {
         if node == self.id {
             return;
         }
-        self.own_calls_passed().await;
         let published = self.driver.published.load_full();
         let routes = published.view.routes();
         if routes.orders_signals(node)
             && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, None, 0)
         {
-            let mut version = self.driver.version.subscribe();
-            while lane.queue.has_calls_waiting()
-                && version.changed().await.is_ok()
-                && !self.driver.has_stopped()
-            {}
             lane.queue.turn(Share::Signals, SIGNAL_BYTES).await;
         }
         let membership = routes.membership_connection(node);
@@ -477,7 +438,6 @@ impl SendBlocked {
             | Self::MailboxFull(_)
             | Self::LaneDown
             | Self::Held
-            | Self::Paused
             | Self::Monotonic => false,
         }
     }
@@ -485,10 +445,9 @@ impl SendBlocked {
 
 fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
     match blocked {
-        SendBlocked::Full(_)
-        | SendBlocked::MailboxFull(_)
-        | SendBlocked::Held
-        | SendBlocked::Paused => CommandError::QueueFull(to).into(),
+        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
+            CommandError::QueueFull(to).into()
+        }
         SendBlocked::LaneDown => CommandError::LaneDown(to).into(),
         SendBlocked::NotConnected(error) => error.into(),
         SendBlocked::Monotonic => {

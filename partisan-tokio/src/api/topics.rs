@@ -306,6 +306,7 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
                 Some(None) => {}
             }
         }
+        ready!(coop::poll_proceed(cx)).made_progress();
         Poll::Ready(None)
     }
 }

@@ -93,7 +93,7 @@ impl EventLoop {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
-        match self.driver.enqueue(connection, Outgoing::Frame(frame), Admit::Always) {
+        match self.driver.enqueue_behind_calls(connection, Outgoing::Frame(frame), Admit::Always) {
             Ok(false) | Err(EnqueueError::Closed) => {}
             Ok(true) => {
                 let room = connection.queue.report();

@@ -47,8 +47,6 @@ pub(crate) enum SendBlocked {
     LaneDown,
     /// The receiver has asked its senders to wait.
     Held,
-    /// Earlier calls wait for the lane.
-    Paused,
     /// The message must be relayed, and only the event loop knows the next hop.
     NotConnected(CommandError),
     /// The channel is monotonic, and only the event loop knows the newest message.
@@ -71,7 +69,7 @@ impl From<CommandError> for SendBlocked {
 impl Driver {
     /// Sends a plain message if that needs no wait.
     pub(crate) fn try_send(
-        &self,
+        self: &Arc<Self>,
         to: NodeId,
         envelope: &Envelope,
         payload: Payload<'_>,
@@ -97,7 +95,7 @@ impl Driver {
     }
 
     fn send_on_lane(
-        &self,
+        self: &Arc<Self>,
         published: &Published,
         to: NodeId,
         envelope: &Envelope,
@@ -108,14 +106,12 @@ impl Driver {
         // The peer's limit does not count the four bytes of the length prefix.
         let pick = || published.lane(to, *channel, *key, bytes - 4);
         let enqueue = |lane: &Arc<Connection>| {
-            self.enqueue(lane, Outgoing::App { header, payload }, Admit::IfRoom).map(drop)
+            self.enqueue_behind_calls(lane, Outgoing::App { header, payload }, Admit::IfRoom)
+                .map(drop)
         };
         let mut lane = pick()?;
         if published.view.routes().is_held(to, &header.destination) {
             return Err(SendBlocked::Held);
-        }
-        if lane.queue.has_calls_waiting() {
-            return Err(SendBlocked::Paused);
         }
         let mut result = enqueue(lane);
         if result == Err(EnqueueError::Full) {

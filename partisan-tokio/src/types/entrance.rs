@@ -30,7 +30,11 @@ impl Entrance {
 
     /// Waits for room in a queue, and adds the value. Returns `false` if the loop has ended.
     pub(crate) async fn send<T>(&self, queue: &mpsc::Sender<T>, value: T) -> bool {
-        let Ok(place) = queue.reserve().await else { return false };
+        let Ok(place) = queue.reserve().await else {
+            // A closed queue never makes a task give way.
+            tokio::task::coop::consume_budget().await;
+            return false;
+        };
         self.pass(value, |value| place.send(value)).is_some()
     }
 

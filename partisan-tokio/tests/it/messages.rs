@@ -263,3 +263,37 @@ async fn all_nodes_of_a_local_cluster_reach_each_other() {
     }
     soon(cluster.shutdown()).await;
 }
+
+#[tokio::test]
+async fn other_kinds_pass_a_lane_that_callers_keep_full() {
+    let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(2).driver(tight).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let (a, b) = (cluster.node(0), cluster.node(1));
+    let server = b.spawn(|mut process| async move {
+        while let Some(input) = process.receive().await {
+            if let partisan_tokio::Input::Request(request) = input {
+                _ = request.reply(&()).await;
+            }
+        }
+    });
+    let (server, long) = (server.await.unwrap(), Bytes::from(vec![0; 60_000]));
+    let callers = futures_util::future::join_all(
+        (0..100).map(async |_| while a.call_bytes(server, long.clone(), DEADLINE).await.is_ok() {}),
+    );
+    let others = async {
+        let mut named = b.register("named").unwrap();
+        let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
+        for _ in 0..3 {
+            a.send(b.id(), &(), &options().destination("named").unwrap()).await.unwrap();
+            a.broadcast("default", &()).await.unwrap();
+            a.send_reliable(partisan_tokio::SendReliable::new(b.id(), vec![0])).await.unwrap();
+            assert!(named.recv().await.is_some() && heard.recv().await.is_some());
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = callers => panic!("the calls failed"),
+        () = soon(others) => {}
+    }
+}

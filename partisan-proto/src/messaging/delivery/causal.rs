@@ -190,7 +190,9 @@ impl Causal {
     /// need not wait is always accepted, because others may wait for it.
     pub(super) fn take(&mut self, cx: &Context<'_>, mut waiting: Waiting, most: usize) -> bool {
         if !self.is_ready(cx, &waiting.header, waiting.since) {
-            if self.waiting.len() >= most {
+            let bytes: usize =
+                self.waiting.iter().map(|it| it.arrival.delivery.payload.len()).sum();
+            if self.waiting.len() >= most || bytes >= cx.config.delivery.max_outstanding_bytes {
                 return false;
             }
             waiting.arrival.unshare();

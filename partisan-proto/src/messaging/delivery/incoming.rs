@@ -79,6 +79,8 @@ pub(super) struct Incoming {
     waiting: OrderedSet<u64>,
     /// The messages that wait for an earlier one of the same order, by number.
     held: OrderedMap<u64, EarlyMessage>,
+    /// The bytes of their payloads.
+    pub(super) held_bytes: usize,
     /// The same messages, as pairs of the number that they wait for and their own.
     after: OrderedSet<(u64, u64)>,
     /// Those of them whose predecessor behind a gap was delivered.
@@ -125,6 +127,7 @@ impl Incoming {
             fresh: Ranges::default(),
             waiting: OrderedSet::new(),
             held: OrderedMap::new(),
+            held_bytes: 0,
             after: OrderedSet::new(),
             released: OrderedSet::new(),
             orders: OrderedMap::new(),
@@ -269,13 +272,16 @@ impl Incoming {
     /// Keeps a message that waits for another one.
     pub(super) fn hold(&mut self, sequence: u64, after: u64, since: Instant, mut arrival: Arrival) {
         arrival.unshare();
-        self.held.insert(sequence, EarlyMessage { after, since, arrival });
+        self.held_bytes += arrival.delivery.payload.len();
+        let replaced = self.held.insert(sequence, EarlyMessage { after, since, arrival });
+        self.held_bytes -= replaced.map_or(0, |early| early.arrival.delivery.payload.len());
         self.after.insert((after, sequence));
     }
 
     /// Takes out a message that waited for another one. Returns since when it waited.
     pub(super) fn take_held(&mut self, sequence: u64) -> Option<(Instant, Arrival)> {
         let EarlyMessage { after, since, arrival } = self.held.remove(&sequence)?;
+        self.held_bytes -= arrival.delivery.payload.len();
         self.after.remove(&(after, sequence));
         self.released.remove(&sequence);
         Some((since, arrival))
@@ -352,6 +358,7 @@ impl Incoming {
     pub(super) fn pause(&mut self) {
         self.waiting.clear();
         self.held.clear();
+        self.held_bytes = 0;
         self.after.clear();
         self.released.clear();
         self.seen.clear();

@@ -155,7 +155,9 @@ impl Deliveries {
             return;
         };
         let (most, patience) = (cx.config.delivery.max_waiting, cx.config.delivery.causal_patience);
-        if incoming.held() >= most {
+        if incoming.held() >= most
+            || incoming.held_bytes >= cx.config.delivery.max_outstanding_bytes
+        {
             return self.counters.refused += 1;
         }
         let since = since.unwrap_or(cx.now);

@@ -10,8 +10,10 @@ use crate::node::Node;
 use crate::node::built_in::act;
 use crate::processes::behaviour::Report;
 use crate::processes::host::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place};
-use crate::processes::{Actor, Effect};
+use crate::processes::topics::TOPIC_SERVER;
+use crate::processes::{Actor, Effect, is_record};
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
+use crate::wire::Frame;
 
 /// After this time an effect that waits for a peer is tried again. Most are tried earlier, when a lane
 /// drains or a receiver resumes; the queues of relayed messages and of broadcasts give no such sign.
@@ -45,6 +47,16 @@ impl ProcessHost {
             true => self.full_mailbox(send).is_none(),
             false => !node.routes().is_held(send.to, &send.destination),
         }
+    }
+
+    /// Whether a frame for a peer is known to be a publication, which may share a
+    /// [`RecordFrame`](crate::connections::RecordFrame) with others.
+    pub(crate) fn is_publication(&self, peer: NodeId, frame: &Frame) -> bool {
+        let (Frame::App { destination, payload }, Some((node, courier))) = (frame, &self.courier)
+        else {
+            return false;
+        };
+        (*node, courier) == (peer, destination) && is_record(payload)
     }
 
     /// Says whether the queue to a peer has room for monitors, links and exit signals. While it has
@@ -148,6 +160,12 @@ impl EffectDriver for Port<'_> {
     }
 
     fn send(&mut self, send: &Send) -> Attempt {
+        if is_record(&send.payload)
+            && send.to != self.host.me.node
+            && self.whereis(TOPIC_SERVER) == Some(self.process)
+        {
+            self.host.courier = Some((send.to, send.destination.clone()));
+        }
         match self.host.has_room(self.node, send) {
             true => self.host.ask_node(Command::Send(send.clone())),
             false => Attempt::Blocked(Obstacle::Receiver),
@@ -175,7 +193,7 @@ impl EffectDriver for Port<'_> {
     }
 
     fn has_signal_room(&mut self, node: NodeId) -> bool {
-        !self.host.without_signal_room.contains(&node)
+        !self.host.without_signal_room.contains(&node) && self.node.has_room_for_signals(node)
     }
 
     fn act(&mut self, done: ProcessAct) {
@@ -210,6 +228,16 @@ impl EffectDriver for Port<'_> {
                 Some(key) => host.mailboxes.wait_for_room(key, head),
                 None => host.mailboxes.woken.push_back(head),
             },
+            Some(Effect::Send(send)) if self.node.routes().is_held(send.to, &send.destination) => {
+                let heads = host.held.entry(self.node.routes(), send.to, &send.destination);
+                let Some(heads) = heads else { return };
+                if heads.len() == heads.capacity() {
+                    // A receiver may hold its senders for longer than they live.
+                    heads.retain(|(process, _)| host.processes.contains_key(process));
+                    heads.reserve(heads.len());
+                }
+                heads.push(head);
+            }
             _ => {
                 host.blocked.push(head);
                 host.retry_at.get_or_insert(self.now + RETRY);

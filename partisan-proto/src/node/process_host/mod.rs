@@ -55,7 +55,7 @@ use self::functions::Functions;
 use self::mailboxes::{Key, Mailboxes};
 use super::Node;
 use super::built_in::RemoteSpawn;
-use crate::interface::{Action, Event, Outbox};
+use crate::interface::{Action, Event, HeldSenders, Outbox};
 use crate::processes::behaviour::Report;
 use crate::processes::host::{Catch, Intake, Place, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
@@ -98,6 +98,10 @@ pub struct ProcessHost {
     /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
     blocked: Vec<Head>,
     retry_at: Option<Instant>,
+    /// The messages for receivers that have asked their senders to wait.
+    held: HeldSenders<Vec<Head>>,
+    /// The courier that the server of topics has last sent a publication to.
+    courier: Option<(NodeId, Destination)>,
     routes_version: u64,
     without_signal_room: BTreeSet<NodeId>,
     /// When the output of each process must be polled.
@@ -241,6 +245,8 @@ impl ProcessHost {
             turns: VecDeque::new(),
             blocked: Vec::new(),
             retry_at: None,
+            held: HeldSenders::default(),
+            courier: None,
             routes_version: node.routes().version(),
             without_signal_room: BTreeSet::new(),
             deadlines: BTreeSet::new(),
@@ -263,6 +269,9 @@ impl ProcessHost {
         }
         let version = node.routes().version();
         if core::mem::replace(&mut self.routes_version, version) != version || has_drained {
+            self.mailboxes
+                .woken
+                .extend(self.held.take_resumed(node.routes()).into_iter().flatten());
             self.retry_blocked();
         }
     }

@@ -11,17 +11,22 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::CallRoute;
+use super::followers::{Follower, follower_bytes};
 use super::pace::Pace;
 use super::wait::Wait;
+use crate::interface::Share;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Failure, Instant, ReplyTo};
+use crate::types::{Duration, Failure, Instant, ReplyTo, Serial};
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
 /// The position of the answer to a probe. It passes all other frames and needs no room in the pace.
 /// Otherwise two nodes could wait for each other.
 const FRONT: u64 = 0;
+/// The positions of the application's frames begin here. Those of the library come before them, and need
+/// no room in the pace either.
+const APPLICATION: u64 = 1 << 63;
 /// About the bytes of a frame without its payload.
-const HEADER: usize = 32;
+pub(super) const HEADER: usize = 32;
 
 /// What one node tells another about the call with some address.
 #[derive(Clone, Debug, Hash)]
@@ -29,6 +34,8 @@ pub(super) enum CallMessage {
     Request(ServerAt, Bytes),
     Reply(Result<Bytes, Failure>),
     Abandon,
+    /// No part of a call. Its address means nothing.
+    Follower(Follower),
 }
 
 /// A message with its call.
@@ -57,6 +64,35 @@ struct Queue {
     /// Each with the time at which it began to wait.
     messages: OrderedMap<u64, (Instant, Outgoing)>,
     load: Load,
+    /// The bytes of the followers of each share.
+    follower_bytes: [usize; Share::COUNT],
+}
+
+impl Queue {
+    /// Counts a message that begins or ends its wait at a position other than [`FRONT`].
+    fn count(&mut self, outgoing: &Outgoing, change: fn(usize, usize) -> usize) {
+        let (load, bytes) = (&mut self.load, outgoing.message.bytes());
+        let apply = |sum: &mut usize, amount| *sum = change(*sum, amount);
+        let count = match &outgoing.message {
+            CallMessage::Request(to, _) => {
+                apply(&mut load.request_bytes, bytes);
+                (!matches!(to, ServerAt::Function(name) if !name.is_reserved()))
+                    .then_some(&mut load.for_processes)
+            }
+            CallMessage::Reply(_) => {
+                apply(&mut load.replies, 1);
+                apply(&mut load.reply_bytes, bytes);
+                (outgoing.address.request.owner != Serial::NODE).then_some(&mut load.for_processes)
+            }
+            CallMessage::Abandon => None,
+            CallMessage::Follower(Follower { frame, share }) => {
+                apply(&mut self.follower_bytes[*share as usize], follower_bytes(frame));
+                Some(&mut load.followers)
+            }
+        };
+        count.into_iter().for_each(|count| apply(count, 1));
+        apply(&mut load.of_library, outgoing.wait.is_of_library.into());
+    }
 }
 
 /// What waits for one connection.
@@ -65,6 +101,11 @@ pub(super) struct Load {
     pub(super) replies: usize,
     pub(super) reply_bytes: usize,
     pub(super) request_bytes: usize,
+    /// How many requests and answers concern a process of the peer, and not a function or a handle.
+    pub(super) for_processes: usize,
+    pub(super) followers: usize,
+    /// How many of all frames are those of the library.
+    pub(super) of_library: usize,
 }
 
 /// What a connection does next.
@@ -87,6 +128,7 @@ impl CallMessage {
             Self::Request(_, payload) | Self::Reply(Ok(payload)) => payload.len(),
             Self::Reply(Err(Failure::Thrown(reason))) => reason.as_bytes().len(),
             Self::Reply(Err(_)) | Self::Abandon => 0,
+            Self::Follower(follower) => follower.frame.payload_frame_len(),
         }
     }
 }
@@ -115,6 +157,7 @@ impl Outgoing {
             CallMessage::Abandon => {
                 Frame::Signal(Box::new(ProcessMessage::Abandon { birth, request }))
             }
+            CallMessage::Follower(follower) => follower.frame,
         }
     }
 }
@@ -136,12 +179,28 @@ impl Backlog {
         self.queues.get(&route).map(|queue| queue.load).unwrap_or_default()
     }
 
+    pub(super) fn follower_bytes(&self, route: CallRoute, share: Share) -> usize {
+        self.queues.get(&route).map_or(0, |queue| queue.follower_bytes[share as usize])
+    }
+
+    /// Removes all followers, and returns them in their order.
+    pub(super) fn take_followers(&mut self) -> Vec<(CallRoute, Frame)> {
+        let mut places = Vec::new();
+        for (route, queue) in self.queues.iter() {
+            let follows = |(_, it): &(_, Outgoing)| matches!(it.message, CallMessage::Follower(_));
+            let followers = queue.messages.iter().filter(|(_, waiting)| follows(waiting));
+            places.extend(followers.map(|(position, _)| (*route, *position)));
+        }
+        let take = |(route, position)| Some((route, self.remove(route, position)?.to_frame(None)));
+        places.into_iter().filter_map(take).collect()
+    }
+
     /// Whether a new call on this connection has a chance to be answered in time.
     #[inline]
     pub(super) fn admits(&mut self, route: CallRoute, wait: &Wait) -> bool {
         let (Some(pace), Some(now)) = (self.paces.get_mut(&route), wait.since) else { return true };
         let Some(queue) = self.queues.get(&route) else { return true };
-        let first = queue.messages.first_key_value();
+        let first = queue.messages.range(APPLICATION..).next();
         let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
         let delay = delay.max(pace.time_for(queue.load.request_bytes + queue.load.reply_bytes));
         let is_late = wait.timeout_or(pace.timeout).is_some_and(|timeout| delay > timeout / 4);
@@ -154,19 +213,13 @@ impl Backlog {
 
     pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
-        let (queue, bytes) = (self.queues.entry(route).or_default(), outgoing.message.bytes());
-        match outgoing.message {
-            CallMessage::Request(..) => queue.load.request_bytes += bytes,
-            CallMessage::Reply(_) => {
-                queue.load.replies += 1;
-                queue.load.reply_bytes += bytes;
-            }
-            CallMessage::Abandon => {}
+        let first = if outgoing.wait.is_of_library { FRONT } else { APPLICATION };
+        let (queue, position) = (self.queues.entry(route).or_default(), first + self.last_position);
+        queue.count(&outgoing, usize::saturating_add);
+        if matches!(outgoing.message, CallMessage::Request(..) | CallMessage::Reply(_)) {
+            self.positions.entry(outgoing.address).or_insert((route, position));
         }
-        if !matches!(outgoing.message, CallMessage::Abandon) {
-            self.positions.entry(outgoing.address).or_insert((route, self.last_position));
-        }
-        queue.messages.insert(self.last_position, (now, outgoing));
+        queue.messages.insert(position, (now, outgoing));
     }
 
     /// Adds the answer to a probe. It stands for those to earlier probes.
@@ -198,7 +251,7 @@ impl Backlog {
                 pace.prolong(now);
                 return Some(Next::Refuse(address));
             }
-            (_, Some(pace)) if !pace.has_room() && position != FRONT => return None,
+            (_, Some(pace)) if !pace.has_room() && position >= APPLICATION => return None,
             _ => return Some(Next::Send(position, outgoing.clone())),
         }
         self.remove(route, position);
@@ -244,13 +297,8 @@ impl Backlog {
     fn remove(&mut self, route: CallRoute, position: u64) -> Option<Outgoing> {
         let queue = self.queues.get_mut(&route)?;
         let (_, outgoing) = queue.messages.remove(&position)?;
-        match &outgoing.message {
-            request @ CallMessage::Request(..) => queue.load.request_bytes -= request.bytes(),
-            reply @ CallMessage::Reply(_) if position != FRONT => {
-                queue.load.replies -= 1;
-                queue.load.reply_bytes -= reply.bytes();
-            }
-            _ => {}
+        if position != FRONT {
+            queue.count(&outgoing, usize::saturating_sub);
         }
         if queue.messages.is_empty() {
             self.queues.remove(&route);

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::backlog::{CallMessage, Next, Outgoing};
+use super::followers::Purpose;
 use super::open::OpenCall;
 use super::pace::{NOBODY, PROBER};
 use super::table::{Ended, Refused};
@@ -66,13 +67,17 @@ impl<D: CallDriver> Calls<D> {
             return self.on_probe(route, reply_to);
         }
         let is_for_library = is_of_library(&to);
-        let wait =
+        let mut wait =
             Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
+        let purpose = Purpose::of(&to, &payload);
         let servant = self.find(to);
         let server = servant.as_ref().and_then(process_of);
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
+        let mut table = self.0.table();
+        wait.is_of_library = purpose.is_of_library(&table, server);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
-        let begun = self.0.table().begin(reply_to, call, fault, is_for_library);
+        let begun = table.begin(reply_to, call, fault, is_for_library);
+        drop(table);
         match (begun, servant) {
             (Ok(()), Some(servant)) => self.serve(Request { reply_to, servant, payload }),
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
@@ -252,7 +257,10 @@ impl<D: CallDriver> Calls<D> {
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };
         }
-        let (wait, is_for_library) = (Wait::new(Some(now), limit), is_of_library(&to));
+        let (mut wait, is_for_library) = (Wait::new(Some(now), limit), is_of_library(&to));
+        let purpose = Purpose::of(&to, &payload);
+        wait.is_of_library = purpose != Purpose::Other
+            && purpose.is_of_library(&self.0.table(), Some(request.owner));
         let outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         let frame = self.frame(node, &outgoing, || now);
         let route = match self.route(node, lane, frame.payload_frame_len()) {

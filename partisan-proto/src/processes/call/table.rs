@@ -48,6 +48,8 @@ pub struct CallTable<C> {
     unheard: [OrderedSet<ReplyTo>; 2],
     /// Frames wait that no event of their connection will release.
     needs_flush: bool,
+    /// The processes of the library that are known to make calls.
+    pub(super) library: OrderedSet<Serial>,
 }
 
 /// Where the queues of the servers are judged.
@@ -100,6 +102,7 @@ impl<C> CallTable<C> {
             tally: Arc::default(),
             unheard: [OrderedSet::new(), OrderedSet::new()],
             needs_flush: false,
+            library: OrderedSet::new(),
         }
     }
 
@@ -242,7 +245,9 @@ impl<C> CallTable<C> {
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
         }
-        if !((is_for_library || self.route_admits(&call)) && self.admits(&mut call)) {
+        if !((is_for_library || call.wait.is_of_library || self.route_admits(&call))
+            && self.admits(&mut call))
+        {
             return Err(self.refuse(address, call));
         }
         self.open.insert(address, call);
@@ -341,6 +346,7 @@ impl<C> CallTable<C> {
     }
 
     pub(super) fn forget_server(&mut self, server: Serial) {
+        self.library.remove(&server);
         if let Queues::Here(queues) = &mut self.queues {
             queues.remove(&server);
         }

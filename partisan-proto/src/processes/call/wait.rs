@@ -12,6 +12,8 @@ pub(crate) struct Wait {
     pub(super) since: Option<Instant>,
     pub(super) limit: Limit,
     pub(super) stage: Stage,
+    /// Whether the frames of this call pass those of the application.
+    pub(super) is_of_library: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ impl Wait {
 
     #[inline]
     pub(super) const fn new(since: Option<Instant>, limit: Limit) -> Self {
-        Self { since, limit, stage: Stage::Queued }
+        Self { since, limit, stage: Stage::Queued, is_of_library: false }
     }
 
     #[inline]

@@ -171,6 +171,12 @@ impl Question {
     }
 }
 
+/// Whether a request of a router is its own, and no call of the application that it passes on.
+#[inline]
+pub(crate) fn is_question(request: &[u8]) -> bool {
+    matches!(super::local::as_nested(request).unwrap_or(request), [] | [QUESTION, ..])
+}
+
 pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {
     cx.reply(reply_to, Ok(write_whole(value).unwrap_or_default()));
 }

@@ -112,6 +112,7 @@ pub use error::KeyedError;
 pub(crate) use local::is_look;
 pub use local::nested_request;
 pub use locations::{Locations, SharedLocations};
+pub(crate) use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;

@@ -61,7 +61,7 @@ impl Processes {
 
     /// Whether a process is a server of the library, or its helper. These have limits of their own. Their
     /// monitors and timers take no room from the application, nor the other way round.
-    pub(super) fn is_of_library(&self, serial: Serial) -> bool {
+    pub(crate) fn is_of_library(&self, serial: Serial) -> bool {
         self.is_helper(serial) || self.is_library_server(serial)
     }
 

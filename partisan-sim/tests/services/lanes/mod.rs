@@ -1,1 +1,32 @@
 //! Full lanes, full mailboxes, and what waiting for them costs.
+
+mod endpoint;
+mod fairness;
+mod memory;
+mod spinning;
+mod waiting;
+
+use std::error::Error;
+
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{DriverConfig, LocalCluster, Node};
+
+use crate::MINUTE;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// The limit of the queue of a lane, in bytes.
+const QUEUE: usize = 64 << 10;
+
+fn run(scenario: impl AsyncFn(Simulation) -> Outcome + Sync) {
+    Sweep::new(0..tier::pick(1, 5)).once().run(|simulation| scenario(simulation));
+}
+
+/// Two connected nodes with short queues.
+async fn pair(simulation: &Simulation) -> Outcome<(Node, Node)> {
+    let driver = DriverConfig { lane_queue_bytes: QUEUE, ..simulation.driver() };
+    let cluster = LocalCluster::builder(2).driver(driver).start().await?;
+    cluster.join_all(MINUTE).await?;
+    Ok((cluster.node(0).clone(), cluster.node(1).clone()))
+}

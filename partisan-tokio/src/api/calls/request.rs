@@ -37,6 +37,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
         options: impl Into<CallOptions>,
     ) -> Result<Self, RequestError> {
         let (server, options) = (server.into(), options.into());
+        from.0.budget.spend().await;
         let payload = write_whole(request).map_err(RequestError::Encode)?;
         Self::ask(from, server, payload, options, decoded).await
     }
@@ -69,6 +70,7 @@ impl<R> RequestHandle<R> {
         CallOptions { timeout, lane }: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
+        node.budget.spend().await;
         if node.is_behind() {
             Box::pin(node.in_order()).await;
         }
@@ -118,7 +120,11 @@ impl<R> RequestHandle<R> {
 
     /// The outcome, which is returned once. Cancel safe: nothing is lost.
     pub(super) async fn outcome(&mut self) -> Result<R, RequestError> {
-        answer_of(poll_fn(|cx| self.call.poll(cx)).await).and_then(self.read)
+        let outcome = poll_fn(|cx| self.call.poll(cx)).await;
+        if outcome.is_none() {
+            tokio::task::coop::consume_budget().await;
+        }
+        answer_of(outcome).and_then(self.read)
     }
 }
 

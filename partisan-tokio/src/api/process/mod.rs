@@ -269,6 +269,7 @@ impl Node {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
+        self.budget.spend().await;
         Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
     }
 }

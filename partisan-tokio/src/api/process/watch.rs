@@ -36,6 +36,7 @@ pub struct Monitor {
 impl Monitor {
     /// Waits until the process has ended. Later calls return the same result at once. Cancel safe.
     pub async fn down(&mut self) -> Down {
+        self.node.budget.spend().await;
         if self.down.is_none() {
             let reason = match (&mut self.receiver).await {
                 Ok(Signal::Down { reason, .. }) => reason,

@@ -89,6 +89,9 @@ impl Node {
     /// # }
     /// ```
     ///
+    /// Dropping this future withdraws the request. A reader that has accepted the stream meanwhile gets
+    /// [`StreamError::Dropped`].
+    ///
     /// # Errors
     /// [`StreamError`].
     pub async fn open_stream<H: Serialize + ?Sized>(
@@ -135,6 +138,9 @@ fn failure(outcome_receiver: &mut oneshot::Receiver<Outcome>) -> StreamError {
 
 impl StreamWriter {
     /// Sends what was written, and waits until the receiver has read all of it and confirms it.
+    ///
+    /// Dropping this future, or the writer, ends the stream; the reader then gets [`StreamError::Dropped`]
+    /// unless the end was sent already.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -193,8 +199,9 @@ impl AsyncWrite for StreamWriter {
 
     /// Sends what was written. Does not wait until it has arrived.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.piece.is_empty() {
-            ready!(self.poll_send(cx))?;
+        match self.piece.is_empty() {
+            true => ready!(coop::poll_proceed(cx)).made_progress(),
+            false => ready!(self.poll_send(cx))?,
         }
         Poll::Ready(Ok(()))
     }
@@ -241,6 +248,10 @@ impl Sender {
 impl Actor for Sender {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         if let Some(Opening { to, header, lane, timeout, opened }) = self.opening.take() {
+            // The future that opens the stream was dropped before it could own this process.
+            if opened.is_closed() {
+                return cx.end(ExitReason::Normal);
+            }
             self.stream = Some(OutgoingStream::open(cx, to, &header, lane, timeout));
             self.opened = Some(opened);
         }

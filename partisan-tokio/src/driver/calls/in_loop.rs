@@ -89,7 +89,7 @@ impl EventLoop {
         }
     }
 
-    /// Lets the senders go on where no frame of a call waits any more.
+    /// Lets senders take the fast path again where no frame of a call waits any more.
     fn release_lanes(&self) {
         let mut blocked = self.driver.calls.blocked.lock();
         let still: Vec<CallRoute> = self.driver.calls.main.table.lock().blocked_routes().collect();
@@ -97,7 +97,6 @@ impl EventLoop {
             if let Some(connection) = self.connections.get(&route.connection) {
                 connection.queue.set_calls_waiting(false);
             }
-            self.driver.version.send_modify(|version| *version += 1);
         }
     }
 
@@ -116,6 +115,9 @@ impl EventLoop {
         match act {
             ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let Some(actor) = self.processes.state(owner).map(Caller::Actor) else { return };
+                if self.core.is_library_process(owner) {
+                    self.driver.calls.main.table.lock().add_library_process(owner);
+                }
                 let request = RequestId { owner, number };
                 Calls(self.port()).call(Call { request, server, payload, timeout, lane }, actor);
             }

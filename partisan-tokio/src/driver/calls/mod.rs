@@ -15,7 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::processes::call::{CallRoute, Calls, Serving, SharedCallers, Turn};
+use partisan_proto::processes::call::{
+    CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
+};
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 use partisan_proto::{ProcessAct, Serial};
@@ -27,7 +29,7 @@ use self::port::Port;
 pub(crate) use self::tables::CallTables;
 use self::tables::Shard;
 use super::Driver;
-use super::connections::Connection;
+use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
 use super::processes::{Sender, Stopped};
 
 impl Driver {
@@ -51,6 +53,38 @@ impl Driver {
             }
         });
         frame
+    }
+
+    /// As [`Driver::enqueue`], for a frame that must not overtake the calls that wait for its lane.
+    #[inline]
+    pub(crate) fn enqueue_behind_calls(
+        self: &Arc<Self>,
+        lane: &Arc<Connection>,
+        outgoing: Outgoing<'_>,
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
+        let peer = lane.queue.has_calls_waiting().then(|| lane.lane()).flatten();
+        let Some((PeerLane { peer, .. }, frame)) =
+            peer.and_then(|it| Some((it, outgoing.to_frame()?)))
+        else {
+            return self.enqueue(lane, outgoing, admit);
+        };
+        let (share, bytes) = (outgoing.share(), follower_bytes(&frame));
+        if admit == Admit::IfRoom && lane.queue.is_full(share) {
+            return Err(EnqueueError::Full);
+        }
+        lane.queue.update(|shares| shares.reserve(share, bytes));
+        if Calls(Port::new(self)).follow(CallRoute { peer, connection: lane.id }, frame).is_some() {
+            let queued = self.enqueue(lane, outgoing, Admit::Always);
+            lane.queue.update(|shares| shares.release(share, bytes));
+            queued?;
+        }
+        Ok(true)
+    }
+
+    /// See [`Calls::flush_followers`].
+    pub(crate) fn flush_followers(self: &Arc<Self>) {
+        Calls(Port::new(self)).flush_followers();
     }
 
     /// Answers a request after all that the sender did before.

@@ -5,8 +5,8 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::interface::{Lane, Request, Servant};
-use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Deadline};
+use partisan_proto::interface::{Lane, Request, Servant, Share};
+use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Deadline, follower_bytes};
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId};
 use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{
@@ -146,7 +146,14 @@ impl CallDriver for Port<'_> {
         if bytes > most {
             return Err(CommandError::PayloadTooLarge { bytes, most });
         }
-        match self.driver.enqueue(connection, Outgoing::Frame(&frame), Admit::IfRoom) {
+        // A frame that has followed calls has had its room since then.
+        let share = Share::of(&frame);
+        let admit = if share == Share::Calls { Admit::IfRoom } else { Admit::Always };
+        let queued = self.driver.enqueue(connection, Outgoing::Frame(&frame), admit);
+        if admit == Admit::Always {
+            connection.queue.update(|shares| shares.release(share, follower_bytes(&frame)));
+        }
+        match queued {
             Ok(_) => Ok(()),
             Err(EnqueueError::Full) => Err(CommandError::QueueFull(route.peer)),
             Err(EnqueueError::Closed) => Err(closed()),

@@ -3,13 +3,12 @@
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use partisan_proto::wire::{self, AppHeader, Destination, Frame, MIN_FRAME_LIMIT};
+use partisan_proto::connections::RecordFrame;
+use partisan_proto::wire::{self, AppHeader, Frame};
 use tokio::time::{Duration, Instant};
 
 /// Payloads of this many bytes or more are shared instead of copied.
 const SHARE_FROM: usize = 16 << 10;
-/// The bytes of the length with which each frame begins.
-const LENGTH_FIELD: usize = size_of::<u32>();
 /// The most slices in one vectored write. The limit of Linux is 1,024.
 pub(crate) const MAX_SLICES: usize = 64;
 /// The largest capacity, in bytes, that a buffer keeps while little is sent.
@@ -69,17 +68,7 @@ pub(crate) struct Batch {
     filled: Option<Instant>,
     /// The last frame, if it is a hello that offers TLS.
     pub(crate) hello: Option<Box<wire::Hello>>,
-    records: Option<Records>,
-}
-
-/// The last frame whose payload consists of records.
-#[derive(Debug)]
-struct Records {
-    destination: Destination,
-    /// Its position in the copied bytes.
-    start: usize,
-    /// The number of frames before it.
-    place: u32,
+    records: RecordFrame,
 }
 
 impl Batch {
@@ -108,31 +97,12 @@ impl Batch {
     }
 
     pub(crate) fn put_app(&mut self, header: &AppHeader, payload: Payload<'_>) {
-        if let Payload::Record(record) = payload
-            && self.join(&header.destination, record)
-        {
+        if let Payload::Record(record) = payload {
+            self.frames += u32::from(self.records.put(header, record, &mut self.copied));
             return;
         }
         wire::encode_app(header, payload.len(), &mut self.copied);
         self.put_payload(payload);
-    }
-
-    /// Appends a record to the last frame, as long as every peer accepts its length. Returns `false` if
-    /// the record must begin the next frame.
-    fn join(&mut self, destination: &Destination, record: &[u8]) -> bool {
-        if let Some(last) = &self.records
-            && last.place + 1 == self.frames
-            && last.destination == *destination
-            && let length = self.copied.len() + record.len() - last.start - LENGTH_FIELD
-            && let Ok(length @ ..=MIN_FRAME_LIMIT) = u32::try_from(length)
-        {
-            self.copied[last.start..][..LENGTH_FIELD].copy_from_slice(&length.to_be_bytes());
-            self.copied.extend_from_slice(record);
-            return true;
-        }
-        let (destination, start) = (destination.clone(), self.copied.len());
-        self.records = Some(Records { destination, start, place: self.frames });
-        false
     }
 
     /// Appends a whole frame that is encoded already.
@@ -147,6 +117,7 @@ impl Batch {
             Payload::Shared(bytes) if bytes.len() >= SHARE_FROM => {
                 self.shared.push((self.copied.len(), bytes.clone()));
                 self.shared_bytes += bytes.len();
+                self.records = RecordFrame::default();
             }
             Payload::Shared(bytes) => self.copied.extend_from_slice(bytes),
             Payload::Borrowed(bytes) | Payload::Record(bytes) => {
@@ -187,7 +158,7 @@ impl Batch {
         self.shared.clear();
         (self.shared_bytes, self.frames) = (0, 0);
         (self.piece, self.offset, self.written) = (0, 0, 0);
-        (self.hello, self.records) = (None, None);
+        (self.hello, self.records) = Default::default();
     }
 
     /// Even numbers are sections of `copied`, odd numbers are shared payloads.
@@ -241,6 +212,8 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use partisan_proto::wire::{Destination, MIN_FRAME_LIMIT};
+
     use super::*;
 
     fn written(batch: &mut Batch, step: usize) -> Vec<u8> {

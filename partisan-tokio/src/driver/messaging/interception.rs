@@ -201,13 +201,13 @@ fn enqueue(connection: &Connection, passage: Passage) -> Result<bool, EnqueueErr
 
 impl Outgoing<'_> {
     /// Converts this to a frame of the core. `None` when it is encoded already.
-    fn to_frame(&self) -> Option<Frame> {
+    pub(crate) fn to_frame(self) -> Option<Frame> {
         match self {
             Self::App { header: AppHeader { destination }, payload } => {
                 let (destination, payload) = (destination.clone(), payload.to_bytes());
                 Some(Frame::App { destination, payload })
             }
-            Self::Frame(frame) => Some((*frame).clone()),
+            Self::Frame(frame) => Some(frame.clone()),
             Self::Encoded(..) => None,
         }
     }

@@ -114,6 +114,10 @@ impl OperationSender {
     pub(crate) async fn room(&self, payload: usize) -> LoopPermit<'_> {
         // This fails when the event loop has ended; then the operation is refused.
         let permit = Arc::clone(&self.0.room).acquire_many_owned(self.bytes(payload)).await.ok();
+        if permit.is_none() {
+            // A closed semaphore never makes a task give way.
+            tokio::task::coop::consume_budget().await;
+        }
         LoopPermit { operations: self, permit }
     }
 

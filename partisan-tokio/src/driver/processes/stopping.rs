@@ -67,6 +67,7 @@ impl EventLoop {
                 StopStep::Goodbye => {
                     let (leaves, replies) = (std::mem::take(leaves), std::mem::take(replies));
                     self.processes.stopping = None;
+                    self.driver.flush_followers();
                     leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
                     replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
                 }

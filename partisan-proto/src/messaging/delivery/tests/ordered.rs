@@ -1,6 +1,7 @@
 //! Messages that keep an order on their lane.
 
 use super::*;
+use crate::wire::{Frame, InOrder, ReliableHeader, Terms};
 
 /// An ordered message. All of them have the same key.
 fn ordered(net: &Net, to: usize, number: u8) -> SendReliable {
@@ -149,6 +150,25 @@ fn the_number_of_held_messages_is_limited_and_the_others_are_retransmitted() {
     net.run_for(10 * SECOND);
     assert_eq!(delivered(&mut net, 1), [1, 2, 3, 4, 5]);
     assert_eq!(answers(&mut net), acknowledged(5));
+}
+
+#[test]
+fn the_bytes_of_held_messages_are_limited_too() {
+    let mut config = config();
+    config.delivery.max_outstanding_bytes = 1 << 10;
+    let mut net = cluster_of(2, &config);
+    let arrive = |net: &mut Net, sequence: u64| {
+        let order = Some(InOrder { order: 1, after: Some(sequence - 1) });
+        let (terms, destination) = (Terms { order, ..Terms::default() }, Default::default());
+        let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
+        let frame = Frame::Reliable { header: header.into(), payload: vec![0; 600].into() };
+        let (from, channel) = (net.node(0).instance().node, ChannelId::DEFAULT);
+        let connection = net.node(1).routes().lane(from, channel, None, 0, |_| 0).unwrap();
+        net.handle(1, Event::Received { connection, frame });
+    };
+    (2..=5).for_each(|sequence| arrive(&mut net, sequence));
+    assert_eq!(net.node(1).deliveries(), (0, 2));
+    assert_eq!(net.node(1).counters().delivery.refused, 2);
 }
 
 #[test]

@@ -1,0 +1,66 @@
+//! What waits costs about as much memory as its limit counts.
+
+use bytes::Bytes;
+use partisan_proto::wire::Destination;
+use partisan_tokio::{Overflow, ProcessName, SendOptions, SendReliable, SpawnOptions};
+use tokio::io::AsyncWriteExt;
+
+use super::{pair, run};
+use crate::MINUTE;
+use crate::memory::PROBE;
+
+/// The buffers of a pair of nodes, and some room for short messages.
+const MEMORY_MAX: usize = 3 << 20;
+
+#[test]
+fn short_messages_of_each_kind_keep_no_read_buffers() {
+    run(async |simulation| {
+        let (a, b) = pair(&simulation).await?;
+        let (idle, mut inbox) = (b.attach(SpawnOptions::default()).await?, b.inbox()?);
+        let _broadcasts = b.broadcasts("default", Overflow::Wait)?;
+        let _subscriber = b.topic::<u8>("quiet").await?.subscribe().await?;
+        let (topic, options) = (a.topic::<u8>("quiet").await?, SendOptions::default());
+        let (short, long) = (Bytes::from_static(b"short"), Bytes::from(vec![0; 50_000]));
+        let (before, mut requests) = ((PROBE.in_use)(), Vec::new());
+        for round in 0..1000 {
+            match round % 5 {
+                0 => a.send_bytes_to(idle.id(), short.clone(), &options).await?,
+                1 => requests
+                    .push(a.send_request_bytes(idle.id(), short.clone(), 10 * MINUTE).await?),
+                2 => drop(a.broadcast("default", "short").await?),
+                3 => topic.publish(&0).await?,
+                _ => {
+                    let destination = Destination::of(&idle.id().into());
+                    let message = SendReliable::new(b.id(), short.clone());
+                    a.send_reliable(SendReliable { destination, ..message }).await?;
+                }
+            }
+            a.send_bytes(b.id(), long.clone(), &options).await?;
+            inbox.recv().await;
+        }
+        let grown = (PROBE.in_use)().saturating_sub(before);
+        assert!(grown < MEMORY_MAX, "{grown} bytes");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stream_within_one_node_keeps_nothing_that_it_has_carried() {
+    run(async |simulation| {
+        let (node, _) = pair(&simulation).await?;
+        let name = ProcessName::new("streams")?;
+        let mut listener = node.listen_for_streams(name.clone()).await?;
+        let opening = node.open_stream((node.id(), name), &(), MINUTE);
+        let (writer, reader) = tokio::join!(biased; opening, listener.accept());
+        let (mut writer, mut reader) = (writer?, reader.ok_or("stopped")?);
+        let (piece, before, mut first) = (vec![0; 64 << 10], (PROBE.in_use)(), None);
+        for _ in 0..300 {
+            writer.write_all(&piece).await?;
+            writer.flush().await?;
+            first.get_or_insert(reader.next().await?);
+        }
+        let grown = (PROBE.in_use)().saturating_sub(before);
+        assert!(grown < MEMORY_MAX, "{grown} bytes");
+        Ok(())
+    });
+}

@@ -1,0 +1,112 @@
+//! No loop over an async function keeps other tasks from running, whatever the function returns.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use bytes::Bytes;
+use partisan_tokio::{
+    ExitReason, Input, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, SpawnOptions,
+};
+use tokio::io::AsyncWriteExt;
+
+use super::{Outcome, pair, run};
+use crate::MINUTE;
+
+/// Whether a loop over `operation` gives way within 5,000 rounds.
+async fn yields(mut operation: impl AsyncFnMut()) -> bool {
+    tokio::task::yield_now().await;
+    let mut rounds = pin!(async {
+        for _ in 0..5_000 {
+            operation().await;
+        }
+    });
+    poll_fn(|cx| Poll::Ready(rounds.as_mut().poll(cx).is_pending())).await
+}
+
+/// Returns the text of each operation whose loop never gives way.
+macro_rules! spinning {
+    ($($operation:expr),* $(,)?) => {{
+        let mut found = Vec::new();
+        $(if !yields(async || _ = $operation.await).await {
+            found.push(stringify!($operation));
+        })*
+        found
+    }};
+}
+
+/// Tries operations that have nothing to wait for, before and after the node has stopped.
+async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
+    let (options, nobody) = (SendOptions::default(), NodeId::from_u64(7));
+    let ended = node.attach(SpawnOptions::default()).await?.id();
+    let mut process = node.attach(SpawnOptions::default()).await?;
+    let _asked = node.send_request_bytes(process.id(), Bytes::new(), MINUTE).await?;
+    let Some(Input::Request(request)) = process.receive().await else { panic!("no request") };
+    let (topic, group) = (node.topic::<u8>("topic").await?, node.group("group").await?);
+    let mut subscriber = node.topic::<u8>("other").await?.subscribe().await?;
+    let (mut inbox, mut heard) = (node.inbox()?, node.broadcasts("default", Overflow::DropOldest)?);
+    let (mut events, mut nodes) = (node.events(), node.monitor_nodes(Default::default()).await?);
+    let (name, mut monitor) = (ProcessName::new("streams")?, node.monitor(ended).await?);
+    let mut listener = node.listen_for_streams(name.clone()).await?;
+    let opening = node.open_stream((node.id(), name), &(), MINUTE);
+    let (writer, reader) = tokio::join!(biased; opening, listener.accept());
+    let (mut writer, mut reader) = (writer?, reader.ok_or("stopped")?);
+    let (mut found, long) = (Vec::new(), "x".repeat(300));
+    for _ in 0..2 {
+        found.extend(spinning![
+            node.send_to(ended, &(), &options),
+            node.clone().send_to(ended, &(), &options),
+            node.send(nobody, &(), &options),
+            node.send(nobody, &(), &options.clone().relay()),
+            node.cast(ended, &()),
+            node.broadcast("unknown", &()),
+            node.broadcast("default", &()),
+            node.send_reliable(SendReliable::new(node.id(), vec![0])),
+            node.call::<_, ()>(ended, &(), MINUTE),
+            node.send_request_bytes(ended, Bytes::new(), MINUTE),
+            node.rpc::<_, ()>(nobody, "function", &(), MINUTE),
+            node.rpc::<_, ()>(nobody, &long, &(), MINUTE),
+            node.rpc_cast(nobody, "function", &(), MINUTE),
+            node.reply(request.reply_to, Ok(Bytes::new())),
+            node.exit(ended, ExitReason::Killed),
+            node.monitor(ended),
+            node.attach(SpawnOptions::default()),
+            node.peer(nobody),
+            node.wait_until(MINUTE, |_| true),
+            node.stopped(),
+            node.overview(),
+            node.topic::<u8>("topic"),
+            node.group("group"),
+            process.send(ended, &()),
+            process.unlink(ended),
+            process.trap_exit(true),
+            process.receive(),
+            topic.publish(&0),
+            group.send(&()),
+            group.count(),
+            group.pick(),
+            subscriber.recv(),
+            inbox.recv(),
+            heard.recv(),
+            events.next(),
+            nodes.next(),
+            monitor.down(),
+            listener.accept(),
+            writer.write_all(&[0; 100]),
+            writer.flush(),
+            reader.next(),
+        ]);
+        node.shutdown().await;
+    }
+    Ok(found)
+}
+
+#[test]
+fn no_loop_over_the_api_spins() {
+    run(async |simulation| {
+        let (node, _) = pair(&simulation).await?;
+        let found = try_all(&node).await?;
+        assert!(found.is_empty(), "{found:#?}");
+        Ok(())
+    });
+}
