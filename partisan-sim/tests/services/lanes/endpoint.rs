@@ -138,7 +138,7 @@ fn publications_that_follow_each_other_share_a_frame() {
     let topic = TopicName::new("news").unwrap();
     let ask = |net: &mut Network, index: usize, me: ProcessId, call: &TopicCall| {
         let (now, server) = (net.now(), TopicServer::on(me.node));
-        net[index].act(now, me, |cx| drop(server.call(cx, call, None).unwrap())).unwrap();
+        net[index].act(now, me, |cx| _ = server.call(cx, call, None).unwrap()).unwrap();
     };
     for (index, service) in
         [0, 1].into_iter().flat_map(|it| [(it, Service::Groups), (it, Service::Topics)])
