@@ -52,6 +52,7 @@ pub(super) struct Details {
     /// They follow its other changes. A new topic begins with [`WhenFull::Miss`].
     pub(super) choices: Vec<(TopicName, WhenFull)>,
     /// A hash of the receiver's interests, as the sender knows them.
+    #[serde(with = "postcard::fixint::le")]
     pub(super) digest: u64,
 }
 

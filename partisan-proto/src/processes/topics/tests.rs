@@ -579,7 +579,7 @@ fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
         ("sync", ServerNews::SyncWith(link, None, details).write()),
         ("denial", CourierNews::NeverSent(stamp(10, 300)).write()),
     ];
-    let golden = "sync [ff746e019dc4e7b10702010381808080100500000001017401ac02]\n\
+    let golden = "sync [ff746e019dc4e7b107020103818080801005000000010174012c01000000000000]\n\
                   denial [05000000000000000001010aac02]\n";
     assert_golden(golden, &payloads);
 }

@@ -195,7 +195,12 @@ impl TopicServer {
             && (departed.server, departed.peer_number) == (link.from, link.number)
         {
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
+            departed.gaps.1 = self.subscriptions.interests.version;
             departed.tallies = Some(tallies);
+            // Its last messages may have come after its end in the group. It never knew the links that
+            // those have begun.
+            self.departed
+                .retain(|number, it| it.server != link.from || *number <= link.peer_number);
             let ProcessId { node, birth, .. } = link.from;
             let run = self.directory.run_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
