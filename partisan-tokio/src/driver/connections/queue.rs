@@ -407,7 +407,7 @@ mod tests {
         queue.enqueue(Outgoing::App { header, payload }, Admit::IfRoom)
     }
 
-    fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
+    fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
         future.poll(&mut Context::from_waker(Waker::noop()))
     }
 
@@ -532,7 +532,8 @@ mod tests {
         let used = app.slices(&mut slices);
         let mut bytes: BytesMut = slices[..used].iter().flat_map(|slice| slice.iter()).collect();
         let mut read = Vec::new();
-        while let Ok(Decoded::Frame(Frame::App { payload })) = wire::decode(&mut bytes, 1 << 20) {
+        while let Ok(Decoded::Frame(Frame::App { payload, .. })) = wire::decode(&mut bytes, 1 << 20)
+        {
             read.push(payload);
         }
         (load, read)
