@@ -112,9 +112,10 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
         number += 1;
         assert!(number < 1_000, "100 MB for a queue of four messages");
     }
-    // Everything that is read goes to the queue, so this is true at any time.
+    // Everything that is read goes to the queue, so this is true at any time. Beside those four come the
+    // eleven in the sender's full lane, and what the link carries until the sender learns that it must wait.
     let received = b.counters().protocol.broadcast.received;
-    assert!(received < 20, "{received} were read, though four fill the queue");
+    assert!(received <= 4 + 11 + 8, "{received} were read, though four fill the queue");
     assert!(b.is_connected(a.id()), "the control traffic goes on");
     let count = number + 50;
     let sender = tokio::spawn(async move {
