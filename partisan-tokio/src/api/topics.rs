@@ -188,6 +188,7 @@ impl<T> Topic<T> {
         T: Serialize + Sync,
     {
         let (node, topic) = (self.server.node(), &self.turn.topic);
+        node.budget.spend().await;
         // To await a free lock would yield to other tasks so often that connections write short batches.
         let mut draft = match self.turn.draft.try_lock() {
             Ok(draft) => draft,
