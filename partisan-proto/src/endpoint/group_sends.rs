@@ -110,7 +110,7 @@ impl Endpoint {
         let recipients = outcome.and_then(|reply| {
             let reply = reply.downcast::<MemberReply>().ok();
             let recipients = reply.and_then(|reply| send.fanout.on_reply(*reply));
-            recipients.ok_or(CallError::Failed(Failure::NotUnderstood).into())
+            recipients.ok_or_else(|| CallError::Failed(Failure::NotUnderstood).into())
         });
         let recipients = match recipients {
             Ok(recipients) => recipients,
@@ -275,7 +275,7 @@ impl Endpoint {
         if outcome.is_none() {
             self.requests.forget(ticket);
         }
-        self.complete(ticket, outcome.ok_or(CallError::Timeout.into()));
+        self.complete(ticket, outcome.ok_or_else(|| CallError::Timeout.into()));
     }
 
     fn remove_send(&mut self, ticket: Ticket) -> Option<GroupSend> {

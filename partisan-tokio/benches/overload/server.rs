@@ -67,7 +67,8 @@ async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(LINK_BUFFER as u32)?;
     let mut node = socket.connect(node).await?;
-    caller.set_nodelay(true).and(node.set_nodelay(true))?;
+    caller.set_nodelay(true)?;
+    node.set_nodelay(true)?;
     let ((mut requests, mut to_caller), (mut answers, mut to_node)) =
         (caller.split(), node.split());
     let slowly = async {

@@ -188,12 +188,8 @@ impl Driver {
             requests: entrance.guard(request_queue),
             operations: entrance.guard(operation_queue),
         };
-        let operations = OperationSender::new(
-            operations,
-            entrance.clone(),
-            Arc::clone(&loop_room),
-            limits.loop_bytes,
-        );
+        let (room, bytes) = (Arc::clone(&loop_room), limits.loop_bytes);
+        let operations = OperationSender::new(operations, entrance.clone(), room, bytes);
         let Instance { node, incarnation: birth } = core.instance();
         let own = ProcessId { node, birth, serial: Serial::NODE };
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());

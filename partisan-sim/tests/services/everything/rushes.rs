@@ -220,25 +220,32 @@ async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outc
     let (here, there) = (from.group("turn").await?, to.group("turn").await?);
     let message = async {
         from.send(to.id(), &(), &SendOptions::default().destination("turn")?).await?;
-        Outcome::Ok(drop(plain.recv().await))
+        plain.recv().await;
+        Outcome::Ok(())
     };
     let call = async {
-        Ok(drop(from.rpc::<_, String>(to.id(), "text", &("", 0_usize), 12 * TIMEOUT).await?))
+        from.rpc::<_, String>(to.id(), "text", &("", 0_usize), 12 * TIMEOUT).await?;
+        Ok(())
     };
     let acknowledged = async {
         from.send_reliable(SendReliable::new(to.id(), vec![0])).await?;
-        Ok(drop(inbox.recv().await))
+        inbox.recv().await;
+        Ok(())
     };
     let broadcast = async {
         from.broadcast("turn", &()).await?;
-        Ok(drop(heard.recv().await))
+        heard.recv().await;
+        Ok(())
     };
     let publication = async {
         topic.publish(&0).await?;
         while !matches!(readers.recv().await, None | Some(TopicEvent::Message(_))) {}
         Ok(())
     };
-    let subscription = async { Ok(drop(to.topic::<u8>("late").await?.subscribe().await?)) };
+    let subscription = async {
+        to.topic::<u8>("late").await?.subscribe().await?;
+        Ok(())
+    };
     let join = async {
         here.join(member).await?;
         while there.count().await? == 0 {

@@ -128,7 +128,8 @@ fn of_application<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     let message = async {
         let mut receiver = b.attach(SpawnOptions::default()).await?;
         a.send_to(receiver.id(), &(), &SendOptions::default()).await?;
-        Ok(drop(receiver.receive().await))
+        receiver.receive().await;
+        Ok(())
     };
     let call = async { Ok(a.call::<_, ()>(sink(b).await?, "short", MINUTE).await?) };
     let broadcast = async {
@@ -140,7 +141,8 @@ fn of_application<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     let acknowledged = async { Ok(a.send_reliable(SendReliable::new(b.id(), vec![0])).await?) };
     let monitor = async {
         let target = b.attach(SpawnOptions::default()).await?.id();
-        Ok(drop(a.monitor(target).await?.down().await))
+        a.monitor(target).await?.down().await;
+        Ok(())
     };
     vec![
         ("a message", message.boxed_local()),
@@ -153,8 +155,10 @@ fn of_application<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
 
 /// Work for which the servers of the library talk to each other.
 fn of_library<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
-    let subscribe =
-        async |node: &Node, topic| Ok(drop(node.topic::<u8>(topic).await?.subscribe().await?));
+    let subscribe = async |node: &Node, topic| {
+        node.topic::<u8>(topic).await?.subscribe().await?;
+        Ok(())
+    };
     let join = async {
         let member = a.attach(SpawnOptions::default()).await?;
         let (here, there) = (a.group("late").await?, b.group("late").await?);

@@ -129,7 +129,8 @@ fn conductor(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
                 return line.insert_str(0, &format!("ended: {}; ", describe(down)));
             }
             Some(Input::Signal(Signal::Answer { result, .. })) if calls > all.len() => {
-                let told = result.as_deref().map_or("gone".into(), String::from_utf8_lossy);
+                let told =
+                    result.as_deref().map_or_else(|_| "gone".into(), String::from_utf8_lossy);
                 line.push_str(&format!("[{told}]"));
             }
             _ => {}
