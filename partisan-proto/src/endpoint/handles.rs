@@ -90,6 +90,12 @@ impl<T> RequestHandle<T> {
 }
 
 impl<E> Listener<E> {
+    /// The ticket of the request by which it subscribes or joins.
+    #[must_use]
+    pub const fn ticket(&self) -> Ticket {
+        self.feed.ticket()
+    }
+
     /// The process. It can join groups, carry a value there, and hold leases.
     #[must_use]
     pub const fn id(&self) -> ProcessId {

@@ -15,7 +15,8 @@ use crate::node::built_in;
 use crate::processes::client::{Downs, Request, ServiceError, Source, check_fan_out};
 use crate::processes::{ActorContext, Input};
 use crate::types::{
-    CallError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target, Ticket,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
+    Ticket,
 };
 
 /// The requests of an endpoint.
@@ -87,10 +88,12 @@ impl Endpoint {
         if withdrawal.is_some() {
             // So that a suspend is noticed before the request, and does not count against its votes.
             self.trusted_from();
+            // A dropped bid or holder must not beat this one.
+            self.end_dropped();
         }
         let cleanup = withdrawal.map(|(server, payload)| Cleanup::Send(server, payload));
         let handle = self.new_handle(cleanup);
-        self.begin(handle.ticket(), request);
+        self.begin(handle.ticket(), request.in_one_call());
         handle
     }
 
@@ -120,7 +123,8 @@ impl Endpoint {
     }
 
     /// Whether a listener gets all later events. For a topic that is so when the connected nodes have
-    /// confirmed the subscription. An [`EndpointEvent::Outcome`] comes then, and also if that has failed.
+    /// confirmed the subscription. An [`EndpointEvent::Outcome`] with [`Listener::ticket`] comes then, and
+    /// also if that has failed.
     #[must_use]
     pub fn is_listening<E>(&self, listener: &Listener<E>) -> bool {
         matches!(self.requests.handles.outcome(&listener.feed.owner), Some(Ok(_)))
@@ -130,7 +134,8 @@ impl Endpoint {
     /// Takes the next event of a listener.
     ///
     /// A message of another type is a [`ServiceError::Decode`], and the listener goes on. Every other error
-    /// is its last event: it could not subscribe or join, or its process has ended.
+    /// is its last event: it could not subscribe or join, or its process has ended. [`EndpointEvent::Ended`]
+    /// tells of that end.
     pub fn take_event<E>(&mut self, listener: &mut Listener<E>) -> Option<Result<E, ServiceError>> {
         let process = Some(listener.process).filter(|_| !listener.has_ended)?;
         while let Some(input) = self.receive(process) {
@@ -237,8 +242,14 @@ impl Endpoint {
 
     fn clean_up(&mut self, cleanup: Cleanup) {
         match cleanup {
-            // This fails when the node stops, which ends the holder too.
-            Cleanup::Send(server, payload) => _ = self.as_caller(|cx| cx.send(&server, payload)),
+            Cleanup::Send(server, payload) => {
+                // Any other error means that the node stops, which ends the holder too.
+                let sent = self.as_caller(|cx| cx.send(&server, payload.clone()));
+                if matches!(sent, Err(ServiceError::Node(CommandError::QueueFull(_)))) {
+                    // The next turn finds it among the dropped handles again.
+                    drop(self.new_handle::<()>(Some(Cleanup::Send(server, payload))));
+                }
+            }
             Cleanup::End(process) => self.end(self.now, process, ExitReason::Normal),
         }
     }

@@ -56,7 +56,8 @@ impl Endpoint {
     }
 
     /// Checks that the holder of a lease may take a step now. Returns for how long no other process can get
-    /// the lease, unless the holder ends or gives it back.
+    /// the lease, unless the holder ends or gives it back. This checks the process and the name: if that
+    /// process has held the lease anew, ask for its fencing number again.
     ///
     /// # Errors
     /// [`ServiceError::Ended`] if the lease is lost or given back. [`ServiceError::Suspended`] after a suspend

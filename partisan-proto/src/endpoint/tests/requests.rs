@@ -4,8 +4,9 @@ use alloc::string::String;
 
 use super::*;
 use crate::endpoint::group_sends::MAX_SENDS;
-use crate::processes::client::{GlobalName, Group, Request, ServiceError, Topic};
+use crate::processes::client::{GlobalName, Group, Leases, Request, ServiceError, Topic};
 use crate::processes::groups::MemberChange;
+use crate::processes::leases::LeaseOptions;
 
 /// Runs the network until a request has its outcome.
 pub(super) fn outcome<T: 'static>(
@@ -177,4 +178,51 @@ fn each_request_has_an_outcome_when_the_node_stops() {
     assert!(outcome(&mut net, 0, &sent).is_ok());
     net.run_for(10 * SECOND);
     assert_eq!(ask(&mut net, 0, group.count()), Err(CommandError::Stopping.into()));
+}
+
+#[test]
+fn later_requests_do_not_overtake_a_registration() {
+    let (mut net, name) = (cluster(1, |_, _| {}), GlobalName::new("boss").unwrap());
+    let now = net.now();
+    let process = net[0].attach(now, Default::default()).unwrap();
+    net[0].request(now, name.register(process));
+    let holder = net[0].request(now, name.whereis());
+    net[0].request(now, name.unregister(process));
+    assert_eq!(outcome(&mut net, 0, &holder), Ok(Some(process)));
+    assert_eq!(ask(&mut net, 0, name.whereis()), Ok(None));
+}
+
+/// One node that votes alone, with small mailboxes, and two of its processes.
+fn lone_voter() -> (Network, Leases, [ProcessId; 2]) {
+    let mut net = cluster(1, |_, options| options.host.mailbox.messages = 100);
+    let (now, node) = (net.now(), &mut net[0]);
+    let leases = node.leases(now, LeaseOptions::single_node(node.node().spec().name())).unwrap();
+    let processes = [(); 2].map(|()| node.attach(now, Default::default()).unwrap());
+    (net, leases, processes)
+}
+
+#[test]
+fn a_dropped_hold_does_not_beat_the_next_one() {
+    let (mut net, leases, [first, second]) = lone_voter();
+    let now = net.now();
+    let won = net[0].request(now, leases.hold("boss", first));
+    net.run_for(SECOND);
+    drop(won);
+    assert_eq!(ask(&mut net, 0, leases.hold("boss", second)).map(|it| it.holder()), Ok(second));
+}
+
+#[test]
+fn more_dropped_holds_than_a_mailbox_and_an_output_take_leave_no_lease() {
+    let (mut net, leases, [process, _]) = lone_voter();
+    let mut bids = Vec::new();
+    for name in (0..1_300).map(|number| alloc::format!("{number}")) {
+        let now = net.now();
+        bids.push(net[0].request(now, leases.hold(&name, process)));
+        net.run_for(Duration::ZERO);
+    }
+    net.run_for(SECOND);
+    assert!(net[0].node().is_holder(process.serial));
+    drop(bids);
+    net.run_for(2 * SECOND);
+    assert!(!net[0].node().is_holder(process.serial));
 }

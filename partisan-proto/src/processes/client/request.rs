@@ -139,6 +139,15 @@ impl<T> Request<T> {
         }
     }
 
+    /// Leaves out the lookup before a registration, for a driver that gives no request up. A later request
+    /// would overtake the second call.
+    pub(crate) fn in_one_call(mut self) -> Self {
+        if let Ok(Call::BeforeRegister(name, process)) = self.call {
+            self.call = Ok(Call::Group(GroupCall::Register(name, process)));
+        }
+        self
+    }
+
     /// The channel of a publication.
     pub(crate) const fn channel(&self) -> Option<ChannelId> {
         if let Ok(Call::Topic(_, channel)) = self.call { Some(channel) } else { None }

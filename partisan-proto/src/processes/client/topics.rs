@@ -38,7 +38,7 @@ impl<T> Topic<T> {
     }
 
     /// Publishes a message. The outcome comes when it is sent, so a publisher that awaits it keeps pace
-    /// with the subscribers that chose [`WhenFull::Wait`].
+    /// with the subscribers that chose [`WhenFull::Wait`]. After a timeout it may still be published.
     pub fn publish(&self, message: &T) -> Request<()>
     where
         T: Serialize,
