@@ -22,13 +22,13 @@ pub struct CallConfig {
     /// to 1 GiB. Beyond either, new calls in that direction fail with
     /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). The answers to requests that were
     /// accepted before may take twice as much; further ones become
-    /// [`Failure::AnswerTooLarge`](crate::types::Failure::AnswerTooLarge). Default 64 MiB.
+    /// [`Failure::AnswerTooLarge`](crate::types::Failure::AnswerTooLarge). Default 256 MiB.
     pub max_waiting_bytes: usize,
 }
 
 impl Default for CallConfig {
     fn default() -> Self {
-        Self { max_asked: 1 << 16, max_served: 1 << 16, max_waiting_bytes: 64 << 20 }
+        Self { max_asked: 1 << 16, max_served: 1 << 16, max_waiting_bytes: 256 << 20 }
     }
 }
 

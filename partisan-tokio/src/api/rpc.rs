@@ -172,7 +172,8 @@ impl Node {
     /// room on the lane.
     ///
     /// # Errors
-    /// [`RequestError`] when the request could not be sent.
+    /// [`RequestError`] when the request could not be sent: [`Failure::Overloaded`] while
+    /// `calls.max_waiting_bytes` wait for its lane.
     pub async fn rpc_cast<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
@@ -188,8 +189,11 @@ impl Node {
         own.gone().map_or(Ok(()), Err)?;
         let request = RequestId { owner: own.id.serial, number: own.number() };
         let call = Call { request, server, payload, timeout, lane };
-        PendingCall::any(Arc::clone(&self.driver), &self.order, call, true).await;
-        Ok(())
+        let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, true).await;
+        match std::future::poll_fn(|task| cast.poll(task)).await {
+            Some(Ok(Err(refusal))) => Err(refusal.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Calls a function on several nodes at the same time, with one timeout for all

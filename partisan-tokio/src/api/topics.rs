@@ -144,7 +144,9 @@ impl<T> Topic<T> {
         mut options: SpawnOptions,
     ) -> Result<Subscriber<T>, TopicError> {
         options.label.get_or_insert_with(|| format!("subscriber of {}", self.name()).into());
-        let process = self.server.node().attach(options).await?;
+        let mut process = self.server.node().attach(options).await?;
+        // `poll_next` needs an input for each entry, and ignores requests.
+        process.carry_out_late_requests();
         self.feed(process.id(), when_full).await?;
         Ok(Subscriber { id: process.id(), process: Some(process), message: PhantomData })
     }

@@ -36,8 +36,8 @@ pub(crate) enum Take {
     First,
     /// It handles this one request in any case.
     Exempt,
-    /// It has postponed the request, which has a timeout.
-    Again,
+    /// It puts a request back that it has taken, and takes it again later.
+    Postponed,
 }
 
 /// What a server does with the request that it has taken from its queue; for drivers.
@@ -94,6 +94,7 @@ impl ServerQueue {
         let delay = overload.interval().saturating_mul(overload.queued.saturating_add(2));
         if let Some(timeout) = wait.timeout_or(overload.timeout)
             && overload.queued > 0
+            && !wait.may_be_system
             && delay > timeout - timeout / 3
         {
             overload.on_refused(now, tally);
@@ -113,6 +114,10 @@ impl ServerQueue {
         now: impl FnOnce() -> Instant,
     ) -> Turn {
         match wait {
+            wait if serving.take == Take::Postponed => {
+                wait.into_iter().for_each(|wait| wait.stage = Stage::Postponed);
+                Turn::Begin(None)
+            }
             // Most calls within a node come this way, which does not read the clock.
             Some(wait) if wait.since.is_none() && self.is_idle() => {
                 wait.stage = Stage::Taken(Duration::ZERO);
@@ -132,15 +137,14 @@ impl ServerQueue {
     pub(super) fn on_end(&mut self, request: ReplyTo, wait: &Wait, gone: Option<Instant>) {
         self.uncount(wait);
         let Some(now) = gone.filter(|_| wait.limit != Limit::Exempt) else { return };
+        let is_queued = matches!(wait.stage, Stage::Queued | Stage::Counted | Stage::Postponed);
+        if is_queued && self.unwanted.len() < UNWANTED_MAX {
+            self.unwanted.insert(request);
+        }
         let delay = match wait.stage {
             Stage::Taken(delay) => delay,
-            Stage::Refused => return,
-            Stage::Queued | Stage::Counted => {
-                if self.unwanted.len() < UNWANTED_MAX {
-                    self.unwanted.insert(request);
-                }
-                wait.age(now)
-            }
+            Stage::Refused | Stage::Postponed => return,
+            Stage::Queued | Stage::Counted => wait.age(now),
         };
         if let Some(timeout) = wait.expiry(now).filter(|timeout| delay > *timeout / 4) {
             self.on_expired(now, timeout);
@@ -158,7 +162,7 @@ impl ServerQueue {
             self.overload = None;
         }
         let is_exempt = take == Take::Exempt || begins_all;
-        let has_gone = self.unwanted.remove(request) || (take == Take::Again && wait.is_none());
+        let has_gone = self.unwanted.remove(request);
         if has_gone && !is_exempt {
             return Turn::Skip;
         }

@@ -12,6 +12,7 @@ use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
 use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
+use crate::processes::behaviour::envelope::{RequestKind, request_kind};
 use crate::types::{
     CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, Instant,
     NodeId, ProcessId, ReplyTo, RequestId, Serial,
@@ -75,6 +76,7 @@ impl<D: CallDriver> Calls<D> {
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
         let mut table = self.0.table();
         wait.is_of_library = purpose.is_of_library(&table, server);
+        wait.may_be_system = may_be_system(&payload);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
         let begun = table.begin(reply_to, call, fault, is_for_library);
         drop(table);
@@ -285,9 +287,10 @@ impl<D: CallDriver> Calls<D> {
     fn make_local(
         &mut self,
         (request, servant, payload): (RequestId, Servant, Bytes),
-        (deadline, wait): (Option<Deadline>, Wait),
+        (deadline, mut wait): (Option<Deadline>, Wait),
         caller: D::Caller,
     ) {
+        wait.may_be_system = may_be_system(&payload);
         let (reply_to, server) = (self.address(request), process_of(&servant));
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
         let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
@@ -510,6 +513,11 @@ impl<D: CallDriver> Calls<D> {
 /// Whether the library has this name. Its servers get their requests under any load of the application.
 fn is_of_library(server: &ServerAt) -> bool {
     matches!(server, ServerAt::Name(name) | ServerAt::Function(name) if callers::is_of_library(name))
+}
+
+#[inline]
+const fn may_be_system(payload: &[u8]) -> bool {
+    matches!(request_kind(payload), RequestKind::System(_))
 }
 
 fn is_built_in(server: &ServerAt) -> bool {

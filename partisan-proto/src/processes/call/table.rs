@@ -152,6 +152,12 @@ impl<C> CallTable<C> {
         self.open.contains(call)
     }
 
+    /// Whether a call of this node is refused for an overload. Its caller learns that after a pause.
+    #[must_use]
+    pub fn is_refused(&self, call: &ReplyTo) -> bool {
+        self.open.get(call).is_some_and(|call| call.wait.stage == Stage::Refused)
+    }
+
     /// What has happened so far, without the counts for each kind of server.
     #[must_use]
     pub const fn counters(&self) -> CallCounters {

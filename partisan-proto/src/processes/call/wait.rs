@@ -12,6 +12,8 @@ pub(crate) struct Wait {
     pub(super) since: Option<Instant>,
     pub(super) limit: Limit,
     pub(super) stage: Stage,
+    /// The payload looks like a system request, such as `stop`. Only its server knows, at its turn.
+    pub(super) may_be_system: bool,
     /// Whether the frames of this call pass those of the application.
     pub(super) is_of_library: bool,
 }
@@ -33,6 +35,8 @@ pub(super) enum Stage {
     Counted,
     /// The server has taken it from its queue after this time.
     Taken(Duration),
+    /// The server has put it back.
+    Postponed,
     /// The call is refused, and its caller learns that at the deadline.
     Refused,
 }
@@ -42,7 +46,7 @@ impl Wait {
 
     #[inline]
     pub(super) const fn new(since: Option<Instant>, limit: Limit) -> Self {
-        Self { since, limit, stage: Stage::Queued, is_of_library: false }
+        Self { since, limit, stage: Stage::Queued, may_be_system: false, is_of_library: false }
     }
 
     #[inline]

@@ -62,6 +62,11 @@ impl<'a> ActorContext<'a> {
         false
     }
 
+    /// Puts a request back, so that it is skipped if its caller goes before the actor takes it again.
+    pub(crate) fn postpone_request(&mut self, request: ReplyTo) {
+        self.turn(&request, Take::Postponed);
+    }
+
     /// Fails a request that the actor has not taken.
     pub(crate) fn refuse_request(&mut self, request: ReplyTo, failure: Failure) {
         self.turn(&request, Take::Exempt);

@@ -93,3 +93,22 @@ fn the_requests_and_the_answers_that_wait_for_a_lane_are_bounded_in_bytes() {
         Ok::<_, String>(())
     });
 }
+
+#[test]
+fn a_cast_beyond_the_bound_of_its_lane_fails_and_every_other_is_carried_out() {
+    sweep().run(async |simulation: Simulation| {
+        let mut config = Config::default();
+        config.calls.max_waiting_bytes = 20 * LONG.len();
+        let cluster = slow_link(&simulation, config).await;
+        let (caller, server, text) = (cluster.node(0), cluster.node(1), "x".repeat(LONG.len()));
+        let (served, options) = (server.counters(), CallOptions::default().no_timeout());
+        let casts = (0..300).map(|_| caller.rpc_cast(server.id(), "f", &text, options));
+        let outcomes: Vec<_> = join_all(casts).await.into_iter().map(Outcome::from).collect();
+        let sent = outcomes.iter().filter(|outcome| **outcome == Outcome::Answered).count();
+        assert!(outcomes.contains(&Outcome::Refused), "{sent}");
+        pass(MINUTE).await;
+        let served = server.counters().protocol.calls.served - served.protocol.calls.served;
+        assert_eq!(served, sent as u64);
+        Ok::<_, String>(())
+    });
+}

@@ -1,5 +1,6 @@
 //! Servers, functions and links that get more requests than they can answer.
 
+mod exempt;
 mod hosted;
 mod late;
 mod links;

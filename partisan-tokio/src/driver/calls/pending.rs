@@ -11,7 +11,7 @@ use bytes::Bytes;
 use partisan_proto::Serial;
 use partisan_proto::interface::{Call, Servant, Server};
 use partisan_proto::processes::call::{Calls, Deadline};
-use partisan_proto::types::{CallError, RequestId};
+use partisan_proto::types::{CallError, ReplyTo, RequestId};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -62,7 +62,7 @@ impl<'a> PendingCall<'a> {
     }
 
     /// Makes a call to any server. Only a call to a built-in function of this node waits, for room in
-    /// the event loop. A cast goes on without this value, and is carried out however late.
+    /// the event loop. A cast has an outcome only if it is refused. Otherwise it goes on without this value.
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let (request, timeout) = (call.request, call.timeout);
         let (caller, outcome) = oneshot::channel();
@@ -76,8 +76,10 @@ impl<'a> PendingCall<'a> {
             _ if is_cast => Calls(Port::new(&driver)).cast(call, Caller::Task(caller)),
             _ => Calls(Port::new(&driver)).call(call, Caller::Task(caller)),
         }
+        let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
+        let goes_on = is_cast && !driver.table_of(&address).table.lock().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
-        pending.outcome.take_if(|_| is_cast);
+        pending.outcome.take_if(|_| goes_on);
         pending
     }
 

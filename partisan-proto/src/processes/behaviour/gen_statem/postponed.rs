@@ -45,6 +45,7 @@ impl<M: GenStatem> Postponed<M> {
         {
             return cx.reply(request, Err(Failure::Overloaded));
         }
+        event.request().into_iter().for_each(|request| cx.postpone_request(request));
         self.bytes += event.bytes;
         self.events.push_back(event);
     }
@@ -65,7 +66,7 @@ impl<M: GenStatem> Queued<M> {
     /// Whether the machine handles this event now, after it has waited.
     pub(super) fn is_taken(&self, cx: &mut ActorContext<'_>) -> bool {
         cx.deadline = None;
-        self.request().is_none_or(|request| cx.take_request(request, Take::Again))
+        self.request().is_none_or(|request| cx.take_request(request, Take::First))
     }
 
     /// The request, if this is a call that can expire.
