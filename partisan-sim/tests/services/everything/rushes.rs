@@ -1,6 +1,8 @@
 //! A server, a key or a link gets more than it can do, or one subscriber is frozen or dead.
 
 use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -9,7 +11,8 @@ use partisan_sim::draw::Stream;
 use partisan_sim::services::{Rush, RushReport};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
 use partisan_tokio::{
-    Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, StartOptions, TopicEvent,
+    CallOptions, NetworkEvent, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable,
+    StartOptions, TopicEvent,
 };
 use tokio::time::{Instant, timeout};
 
@@ -28,6 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const SPEED: usize = 500_000;
 /// The length of the messages that fill it.
 const LONG: usize = 25_000;
+/// The time in which other traffic gets its receivers, before the link fills.
+const PREPARATION: Duration = Duration::from_secs(2);
 /// The bytes that the simulated network holds of one connection.
 const UNDER_WAY: usize = 256 << 10;
 /// How much memory a rush may take in all nodes and callers together. Two queues of 16 MiB may fill.
@@ -172,12 +177,13 @@ async fn slow_link(ledger: &Ledger, (from, to): (&Node, &Node), load: Load, time
         Load::Answers => (to.clone(), from.id(), (String::new(), LONG)),
         _ => (from.clone(), to.id(), ("x".repeat(LONG), 0)),
     };
-    let request = std::sync::Arc::new(request);
+    let request = Arc::new(request);
     let rush = Rush::new(&format!("{load:?}"), (SPEED / LONG) as u32, move || {
         let (caller, request) = (caller.clone(), request.clone());
         async move { caller.rpc::<_, String>(server, "text", &*request, TIMEOUT).await }
     });
     let fill = async {
+        pass(PREPARATION).await;
         if matches!(load, Load::Publications) {
             return publish_all_the_time(from, to, span).await;
         }
@@ -189,11 +195,7 @@ async fn slow_link(ledger: &Ledger, (from, to): (&Node, &Node), load: Load, time
     };
     ledger.enter(Phase::Load);
     network.slow(from.id(), to.id(), Some(SPEED as u64));
-    let others = async {
-        pass(3 * SECOND).await;
-        take_turns(ledger, from, to, load).await
-    };
-    let outcome = tokio::try_join!(biased; fill, others);
+    let outcome = tokio::try_join!(biased; fill, take_turns(ledger, from, to, load));
     network.slow(from.id(), to.id(), None);
     network.hasten();
     // Keyed calls that have waited behind the load end.
@@ -211,20 +213,23 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
     ended.await.err().map(drop).ok_or_else(|| "the topic has ended".into())
 }
 
-/// Sends one small thing of each kind over a full link. Each waits about as long as its queue takes.
+/// Sends one small thing of each kind over a full link.
 async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outcome {
     let (mut plain, mut inbox) = (to.register("turn")?, to.inbox()?);
     let mut heard = to.broadcasts("turn", Overflow::DropOldest)?;
     let mut readers = to.topic::<u8>("turn").await?.subscribe().await?;
     let (topic, member) = (from.topic::<u8>("turn").await?, idle(from).await?);
     let (here, there) = (from.group("turn").await?, to.group("turn").await?);
+    pass(PREPARATION + 3 * SECOND).await;
     let message = async {
         from.send(to.id(), &(), &SendOptions::default().destination("turn")?).await?;
         plain.recv().await;
         Outcome::Ok(())
     };
     let call = async {
-        from.rpc::<_, String>(to.id(), "text", &("", 0_usize), 12 * TIMEOUT).await?;
+        // With a timeout, the lane could refuse it as it does the other calls.
+        let options = CallOptions::default().no_timeout();
+        from.rpc::<_, String>(to.id(), "text", &("", 0_usize), options).await?;
         Ok(())
     };
     let acknowledged = async {
@@ -262,9 +267,7 @@ async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outc
         ("rush: a subscription gets its turn", subscription.boxed_local()),
         ("rush: a join gets its turn", join.boxed_local()),
     ];
-    // Twice the time of all that is queued, and a second for the other work.
-    let queued = (ledger.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
-    let patience = Duration::from_secs_f64(2.0 * queued) + SECOND;
+    let patience = longest_wait(ledger, load);
     let time = async |(promise, work)| {
         let began = Instant::now();
         let outcome = timeout(6 * TIMEOUT, work).await;
@@ -277,6 +280,14 @@ async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outc
     Ok(())
 }
 
+/// Twice the time of all that is queued, and a second for the other work. Calls wait before that queue, for
+/// their timeout at most, and what must not overtake them waits behind them.
+fn longest_wait(ledger: &Ledger, load: Load) -> Duration {
+    let queued = (ledger.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
+    let calls = if matches!(load, Load::Publications) { Duration::ZERO } else { TIMEOUT };
+    Duration::from_secs_f64(2.0 * queued) + SECOND + calls
+}
+
 /// A node with a subscriber is frozen or killed, while a publisher serves it and a healthy one.
 async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
     const PUBLICATIONS: u32 = 600;
@@ -284,7 +295,7 @@ async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed
     let (simulation, text) = (&ledger.simulation, "x".repeat(5_000));
     let mut reader = healthy.topic::<String>("prices").await?.subscribe().await?;
     let _unread = lost.topic::<String>("prices").await?.subscribe().await?;
-    let (topic, frames) = (node.topic::<String>("prices").await?, simulation.frames());
+    let (topic, bytes) = (node.topic::<String>("prices").await?, count_bytes(ledger));
     ledger.enter(Phase::Unsettled);
     match is_killed {
         true => simulation.kill(lost.id()),
@@ -312,20 +323,30 @@ async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed
         Ok(began.elapsed())
     };
     let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
-    let (longest, frames) = (longest.get(), simulation.frames() - frames);
+    let (longest, copies) = (longest.get(), bytes.load(Relaxed) / text.len());
     ledger.check("topics: a lost node holds up no other", longest < SECOND, || {
         format!("{longest:?}")
     });
     ledger.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
         format!("{subscribed:?}")
     });
-    let others = FRAMES_OF_A_NODE * (peers.len() as u64 + 1) * began.elapsed().as_secs();
-    let is_cheap = frames <= 2 * u64::from(PUBLICATIONS) + others;
-    ledger
-        .check("topics: few frames for each publication", is_cheap, || format!("{frames} frames"));
+    let is_cheap = copies <= 2 * PUBLICATIONS as usize;
+    ledger.check("topics: one copy for each node", is_cheap, || format!("{copies} copies"));
     match is_killed {
         true => simulation.restart(lost.id()),
         false => simulation.network().resume(lost.id()),
     }
     settle(ledger, ledger.plan.lease_length + 3 * SECOND).await
+}
+
+/// Counts the bytes that all nodes send from now on.
+fn count_bytes(ledger: &Ledger) -> Arc<AtomicUsize> {
+    let bytes = Arc::<AtomicUsize>::default();
+    let counted = bytes.clone();
+    ledger.simulation.network().observe(move |_, event| {
+        if let NetworkEvent::Sent { data, .. } = event {
+            counted.fetch_add(data.len(), Relaxed);
+        }
+    });
+    bytes
 }
