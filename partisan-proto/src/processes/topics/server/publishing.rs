@@ -56,7 +56,8 @@ impl Queue {
 impl TopicServer {
     /// Begins a publication that passes no mailbox on this node; for a driver that keeps its server
     /// behind a lock. Stamps a copy of the written draft for each courier, and returns their lane.
-    /// Returns `None` if the driver must first call [`TopicCall::AwaitReady`].
+    /// Returns `None` if the driver must first call
+    /// [`TopicCall::AwaitReady`](crate::processes::topics::TopicCall::AwaitReady).
     ///
     /// The driver sends the copies ([`Draft::send`]), and asks [`TopicServer::way_of`] about those
     /// that cannot go at once. Then it calls [`TopicServer::end_publication`], also if it gave up, and
