@@ -292,8 +292,9 @@ fn a_node_has_as_many_places_and_watches_as_stated() {
     for call in [GroupCall::Join as Call, GroupCall::Watch] {
         let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
         let me = server.me();
+        // The couriers of the groups get the low numbers.
         let nth = |number: usize| {
-            let process = ProcessId { serial: Serial(2 + number as u64 / 1024), ..me };
+            let process = ProcessId { serial: Serial(10_000 + number as u64 / 1024), ..me };
             call(groups[number % 1024].clone(), process)
         };
         for number in 0..MAX_JOINED {
