@@ -335,13 +335,11 @@ impl Node {
                             (&mut turn).await;
                             let frame =
                                 Outgoing::App { header, payload: Payload::Shared(&payload) };
+                            // A closed lane leaves the routes soon; then the next attempt decides.
                             if self.driver.enqueue_behind_calls(&lane, frame, Admit::Always).is_ok()
                             {
                                 return Ok(());
                             }
-                            // The lane is closed, and may seem full until it leaves the routes.
-                            drop(turn);
-                            version.changed().await.map_err(|_| SendError::Stopped)?;
                         }
                         _ => version.changed().await.map_err(|_| SendError::Stopped)?,
                     }

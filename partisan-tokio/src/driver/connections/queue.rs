@@ -128,8 +128,10 @@ impl Queue {
         self.load.load(Ordering::Relaxed)
     }
 
+    /// Whether a sender should wait for a [`Turn`]. A closed queue gives each turn at once, so it is never full.
     pub(crate) fn is_full(&self, share: Share) -> bool {
-        self.state.lock().shares.is_full(share)
+        let state = self.state.lock();
+        !state.closed && state.shares.is_full(share)
     }
 
     /// See [`LaneShares::idle_since`].
@@ -468,9 +470,10 @@ mod tests {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut waiting = pin!(queue.turn(Share::Messages, 10));
-        assert!(poll(waiting.as_mut()).is_pending());
+        assert!(poll(waiting.as_mut()).is_pending() && queue.is_full(Share::Messages));
         queue.close();
         assert!(poll(waiting.as_mut()).is_ready());
+        assert!(!queue.is_full(Share::Messages), "a sender would try again without waiting");
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
         let (mut control, mut app) = (Batch::default(), Batch::default());
         assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
