@@ -112,6 +112,7 @@ mod server;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod unconfirmed;
 mod votes;
 
 pub(crate) use bids::{Bid, HolderCall};

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::dissent::Dissent;
 use super::peers::{Peers, send};
 use super::tally::{Outcome, Tally};
+use super::unconfirmed::Unconfirmed;
 use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
 use super::{LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest};
 use crate::interface::Signal;
@@ -82,6 +83,7 @@ pub(super) struct Rounds {
     /// How many answers each voter owes, if any.
     unanswered: OrderedMap<NodeId, usize>,
     open: OrderedMap<u64, Round>,
+    unconfirmed: Unconfirmed,
     /// The number of undecided rounds of each kind.
     undecided: [usize; 4],
     last: u64,
@@ -113,6 +115,7 @@ impl Rounds {
             dissent: Dissent::default(),
             unanswered: OrderedMap::new(),
             open: OrderedMap::new(),
+            unconfirmed: Unconfirmed::default(),
             undecided: [0; 4],
             last: 0,
             calls: PendingCalls::new(),
@@ -178,6 +181,11 @@ impl Rounds {
             true => self.answer(cx.now(), me.node, number, &question),
             false => Vec::new(),
         };
+        if kind == Kind::GiveBack {
+            let others = voters.iter().copied().filter(|voter| *voter != me.node).collect();
+            let until = cx.now() + self.options().longest();
+            self.unconfirmed.add((number, until), others, question.subjects);
+        }
         for voter in voters {
             // A voter before 0.1.3 compares no options for a `Find`.
             if self.peers.differs(voter) {
@@ -329,11 +337,16 @@ impl Rounds {
         }
     }
 
-    pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) {
+    /// Returns the votes to give back again, because a voter that has returned may still keep them.
+    pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) -> Vec<Subject> {
         let Mail { routes, messages, .. } = mail;
         for (from, LeaseMessage { round, is_answer, content }) in messages {
             if is_answer {
-                self.on_answer(round, from, &read_whole::<Vec<_>>(&content).unwrap_or_default());
+                let verdicts = read_whole::<Vec<_>>(&content).unwrap_or_default();
+                if !verdicts.is_empty() {
+                    self.unconfirmed.on_answer(round, from);
+                }
+                self.on_answer(round, from, &verdicts);
             } else {
                 let verdicts = read_whole(&content)
                     .map(|question| self.answer(cx.now(), from, round, &question));
@@ -341,12 +354,17 @@ impl Rounds {
                 send(cx, from, (round, true), content);
             }
         }
+        let mut again = Vec::new();
         for (voter, route) in routes {
+            if route > VoterRoute::Unreachable {
+                again.extend(self.unconfirmed.take(voter));
+            }
             if route < VoterRoute::Messages && self.unanswered.contains_key(&voter) {
                 let rounds: Vec<u64> = self.open.keys().copied().collect();
                 rounds.into_iter().for_each(|round| self.on_answer(round, voter, &[]));
             }
         }
+        again
     }
 
     fn on_answer(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
@@ -400,6 +418,7 @@ impl Rounds {
 
     /// Ends the rounds whose time is over.
     pub(super) fn expire(&mut self, now: Instant) {
+        self.unconfirmed.expire(now);
         while self.timeout().is_some_and(|timeout| timeout <= now)
             && let Some((&number, _)) = self.open.first_key_value()
         {

@@ -399,7 +399,10 @@ impl LeaseServer {
             // Before any vote is given.
             self.compare(cx);
             self.fences.on_mail(cx, &self.rounds, &mut mail);
-            self.rounds.on_mail(cx, mail);
+            let room = MAX_LEASES.saturating_sub(self.to_give_back.len());
+            for subject in self.rounds.on_mail(cx, mail).into_iter().take(room) {
+                self.to_give_back.insert((cx.now(), subject));
+            }
         } else {
             self.fences.highest.on_signal(cx.now(), signal);
             self.rounds.peers.on_signal(cx, signal);

@@ -2,11 +2,12 @@
 
 mod service;
 
+use std::error::Error;
 use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{HealthError, LeaseError, LeaseOptions, LeaseStatus};
+use partisan_tokio::{Contact, HealthError, LeaseError, LeaseOptions, LeaseStatus, SpawnOptions};
 
 use self::service::{LENGTH, Service, name, voters};
 use crate::{MINUTE, pass};
@@ -80,6 +81,33 @@ fn a_voter_that_is_gone_for_good_is_replaced() {
         change(&service, &in_turn(&service, 3), &from, &to).await;
         service.settle().await;
         service.check_all().await
+    });
+}
+
+#[test]
+fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
+    sweep(4).run(async |simulation: Simulation| {
+        let cluster = crate::cluster(&simulation, 3).await?;
+        let [holder, other, away] = [0, 1, 2].map(|number| cluster.node(number));
+        let names = [holder, other, away].map(|node| node.name().clone());
+        let options = LeaseOptions::new(&names).length(MINUTE);
+        let leases = holder.leases(options.clone()).await?;
+        other.leases(options.clone()).await?;
+        away.leases(options).await?;
+        pass(2 * MINUTE).await;
+        let first = holder.attach(SpawnOptions::default()).await?;
+        let lease = leases.hold("writer", first.id()).await?;
+        pass(SECOND).await;
+        away.leave().await?;
+        pass(SECOND).await;
+        lease.release().await?;
+        pass(SECOND).await;
+        away.join(Contact::from(&*holder.spec())).await?;
+        pass(3 * SECOND).await;
+        other.shutdown().await;
+        let second = holder.attach(SpawnOptions::default()).await?;
+        leases.hold("writer", second.id()).await?;
+        Ok::<_, Box<dyn Error>>(())
     });
 }
 

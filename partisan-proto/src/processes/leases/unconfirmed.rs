@@ -1,0 +1,97 @@
+//! Votes that were given back while a voter may have been away.
+//!
+//! Such a voter keeps its vote for the length of a lease. If another voter restarts meanwhile, the name
+//! has no majority. So the server gives the votes back again when the voter returns.
+
+use alloc::vec::Vec;
+
+use super::MAX_LEASES;
+use super::rounds::Subject;
+use crate::types::ordered::OrderedMap;
+use crate::types::{Instant, NodeId};
+
+/// The rounds that gave votes back and that some voter has not answered, by their numbers.
+#[derive(Debug, Default)]
+pub(super) struct Unconfirmed {
+    rounds: OrderedMap<u64, Round>,
+    /// The number of subjects in all rounds. Above [`MAX_LEASES`] the oldest votes are left to expire.
+    subjects: usize,
+}
+
+#[derive(Debug)]
+struct Round {
+    /// When the votes have expired anyway.
+    until: Instant,
+    silent: Vec<NodeId>,
+    subjects: Vec<Subject>,
+}
+
+impl Unconfirmed {
+    pub(super) fn add(
+        &mut self,
+        (number, until): (u64, Instant),
+        silent: Vec<NodeId>,
+        subjects: Vec<Subject>,
+    ) {
+        if !silent.is_empty() {
+            self.subjects += subjects.len();
+            self.rounds.insert(number, Round { until, silent, subjects });
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, number: u64, voter: NodeId) {
+        let Some(round) = self.rounds.get_mut(&number) else { return };
+        round.silent.retain(|other| *other != voter);
+        if round.silent.is_empty() {
+            self.remove(number);
+        }
+    }
+
+    /// Removes and returns what a voter has not confirmed.
+    pub(super) fn take(&mut self, voter: NodeId) -> Vec<Subject> {
+        let missed = self.rounds.iter().filter(|(_, round)| round.silent.contains(&voter));
+        let numbers: Vec<u64> = missed.map(|(number, _)| *number).collect();
+        numbers.into_iter().flat_map(|number| self.remove(number)).collect()
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        while let Some((&number, round)) = self.rounds.first_key_value()
+            && (round.until <= now || self.subjects > MAX_LEASES)
+        {
+            self.remove(number);
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Vec<Subject> {
+        let subjects = self.rounds.remove(&number).map(|round| round.subjects).unwrap_or_default();
+        self.subjects -= subjects.len();
+        subjects
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::types::{ProcessName, Serial};
+
+    #[test]
+    fn a_round_is_kept_until_all_confirm_its_votes_expire_or_room_is_needed() {
+        let subject =
+            Subject { name: ProcessName::new("a").unwrap(), process: Serial(1), attempt: 1 };
+        let ([a, b], at) = ([1, 2].map(NodeId::from_u64), Instant::from_secs);
+        let mut unconfirmed = Unconfirmed::default();
+        for number in 1..=3 {
+            unconfirmed.add((number, at(number)), vec![a, b], vec![subject.clone()]);
+            unconfirmed.on_answer(number, a);
+        }
+        unconfirmed.on_answer(2, b);
+        unconfirmed.expire(at(1));
+        assert_eq!((unconfirmed.take(a).len(), unconfirmed.take(b).len()), (0, 1));
+        unconfirmed.add((4, at(9)), vec![a], vec![subject.clone()]);
+        unconfirmed.add((5, at(9)), vec![b], vec![subject; MAX_LEASES]);
+        unconfirmed.expire(at(1));
+        assert_eq!((unconfirmed.take(a).len(), unconfirmed.take(b).len()), (0, MAX_LEASES));
+    }
+}
