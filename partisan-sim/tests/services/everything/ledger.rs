@@ -54,6 +54,8 @@ pub(super) struct Ledger {
 pub(super) struct Records {
     /// How many programs have started.
     pub(super) starts: u32,
+    /// The frames that all nodes have sent just before a rush.
+    pub(super) calm_frames: u64,
     pub(super) changes: changes::Record,
     pub(super) keys: keys::Record,
     pub(super) leases: leases::Record,

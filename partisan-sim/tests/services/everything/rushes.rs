@@ -39,8 +39,8 @@ const UNDER_WAY: usize = 256 << 10;
 const MEMORY: usize = 40 << 20;
 /// A request, its answer or refusal, and its withdrawal.
 const FRAMES_OF_A_REQUEST: u64 = 3;
-/// How many frames the other work of a node may send in a second.
-const FRAMES_OF_A_NODE: u64 = 100;
+/// For how long the frames of the other work are counted before a rush.
+const CALM: Duration = Duration::from_secs(5);
 
 /// Takes its time for each call.
 #[derive(Debug)]
@@ -116,6 +116,11 @@ impl Scene {
 pub(super) async fn play(ledger: &Ledger, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(ledger, random)?;
     let (peer, is_large) = (&peers[0], random.one_in(2));
+    if ledger.plan.scene.is_rush_of_calls() {
+        let before = ledger.simulation.frames();
+        pass(CALM).await;
+        ledger.records().calm_frames = ledger.simulation.frames() - before;
+    }
     match ledger.plan.scene {
         Scene::Server => {
             let rush = of_clerk(&node, if ledger.plan.is_mesh { peer.id() } else { node.id() });
@@ -156,9 +161,12 @@ async fn measure(
     ledger.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
     let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
     ledger.check("rush: all calls work one timeout after it", has_recovered, text);
-    let others = FRAMES_OF_A_NODE * ledger.plan.names.len() as u64 * span.as_secs();
-    let is_cheap = report.frames <= FRAMES_OF_A_REQUEST * report.requests + others;
-    ledger.check("rush: few frames for each request", is_cheap, text);
+    // The other work is drawn at random, and may send a quarter more.
+    let others = ledger.records().calm_frames * span.as_secs() / CALM.as_secs();
+    let is_cheap = report.frames <= FRAMES_OF_A_REQUEST * report.requests + others * 5 / 4;
+    ledger.check("rush: few frames for each request", is_cheap, || {
+        format!("{others} without it; {}", text())
+    });
     report
 }
 
