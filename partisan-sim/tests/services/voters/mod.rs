@@ -89,7 +89,7 @@ fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
     sweep(4).run(async |simulation: Simulation| {
         let cluster = crate::cluster(&simulation, 3).await?;
         let [holder, other, away] = [0, 1, 2].map(|number| cluster.node(number));
-        let names = [holder, other, away].map(|node| node.name().clone());
+        let names = [holder.name(), other.name(), away.name()];
         let options = LeaseOptions::new(&names).length(MINUTE);
         let leases = holder.leases(options.clone()).await?;
         other.leases(options.clone()).await?;
