@@ -12,6 +12,7 @@ mod delivery;
 mod encryption;
 mod fixed;
 mod hyparview;
+mod on_demand;
 mod partitions;
 mod process;
 mod relay;
@@ -29,6 +30,7 @@ pub use delivery::{DeliveryConfig, MAX_LABELS};
 pub use encryption::{Encryption, StretchedKey};
 pub use fixed::{StaticConfig, StaticPeer};
 pub use hyparview::{Criterion, HyParViewConfig, Oracle, XBotConfig};
+pub use on_demand::OnDemandConfig;
 pub use partitions::PartitionsConfig;
 pub use process::ProcessConfig;
 pub use relay::RelayConfig;
@@ -63,6 +65,8 @@ pub struct Config {
     pub connections: ConnectionsConfig,
     /// The membership manager. It decides which nodes are members.
     pub manager: ManagerConfig,
+    /// Sessions with nodes outside the overlay, opened when they are needed.
+    pub on_demand: OnDemandConfig,
     /// How other nodes relay messages to nodes that are not connected.
     pub relay: RelayConfig,
     /// Limits for injected partitions.
@@ -86,6 +90,7 @@ impl Default for Config {
             channels: Channels::default(),
             connections: ConnectionsConfig::default(),
             manager: ManagerConfig::default(),
+            on_demand: OnDemandConfig::default(),
             relay: RelayConfig::default(),
             partitions: PartitionsConfig::default(),
             broadcast: BroadcastConfig::default(),
@@ -110,6 +115,7 @@ impl Config {
             return Err(ConfigError::NoPresentSecret);
         }
         self.connections.validate()?;
+        self.on_demand.validate()?;
         self.relay.validate()?;
         self.partitions.validate()?;
         self.processes.validate()?;

@@ -32,6 +32,8 @@ pub use event::{Event, TlsBinding};
 pub use held::HeldSenders;
 pub use neighbors::Neighbors;
 pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
+#[doc(hidden)]
+pub use process::OnDemandNews;
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,

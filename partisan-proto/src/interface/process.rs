@@ -283,6 +283,20 @@ pub enum Signal {
         /// All members that this node knows, including itself.
         members: Arc<[Member]>,
     },
+    /// News of [sessions on demand](crate::config::OnDemandConfig). Only the servers of the library get it.
+    #[doc(hidden)]
+    OnDemand(OnDemandNews),
+}
+
+/// What a server of the library that monitors nodes learns of sessions on demand.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnDemandNews {
+    /// This node opens such sessions. Told once, before the first [`Signal::NodeUp`].
+    Enabled,
+    /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.
+    Lost(NodeId),
 }
 
 impl ProcessAct {
@@ -343,6 +357,7 @@ impl Signal {
             Self::Exit { .. }
             | Self::NodeUp { .. }
             | Self::NodeDown { .. }
+            | Self::OnDemand(_)
             | Self::NotSpawned { .. } => None,
         }
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::subscriptions::is_about;
 use super::{Processes, Watched, send};
-use crate::interface::{Action, Change, Context, NodeFilter, Signal, Transport};
+use crate::interface::{Action, Change, Context, NodeFilter, OnDemandNews, Signal, Transport};
 use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial};
 use crate::wire::ProcessMessage;
 
@@ -102,6 +102,10 @@ impl Processes {
             Some(true) => {}
             Some(false) => return,
             None => return self.kill(cx, transport, serial, ExitReason::SystemLimit),
+        }
+        if cx.config.on_demand.enabled && self.is_of_library(serial) {
+            let signal = Signal::OnDemand(OnDemandNews::Enabled);
+            cx.act(Action::Signal { process: serial, signal });
         }
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {
