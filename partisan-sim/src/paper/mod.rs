@@ -11,6 +11,7 @@
 pub mod baseline;
 pub mod churn;
 pub mod config;
+pub mod costs;
 mod experiment;
 mod findings;
 pub mod hyparview;

@@ -199,6 +199,8 @@ pub struct World {
     mishaps: Option<Box<Mishaps>>,
     /// Whether applications always answer without delay or failure.
     calm: bool,
+    /// Whether processes take each input at once.
+    has_hasty_processes: bool,
     hash: u64,
     events: u64,
     frames: u64,
@@ -243,6 +245,7 @@ impl World {
             restarted_without_state: BTreeSet::new(),
             mishaps: None,
             calm: false,
+            has_hasty_processes: false,
             hash: 0,
             events: 0,
             frames: 0,

@@ -14,6 +14,8 @@ use crate::draw::{Label, between, draw};
 
 /// The longest time until a process usually takes its next input.
 const SWIFT: Duration = Duration::from_millis(2);
+/// The same after [`World::hasten_processes`].
+const HASTY: Duration = Duration::from_micros(10);
 /// The longest time until a busy process takes its next input.
 const BUSY: Duration = Duration::from_millis(200);
 
@@ -27,6 +29,11 @@ impl World {
     /// The default is that of every driver. A small limit lets a test fill a mailbox with few messages.
     pub const fn set_mailbox(&mut self, limit: Load) {
         self.mailbox = limit;
+    }
+
+    /// From now on each process takes its next input within microseconds, as on an idle machine.
+    pub(crate) const fn hasten_processes(&mut self) {
+        self.has_hasty_processes = true;
     }
 
     /// Registers a function that every node runs for requests to this name. Each node also answers the
@@ -186,7 +193,11 @@ impl World {
         processes.turns += 1;
         let turn = processes.turns;
         let dice = |what| draw(self.options.seed, Label::Process, number as u64 + what, turn);
-        let longest = if dice(1 << 40).is_multiple_of(16) { BUSY } else { SWIFT };
+        let longest = match self.has_hasty_processes {
+            true => HASTY,
+            false if dice(1 << 40).is_multiple_of(16) => BUSY,
+            false => SWIFT,
+        };
         let after = between(dice(0), Duration::from_micros(1), longest);
         self.plan_at(self.now + after, number, process);
     }

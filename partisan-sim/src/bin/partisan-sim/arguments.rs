@@ -16,6 +16,7 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load};
 use partisan_sim::{Latency, Scenario, Story, Wire};
 
+use crate::costs::CostArguments;
 use crate::explore::Explore;
 
 /// The maximum number of nodes.
@@ -30,7 +31,7 @@ pub(crate) const LARGE: usize = 1_000;
 /// Simulates Partisan clusters: deterministic, with faults from a seed.
 ///
 /// Exit codes: 0 success, 10 a safety violation, 11 something did not happen in time, 12 a panic,
-/// 13 two runs of one seed differ, 20 an experiment of a paper missed its gate, 2 invalid
+/// 13 two runs of one seed differ, 20 an experiment missed its gate or aim, 2 invalid
 /// arguments.
 #[derive(Debug, Parser)]
 #[command(version)]
@@ -123,6 +124,8 @@ pub(crate) enum Command {
         #[arg(short, long)]
         output: Option<PathBuf>,
     },
+    /// Count the frames that groups, presence and topics cost. The exit code is 20 if an aim is missed.
+    Costs(CostArguments),
     /// Measure events per second and bytes per node at several sizes.
     Bench {
         /// What the nodes do; the default depends on the manager.
@@ -154,7 +157,7 @@ impl Command {
             | Self::Report { cluster, .. } => {
                 cluster.nodes.as_ref().is_some_and(|sizes| sizes.end > LARGE)
             }
-            Self::Explore(_) => false,
+            Self::Explore(_) | Self::Costs(_) => false,
             Self::Paper { quick, .. } => !quick,
             Self::Bench { .. } => true,
         }
@@ -166,9 +169,11 @@ impl Command {
             Self::Run { cluster, .. }
             | Self::Replay { cluster, .. }
             | Self::Report { cluster, .. } => cluster.manager.0.len() > 1,
-            Self::Sweep { .. } | Self::Explore(_) | Self::Paper { .. } | Self::Bench { .. } => {
-                false
-            }
+            Self::Sweep { .. }
+            | Self::Explore(_)
+            | Self::Costs(_)
+            | Self::Paper { .. }
+            | Self::Bench { .. } => false,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod bench;
+mod costs;
 mod explore;
 mod huge_pages;
 mod memory;
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
             report::report(seed, &cluster, &output, pictures.as_deref())
         }
         Command::Explore(explore) => explore.run(),
+        Command::Costs(costs) => costs.run(),
         Command::Paper { paper, quick, seeds, jobs, output } => {
             let jobs = jobs.unwrap_or_else(processors);
             paper::paper(paper, &Options { quick, seeds, jobs }, output.as_deref())

@@ -12,7 +12,7 @@ use partisan_sim::paper::{Options, Paper, Row, Watcher};
 use serde_json::{Value, json};
 
 /// The exit code if a gate is missed.
-const MISSED: u8 = 20;
+pub(crate) const MISSED: u8 = 20;
 
 /// The number of steps in the progress bar of an experiment.
 const PARTS: f64 = 1_000.0;

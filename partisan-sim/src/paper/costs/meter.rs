@@ -1,0 +1,127 @@
+//! Counts the frames of a cluster and their bytes, by kind.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use partisan_proto::processes::groups::GROUP_SERVER;
+use partisan_proto::wire::{self, ControlMessage, Frame, PlumtreeMessage};
+
+use crate::network::rules::Verdict;
+use crate::world::World;
+
+/// What a frame is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Handshakes,
+    Overlay,
+    Broadcasts,
+    Announcements,
+    /// Heartbeats, grafts, prunes and comparisons of caches.
+    Trees,
+    /// Messages of group servers to their peers.
+    Groups,
+    GroupsRelayed,
+    /// All other messages and calls to peers.
+    Topics,
+    TopicsRelayed,
+    RelayNotices,
+    Monitors,
+}
+
+impl Kind {
+    /// `None` for the frames of keep-alive.
+    fn of(frame: &Frame) -> Option<Self> {
+        Some(match frame {
+            Frame::Control(message) => match message {
+                ControlMessage::Ping { .. } | ControlMessage::Pong { .. } => return None,
+                ControlMessage::Confirm(_) | ControlMessage::Accept(_) => Self::Handshakes,
+                ControlMessage::Plumtree(PlumtreeMessage::IHave(_)) => Self::Announcements,
+                ControlMessage::Plumtree(_) => Self::Trees,
+                ControlMessage::Relay(_) => Self::RelayNotices,
+                ControlMessage::Process(_) => Self::Monitors,
+                _ => Self::Overlay,
+            },
+            Frame::Hello(_) | Frame::Refuse(_) => Self::Handshakes,
+            Frame::Broadcast(_) => Self::Broadcasts,
+            Frame::Signal(_) => Self::Monitors,
+            Frame::App { destination, .. } if destination.as_name() == Some(GROUP_SERVER) => {
+                Self::Groups
+            }
+            Frame::Relayed { header, .. } => match header.destination.as_name() {
+                Some(GROUP_SERVER) => Self::GroupsRelayed,
+                _ => Self::TopicsRelayed,
+            },
+            _ => Self::Topics,
+        })
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Handshakes => "handshakes",
+            Self::Overlay => "overlay",
+            Self::Broadcasts => "broadcasts",
+            Self::Announcements => "announcements",
+            Self::Trees => "trees",
+            Self::Groups => "groups",
+            Self::GroupsRelayed => "groups, relayed",
+            Self::Topics => "topics",
+            Self::TopicsRelayed => "topics, relayed",
+            Self::RelayNotices => "relay notices",
+            Self::Monitors => "monitors",
+        }
+    }
+}
+
+/// The frames and bytes of each kind.
+#[derive(Debug, Default)]
+pub(super) struct Traffic(BTreeMap<Kind, (f64, f64)>);
+
+impl Traffic {
+    pub(super) fn kinds(&self) -> impl Iterator<Item = (Kind, f64, f64)> {
+        self.0.iter().map(|(kind, (frames, bytes))| (*kind, *frames, *bytes))
+    }
+
+    pub(super) fn has_broadcasts(&self) -> bool {
+        [Kind::Broadcasts, Kind::Trees].iter().any(|kind| self.0.contains_key(kind))
+    }
+
+    pub(super) fn times(&self, factor: f64) -> Self {
+        let scale = |(kind, frames, bytes)| (kind, (frames * factor, bytes * factor));
+        Self(self.kinds().map(scale).collect())
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        other.kinds().for_each(|(kind, frames, bytes)| self.count(kind, frames, bytes));
+    }
+
+    fn count(&mut self, kind: Kind, frames: f64, bytes: f64) {
+        let sum = self.0.entry(kind).or_default();
+        *sum = (sum.0 + frames, sum.1 + bytes);
+    }
+}
+
+/// Sees every frame of a world.
+#[derive(Debug)]
+pub(super) struct Meter(Rc<RefCell<Traffic>>);
+
+impl Meter {
+    pub(super) fn attach(world: &mut World) -> Self {
+        let (traffic, mut buffer) = (Rc::<RefCell<Traffic>>::default(), Vec::new());
+        let counted = traffic.clone();
+        world.rule(move |sent| {
+            if let Some(kind) = Kind::of(sent.frame) {
+                buffer.clear();
+                wire::encode(sent.frame, &mut buffer);
+                counted.borrow_mut().count(kind, 1.0, buffer.len() as f64);
+            }
+            Verdict::Pass
+        });
+        Self(traffic)
+    }
+
+    /// The traffic since the last call.
+    pub(super) fn take(&self) -> Traffic {
+        self.0.take()
+    }
+}

@@ -1,0 +1,219 @@
+//! What groups, presence and topics cost: the frames of the whole cluster for one event.
+//!
+//! This is not from a paper. Each node runs the real servers and one process. That process is a member
+//! of a group with a value, and subscribes to a topic of all nodes and to one of its own. An event lasts
+//! until the broadcast trees are at rest again. Pings are left out, and so is the mean traffic at rest.
+
+mod meter;
+mod users;
+
+use partisan_proto::{Config, Duration};
+use serde::Serialize;
+
+use self::meter::{Kind, Meter, Traffic};
+use self::users::Users;
+use super::lab::Lab;
+use crate::network::latency::Latency;
+use crate::run::workload::Bootstrap;
+
+/// Each frame takes 1 to 5 ms.
+const LATENCY: Latency = Latency::Uniform(1_000_000, 5_000_000);
+/// The time between the joins of two nodes, and between the starts of their services.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The period of the traffic at rest. Each measurement lasts a multiple of it.
+const PERIOD: Duration = Duration::from_secs(10);
+/// An event lasts at most this many periods.
+const PERIODS_MAX: u32 = 30;
+/// The number of nodes that subscribe to the topic of few.
+const FEW: usize = 5;
+
+/// One measurement of all events.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Costs {
+    /// The seed.
+    pub seed: u64,
+    /// The size of the cluster, at least [`Costs::NODES_MIN`].
+    pub nodes: usize,
+    /// The configuration of each node.
+    pub config: Config,
+    /// Whether the nodes use topics, besides groups and presence.
+    pub has_topics: bool,
+}
+
+/// The cost of one event.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Cost {
+    /// What happens.
+    pub event: &'static str,
+    /// What the figures are multiples of: `n` for the nodes of the cluster, `k` for those with a subscriber.
+    pub unit: &'static str,
+    /// The frames of all nodes.
+    pub frames: f64,
+    /// Their bytes.
+    pub bytes: f64,
+    /// The most frames that the event should cost, if there is an aim.
+    pub aim: Option<f64>,
+    /// The frames by kind, the most frequent first.
+    pub kinds: Vec<(&'static str, f64)>,
+    /// Whether each node has the right members and values afterward, and all publications have arrived.
+    pub is_complete: bool,
+}
+
+impl Cost {
+    /// Whether the event had its effect, within its aim.
+    #[must_use]
+    pub fn is_met(&self) -> bool {
+        self.is_complete && self.aim.is_none_or(|aim| self.frames <= aim)
+    }
+}
+
+impl Costs {
+    /// The smallest cluster that has a node for each role.
+    pub const NODES_MIN: usize = 2 * FEW + 2;
+
+    /// A measurement with topics and seed 1.
+    #[must_use]
+    pub const fn new(nodes: usize, config: Config) -> Self {
+        Self { seed: 1, nodes, config, has_topics: true }
+    }
+
+    /// Forms a cluster, and lets the events happen in it one after the other.
+    ///
+    /// # Panics
+    /// If there are fewer than [`Costs::NODES_MIN`] nodes.
+    #[must_use]
+    pub fn measure(&self) -> Vec<Cost> {
+        assert!(self.nodes >= Self::NODES_MIN, "choose at least {} nodes", Self::NODES_MIN);
+        let (mut run, nodes) = (Run::new(self), self.nodes);
+        let (each, actor) = (("n", nodes), nodes / 2);
+        run.event("all nodes start the services, for each node", ("n", nodes * nodes), 30, |run| {
+            for node in 0..nodes {
+                run.users.start(&mut run.lab.world, node, node < FEW);
+                run.lab.run_for(PAUSE);
+            }
+        });
+        // Newcomers would get the broadcasts of the start from the caches.
+        run.lab.run_for(self.config.broadcast.cache.age);
+        run.rest();
+        run.add("10 s at rest", each, None, &run.rest.times(1.0));
+        if self.has_topics {
+            run.topics(actor);
+        }
+        run.event("a member changes its value", each, None, |run| {
+            run.users.set_value(&mut run.lab.world, actor, "typing");
+        });
+        run.event("a node joins", each, 30, |run| {
+            let node = run.lab.world.add_node();
+            run.lab.world.join(node, actor);
+            run.lab.world.run_until(|world| world.is_connected(node, actor), PERIOD);
+            run.users.start(&mut run.lab.world, node, false);
+        });
+        run.event("a node crashes", each, 30, |run| run.lab.world.crash(actor + 1));
+        run.costs
+    }
+}
+
+/// A cluster during a measurement.
+struct Run {
+    lab: Lab,
+    meter: Meter,
+    users: Users,
+    /// The traffic of one period at rest.
+    rest: Traffic,
+    /// The kinds of frames that do not count.
+    ignored: &'static [Kind],
+    costs: Vec<Cost>,
+}
+
+impl Run {
+    fn new(Costs { seed, nodes, config, has_topics }: &Costs) -> Self {
+        let mut lab = Lab::new(*seed, *nodes, config.clone(), LATENCY, PERIOD);
+        lab.world.hasten_processes();
+        lab.join(Bootstrap::Random, PAUSE);
+        lab.cycles(2);
+        let (meter, users) = (Meter::attach(&mut lab.world), Users::new(*has_topics));
+        let mut run =
+            Self { lab, meter, users, rest: Traffic::default(), ignored: &[], costs: Vec::new() };
+        run.rest();
+        run
+    }
+
+    fn rest(&mut self) {
+        self.meter.take();
+        self.lab.cycles(3);
+        self.rest = self.meter.take().times(1.0 / 3.0);
+    }
+
+    /// The events of topics. They cost less than the traffic at rest varies, so its kinds are ignored.
+    fn topics(&mut self, actor: usize) {
+        let nodes = self.lab.world.hosts().len();
+        // The aims of topics are those of a partial view.
+        let is_partial = !self.lab.world.config().manager.is_full_mesh();
+        let aim = |frames| is_partial.then_some(frames);
+        self.ignored = &[Kind::Overlay, Kind::Groups];
+        self.event("a subscription to a new topic", ("n", nodes), aim(5), |run| {
+            run.users.subscribe(&mut run.lab.world, actor, "new");
+        });
+        self.event("a publication to all, with its tallies", ("n", nodes), aim(3), |run| {
+            run.users.publish(&mut run.lab.world, actor, "all", nodes);
+        });
+        self.event("a publication to k nodes, on open sessions", ("k", FEW), aim(3), |run| {
+            run.users.publish(&mut run.lab.world, actor, "few", FEW);
+            run.lab.run_for(PERIOD / 2);
+            run.meter.take();
+            run.users.publish(&mut run.lab.world, actor, "few", FEW);
+        });
+        self.ignored = &[];
+    }
+
+    /// Measures what `cause` does, until a period passes without a frame of the broadcast trees.
+    fn event(
+        &mut self,
+        event: &'static str,
+        unit: (&'static str, usize),
+        aim: impl Into<Option<u8>>,
+        cause: impl FnOnce(&mut Self),
+    ) {
+        self.meter.take();
+        let began = self.lab.world.now();
+        cause(self);
+        let mut periods = (self.lab.world.now().since(began).div_duration_f64(PERIOD) as u32) + 1;
+        self.lab.run_for((began + PERIOD * periods).since(self.lab.world.now()));
+        let mut traffic = self.meter.take();
+        loop {
+            self.lab.cycles(1);
+            periods += 1;
+            let last = self.meter.take();
+            traffic.add(&last);
+            if !last.has_broadcasts() || periods >= PERIODS_MAX {
+                break;
+            }
+        }
+        traffic.add(&self.rest.times(-f64::from(periods)));
+        self.add(event, unit, aim.into(), &traffic);
+    }
+
+    fn add(
+        &mut self,
+        event: &'static str,
+        (unit, count): (&'static str, usize),
+        aim: Option<u8>,
+        traffic: &Traffic,
+    ) {
+        let traffic = traffic.times(1.0 / count as f64);
+        let counted = || traffic.kinds().filter(|(kind, ..)| !self.ignored.contains(kind));
+        let mut kinds: Vec<_> = counted().map(|(kind, frames, _)| (kind.name(), frames)).collect();
+        kinds.sort_by(|one, other| other.1.total_cmp(&one.1));
+        self.costs.push(Cost {
+            event,
+            unit,
+            frames: counted().map(|(_, frames, _)| frames).sum(),
+            bytes: counted().map(|(.., bytes)| bytes).sum(),
+            aim: aim.map(f64::from),
+            kinds,
+            is_complete: self.users.is_complete(&mut self.lab.world),
+        });
+    }
+}
