@@ -1,45 +1,67 @@
-//! Partisan nodes on tokio, with TCP connections, bounded queues and typed messages.
-//!
-//! Most applications use [`Node`]. It runs the protocol of [`partisan_proto::Node`] on real
-//! connections.
+//! Turns programs on several machines into one service. Call a key, and its one server answers from
+//! the node that runs it. Publish to a topic, and subscribers on every node receive it.
 //!
 //! ```
-//! use std::time::Duration;
-//! use partisan_tokio::{Contact, Node, NodeName, SendOptions, Settings};
+//! use partisan_tokio::behaviour::AsyncServerProcess;
+//! use partisan_tokio::leases::LeaseOptions;
+//! use partisan_tokio::prelude::*;
 //!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let alice = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
-//! let bob = Node::start(Settings::new(NodeName::new("bob@127.0.0.1")?)).await?;
-//! let mut inbox = alice.inbox()?;
-//! bob.sync_join(Contact::from(&*alice.spec()), Duration::from_secs(10)).await?;
-//! bob.send(&alice.name(), "hello", &SendOptions::default()).await?;
-//! let message = inbox.recv().await.ok_or("stopped")?;
-//! assert_eq!(message.decode::<String>()?, "hello");
-//! bob.shutdown().await;
-//! alice.shutdown().await;
-//! # Ok(())
-//! # }
+//! /// The server of one chat room. The cluster runs at most one for each key.
+//! #[derive(Debug)]
+//! struct Room {
+//!     news: Topic<String>,
+//!     lines: usize,
+//! }
+//!
+//! impl Protocol for Room {
+//!     type Call = String;
+//!     type Reply = usize;
+//!     type Cast = ();
+//! }
+//!
+//! impl AsyncServer for Room {
+//!     async fn handle_call(&mut self, line: String, _: &AsyncContext) -> usize {
+//!         self.news.publish(&line).await.expect("the node runs");
+//!         self.lines += 1;
+//!         self.lines
+//!     }
+//! }
+//!
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let node = Node::start(Settings::new(NodeName::new("ada@127.0.0.1")?)).await?;
+//!     let leases = node.leases(LeaseOptions::single_node(&node.name())).await?;
+//!     let news = node.topic("news").await?;
+//!     let mut subscriber = news.subscribe().await?;
+//!     let create = move |_| AsyncServerProcess::of_async(Room { news: news.clone(), lines: 0 });
+//!     let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
+//!
+//!     assert_eq!(rooms.call("lobby", &"hello".into()).await?, 1);
+//!     assert_eq!(subscriber.recv().await, Some(TopicEvent::Message("hello".into())));
+//!     node.shutdown().await;
+//!     Ok(())
+//! }
 //! ```
+//!
+//! The [guide](guide::newcomers) builds a whole chat backend on several nodes, and tests it under
+//! faults. There is also [one for Erlang programmers](guide::erlang).
 //!
 //! # What is where
 //!
 //! | to | use |
 //! |---|---|
-//! | run a node | [`Node`], [`Settings`], [`SettingsFile`], [`DriverConfig`], [`TlsConfig`]; several in one test: [`LocalCluster`] |
-//! | find the nodes of a cluster | [`Node::discover`], [`discovery`], [`DiscoveryConfig`] |
-//! | send to one node, and receive | [`SendOptions`], [`SendReliable`], [`Mailbox`], [`Message`] |
-//! | send to all | [`Node::broadcast`], [`Broadcasts`], [`Overflow`], [`BroadcastHandler`] |
-//! | know what happens | [`NodeEvent`], [`EventStream`], [`View`], [`NodeCounters`] |
-//! | watch a node | [`Node::metrics_text`], [`Node::health`], `Node::serve_http` (feature `http`) |
-//! | send more than fits into one message | [`Node::open_stream`], [`Node::listen_for_streams`] |
-//! | run processes, and call them | [`process`], [`Process`], [`CallOptions`], [`RequestCollection`] |
-//! | run servers and supervisors | [`behaviour`], [`ServerHandle`], [`StartOptions`] |
+//! | start and stop a node | [`Node`], [`Settings`], [`SettingsFile`]; their parts: [`settings`] |
+//! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
+//! | publish to subscribers anywhere | [`Topic`] |
+//! | know who is present | [`Group`] |
+//! | keep any other work from running twice | [`leases`] |
+//! | change messages between versions | [`SelfDescribing`] |
+//! | send or call in another way | [ways to send](Node#choose-a-way-to-send), [ways to call](Node#choose-a-way-to-call); [`messaging`], [`calls`] |
+//! | write other servers, supervisors and processes | [`behaviour`], [`process`] |
+//! | find the other nodes, and follow who is there | [`discovery`], [`membership`] |
+//! | watch health and metrics | [`operations`] |
+//! | test | [`testing`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
-//! | test a cluster in virtual time, with one seed | [`SimulatedNetwork`], [`Disk`] |
-//! | drop, delay or change messages in a test | [`Node::interpose`], [`interposition`] |
-//!
-//! The [`guide`] teaches how to write applications.
 //!
 //! # How it works
 //!
@@ -55,7 +77,7 @@
 //! [`process`]. The event loop takes a call only to keep that order, for an actor, or for a built-in
 //! function.
 //!
-//! [`DriverConfig`] bounds every queue. When the queue of a connection is full, `send` waits and
+//! [`DriverConfig`](settings::DriverConfig) bounds every queue. When the queue of a connection is full, `send` waits and
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection
 //! is delivered after the protocol has closed that connection.
 
@@ -66,65 +88,34 @@ mod driver;
 pub mod erlang;
 pub mod guide;
 mod io;
+mod old_paths;
+pub mod prelude;
+mod subjects;
 mod telemetry;
 mod types;
 
+// The root shows what nearly every service names. All else belongs in `subjects`.
 pub use api::Node;
-pub use api::behaviour::{ServerGroup, ServerHandle, ServerStartError, StartOptions, StopError};
-pub use api::broadcasts::{
-    Broadcast, BroadcastHandler, Broadcasts, CostOracle, Exchange, HandlerError, Overflow,
-    ReceivedBroadcast, Registration,
-};
-pub use api::calls::{
-    CallOptions, MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
-};
-pub use api::cluster::{LocalCluster, LocalClusterBuilder};
-pub use api::events::{EventStream, NodeEvent, Subscription};
+pub use api::calls::CallOptions;
+pub use api::events::NodeEvent;
 pub use api::groups::{Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
-pub use api::leases::{Lease, LeaseError, Leases};
-pub use api::process::{
-    Down, Input, IntoExitReason, Monitor, NodeChange, NodeMonitor, Process, Request, SpawnOptions,
-};
-pub use api::sending::{Recipient, SendOptions};
-pub use api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
+pub use api::sending::SendOptions;
 pub use api::topics::{Subscriber, Topic, TopicError};
 pub use api::{behaviour, process};
-pub use config::discovery::DiscoveryConfig;
-pub use config::driver::DriverConfig;
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
 pub use driver::messaging::mailbox::{Mailbox, Message};
-pub use driver::reliable::DeliveryHandle;
-pub use driver::shared::NodeCounters;
-pub use driver::view::View;
-pub use io::files::disk::Disk;
-pub use io::files::store::Recovered;
-pub use io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
-pub use io::tls::{CertificateStatus, EncryptionMode, TlsConfig};
-#[cfg(feature = "http")]
-pub use telemetry::http::{HttpOptions, HttpServer};
-pub use telemetry::{HealthError, ReadyGuard};
+pub use old_paths::*;
+pub use subjects::*;
 pub use types::error::{NodeError, SendError, StartError};
 
 /// The protocol. Types in signatures of this crate that have no name here have one there.
 pub use partisan_proto;
-pub use partisan_proto::interface::{Alias, AliasUntil, Lane, MonitorOptions, NodeFilter, Server};
-pub use partisan_proto::messaging::interposition;
-pub use partisan_proto::processes::behaviour::ServerRef;
-pub use partisan_proto::processes::groups::{MemberChange, SendOutcome};
-pub use partisan_proto::processes::keyed::{
-    Activation, KeyedCounts, KeyedError, KeyedOptions, StopCause,
-};
-pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions, LeaseStatus};
-pub use partisan_proto::processes::overview;
-pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
+pub use partisan_proto::interface::Contact;
+pub use partisan_proto::processes::groups::MemberChange;
+pub use partisan_proto::processes::keyed::{Activation, KeyedError, KeyedOptions, StopCause};
 pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};
-pub use partisan_proto::types::{CallError, Compression, Failure, ReplyTo};
-pub use partisan_proto::wire::{Destination, PartitionId};
-pub use partisan_proto::{
-    Address, ChannelId, ChannelName, ChannelOptions, Channels, CloseReason, ClusterName,
-    CommandError, Config, ConnectionInfo, Contact, ExitReason, Incarnation, Instance, JoinError,
-    JoinInfo, LabelId, LabelName, Member, NodeId, NodeName, NodeSpec, Notification, PeerInfo,
-    ProcessId, ProcessName, Reference, SelfDescribing, SendReliable, Signal, Tag, Target, Views,
+pub use partisan_proto::types::{
+    CallError, ExitReason, NodeId, NodeName, ProcessId, ProcessName, SelfDescribing,
 };

@@ -1,27 +1,49 @@
 //! The top floor: the types and methods that applications use. It holds no rule of the protocol.
+//!
+//! The page of [`Node`] shows its methods in the order of these modules, the most needed first.
+//! Blank lines keep rustfmt from sorting them.
 
-pub mod behaviour;
-pub(crate) mod broadcasts;
-pub(crate) mod calls;
-mod client;
-pub(crate) mod cluster;
-mod discovery;
-mod drain;
-pub(crate) mod events;
+mod start;
+
+mod shutdown;
+
+pub(crate) mod topics;
+
 pub(crate) mod groups;
 pub(crate) mod keyed;
 pub(crate) mod leases;
-mod node;
-mod overview;
-pub mod process;
-pub(crate) mod reliable;
-pub(crate) mod rpc;
-mod security;
+
+pub mod behaviour;
+
 pub(crate) mod sending;
-mod simulated;
-mod start;
+
+mod inbox;
+pub(crate) mod reliable;
+
+pub(crate) mod broadcasts;
 pub(crate) mod streams;
+
+pub(crate) mod calls;
+pub(crate) mod rpc;
+
+pub mod process;
+
+mod node;
+
+mod membership;
+
+mod discovery;
 pub(crate) mod tags;
-pub(crate) mod topics;
+
+mod drain;
+mod overview;
+mod security;
+
+mod faults;
+
+mod client;
+pub(crate) mod cluster;
+pub(crate) mod events;
+mod simulated;
 
 pub use node::Node;

@@ -66,6 +66,9 @@ pub(crate) mod input;
 pub(crate) mod spawn;
 pub(crate) mod watch;
 
+pub use partisan_proto::interface::{MonitorOptions, NodeFilter, Signal};
+pub use partisan_proto::types::Reference;
+
 pub use handle::Process;
 pub use info::ProcessInfo;
 pub use input::{Input, Request};

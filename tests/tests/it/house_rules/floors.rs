@@ -14,6 +14,9 @@ const ON_ANY_MACHINE: [&str; 4] = ["driver", "discovery", "api", "erlang"];
 /// The API through which a test chooses and inspects a simulated network.
 const SIMULATION_API: [&str; 2] = ["api/simulated.rs", "erlang/settings.rs"];
 
+/// The files that export names of the floors.
+const EXPORTS: [&str; 2] = ["lib.rs", "subjects.rs"];
+
 /// The floor of a path below `src`.
 fn floor_of(path: &str) -> Option<usize> {
     let module = path.split(['/', '.', ':']).next();
@@ -58,12 +61,18 @@ fn upward_imports(source: &Source, lib: &str) -> Complaints {
 
 #[test]
 fn the_floors_of_the_driver_stand_on_those_below() {
-    let lib = Source::all().iter().find(|source| source.path == format!("{DRIVER}lib.rs"));
-    let lib = lib.unwrap().code.join("\n");
+    let code = |file: &&str| Source::at(&format!("{DRIVER}{file}")).code.join("\n");
+    let lib = EXPORTS.iter().map(code).collect::<String>().replace("use crate::", "use ");
+    // The root also has the names of these modules, by `old_paths`.
+    let code = ["api/behaviour/mod.rs", "api/process/mod.rs"].iter().map(code).collect::<String>();
+    let is_own = |line: &&str| line.starts_with("pub use ") && !line.contains("partisan_proto");
+    let lib = lib + &code.lines().filter(is_own).collect::<String>().replace("use ", "use api::");
     check(|source| upward_imports(source, &lib));
     for entry in fs::read_dir(root().join(DRIVER)).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        let is_beside = ["bin", "guide", "lib.rs"].contains(&name.as_str());
+        let is_beside = [&EXPORTS[..], &["bin", "guide", "old_paths.rs", "prelude.rs"]]
+            .concat()
+            .contains(&name.as_str());
         assert!(is_beside || floor_of(&name).is_some(), "give `{name}` a floor");
     }
 }

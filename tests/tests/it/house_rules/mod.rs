@@ -2,6 +2,7 @@
 //! remedy.
 
 mod floors;
+mod front;
 mod layers;
 mod repeatable;
 mod source;

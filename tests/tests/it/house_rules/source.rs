@@ -43,6 +43,12 @@ impl Source {
         static ALL: LazyLock<Vec<Source>> = LazyLock::new(read_all);
         &ALL
     }
+
+    /// The source file with this path from the root.
+    pub(crate) fn at(path: &str) -> &'static Self {
+        let found = Self::all().iter().find(|source| source.path == path);
+        found.unwrap_or_else(|| panic!("there is no file {path}"))
+    }
 }
 
 fn read_all() -> Vec<Source> {

@@ -5,6 +5,7 @@
 
 mod contract;
 mod conversations;
+mod paths;
 mod payloads;
 mod programs;
 mod state;

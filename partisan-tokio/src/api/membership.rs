@@ -1,0 +1,276 @@
+//! Joining and leaving a cluster, and what a node knows of the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use partisan_proto::{
+    Answer, ChannelId, Command, CommandError, ConnectionInfo, Contact, Instance, JoinInfo, Member,
+    NodeId, NodeName, NodeSpec, PeerInfo, Views,
+};
+
+use crate::api::Node;
+use crate::api::events::{Edge, EventStream, NodeEvent, Subscription, Watched, watch};
+use crate::api::sending::Recipient;
+use crate::driver::event_loop::LoopRequest;
+use crate::driver::view::View;
+use crate::types::error::NodeError;
+
+/// # Members and connections
+impl Node {
+    /// All members, this node included, sorted by name.
+    #[must_use]
+    pub fn members(&self) -> Arc<[Member]> {
+        Arc::clone(&self.driver.published.load().view.members)
+    }
+
+    /// The whole published state: members, connections, routes.
+    #[must_use]
+    pub fn view(&self) -> View {
+        self.driver.published.load().view.clone()
+    }
+
+    /// The name of a node that this node has met: itself, a member, a former member or a peer.
+    /// When 20,000 names are known, those of former members are forgotten.
+    ///
+    /// ```
+    /// # use partisan_tokio::{Node, NodeEvent};
+    /// # async fn follow(node: Node) {
+    /// let mut events = node.events();
+    /// while let Some(event) = events.next().await {
+    ///     if let NodeEvent::Notification(notification) = event {
+    ///         // For example: bob@10.0.0.2 is down: closed by the peer
+    ///         println!("{}", notification.describe(|id| node.name_of(id)));
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> Option<NodeName> {
+        self.driver.name_of(node)
+    }
+
+    /// Whether there is a session with `node`. Always true for this node itself.
+    #[must_use]
+    pub fn is_connected(&self, node: impl Into<Recipient>) -> bool {
+        let published = self.driver.published.load();
+        published.view.is_connected(node.into().id())
+    }
+
+    /// The nodes with which there is a session, sorted by identifier.
+    #[must_use]
+    pub fn peers(&self) -> Vec<NodeId> {
+        let published = self.driver.published.load();
+        let peers = published.view.routes().peers();
+        peers.map(|peer| peer.instance.node).collect()
+    }
+
+    /// The state of the connection to a peer: its session, its last failure, its round-trip time.
+    /// `None` when nothing is known about the peer.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
+        self.ask_loop(|reply| LoopRequest::Peer(node.into().id(), reply)).await
+    }
+
+    /// Every open connection, by peer, channel and lane.
+    #[must_use]
+    pub fn connections(&self) -> Arc<[ConnectionInfo]> {
+        Arc::clone(&self.driver.published.load().view.connections)
+    }
+
+    /// This node's neighbors in the overlay, sorted by identifier. Broadcasts and relayed messages
+    /// travel through them.
+    #[must_use]
+    pub fn neighbors(&self) -> Arc<[Instance]> {
+        Arc::clone(&self.driver.published.load().view.neighbors)
+    }
+
+    /// The views of the membership manager, where it has them: HyParView's active and passive view,
+    /// SCAMP's partial view and in-view.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn views(&self) -> Result<Views, NodeError> {
+        self.ask_loop(LoopRequest::Views).await
+    }
+}
+
+/// # Changes of the cluster
+impl Node {
+    /// The events from now on. The first one is [`NodeEvent::Recovered`] when the stored membership
+    /// was unusable.
+    #[must_use]
+    pub fn events(&self) -> EventStream {
+        let first = self.recovered().cloned().map(NodeEvent::Recovered);
+        self.driver.subscribe().starting_with(first)
+    }
+
+    /// Waits until `condition` is true for the published state of the node.
+    ///
+    /// # Errors
+    /// [`NodeError::Deadline`] when it does not become true within `deadline`;
+    /// [`NodeError::Stopped`].
+    pub async fn wait_until(
+        &self,
+        deadline: Duration,
+        condition: impl Fn(&View) -> bool,
+    ) -> Result<(), NodeError> {
+        self.budget.spend().await;
+        let until = async {
+            let mut version = self.driver.version.subscribe();
+            loop {
+                if condition(&self.driver.published.load().view) {
+                    return Ok(());
+                }
+                if self.driver.has_stopped() || version.changed().await.is_err() {
+                    return Err(NodeError::Stopped);
+                }
+            }
+        };
+        let ended = tokio::time::timeout(deadline, until).await;
+        ended.unwrap_or(Err(NodeError::Deadline))
+    }
+
+    /// Calls `callback` each time a session with `node` begins, or with any node for `None`
+    /// (`on_up` of Partisan's peer service). Must be called within a tokio runtime.
+    pub fn on_up(
+        &self,
+        node: Option<NodeId>,
+        callback: impl FnMut(NodeId) + Send + 'static,
+    ) -> Subscription {
+        self.on(Edge::Up, node, None, callback)
+    }
+
+    /// As [`Node::on_up`], each time a session ends.
+    pub fn on_down(
+        &self,
+        node: Option<NodeId>,
+        callback: impl FnMut(NodeId) + Send + 'static,
+    ) -> Subscription {
+        self.on(Edge::Down, node, None, callback)
+    }
+
+    /// As [`Node::on_up`], each time the first lane of `channel` opens.
+    pub fn on_channel_up(
+        &self,
+        channel: ChannelId,
+        node: Option<NodeId>,
+        callback: impl FnMut(NodeId) + Send + 'static,
+    ) -> Subscription {
+        self.on(Edge::Up, node, Some(channel), callback)
+    }
+
+    /// As [`Node::on_up`], each time the last lane of `channel` closes.
+    pub fn on_channel_down(
+        &self,
+        channel: ChannelId,
+        node: Option<NodeId>,
+        callback: impl FnMut(NodeId) + Send + 'static,
+    ) -> Subscription {
+        self.on(Edge::Down, node, Some(channel), callback)
+    }
+
+    fn on(
+        &self,
+        edge: Edge,
+        node: Option<NodeId>,
+        channel: Option<ChannelId>,
+        callback: impl FnMut(NodeId) + Send + 'static,
+    ) -> Subscription {
+        let watched = Watched { edge, node, channel };
+        watch(&self.driver, watched, callback)
+    }
+}
+
+/// # Join and leave
+impl Node {
+    /// Joins the contact's cluster in the background: see [`Command::Join`].
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn join(&self, contact: impl Into<Contact>) -> Result<(), NodeError> {
+        self.done(Command::Join(contact.into())).await
+    }
+
+    /// Joins the contact's cluster, and waits until every lane to the contact is open and its
+    /// members are known: see [`Command::SyncJoin`]. Returns the node through which this one
+    /// joined.
+    ///
+    /// # Errors
+    /// [`NodeError`]; [`CommandError::JoinTimeout`] when the deadline has passed. The join then
+    /// goes on in the background.
+    pub async fn sync_join(
+        &self,
+        contact: impl Into<Contact>,
+        deadline: Duration,
+    ) -> Result<NodeId, NodeError> {
+        let contact = contact.into();
+        match self.command(Command::SyncJoin { contact, deadline }).await? {
+            Answer::Joined(node) => Ok(node),
+            _ => Err(CommandError::NotSupported("sync_join").into()),
+        }
+    }
+
+    /// As [`Node::sync_join`], but the join ends with the deadline: see [`Command::TryJoin`].
+    ///
+    /// # Errors
+    /// [`NodeError`]; [`CommandError::JoinTimeout`] when the deadline has passed.
+    pub async fn try_join(
+        &self,
+        contact: impl Into<Contact>,
+        deadline: Duration,
+    ) -> Result<NodeId, NodeError> {
+        let contact = contact.into();
+        match self.command(Command::TryJoin { contact, deadline }).await? {
+            Answer::Joined(node) => Ok(node),
+            _ => Err(CommandError::NotSupported("try_join").into()),
+        }
+    }
+
+    /// The joins in progress, the oldest first, each with its number of attempts and the reason why
+    /// the last attempt failed. A join goes on until it succeeds, or until this node leaves,
+    /// removes the contact or stops.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
+        self.ask_loop(LoopRequest::Joins).await
+    }
+
+    /// Leaves the cluster. The node continues alone, as a new incarnation: see [`Command::Leave`].
+    ///
+    /// First it hands over its shards and leases, as [`Node::shutdown`] does. So its keyed servers and the
+    /// holders of its leases end, and no other process. It takes shards again when it has joined a cluster.
+    /// To end a node for good, use [`Node::retire`].
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn leave(&self) -> Result<(), NodeError> {
+        self.done(Command::Leave).await
+    }
+
+    /// Removes another node from the cluster: see [`Command::Remove`].
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn remove(&self, node: impl Into<Recipient>) -> Result<(), NodeError> {
+        self.done(Command::Remove(node.into().id())).await
+    }
+
+    /// Replaces the list of members: see [`Command::UpdateMembers`].
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn update_members(&self, members: Vec<NodeSpec>) -> Result<(), NodeError> {
+        self.done(Command::UpdateMembers(members)).await
+    }
+
+    /// Closes all connections to a node. While that node is a member, it is dialed again.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn disconnect(&self, node: impl Into<Recipient>) -> Result<(), NodeError> {
+        self.done(Command::Disconnect(node.into().id())).await
+    }
+}

@@ -1,0 +1,43 @@
+//! Names that 0.1.2 had at the root: programs that use them there keep compiling.
+//!
+//! `deprecated` on a re-export warns nobody. It tells `cargo semver-checks` to go on guarding a
+//! hidden path.
+
+#[cfg(feature = "http")]
+#[deprecated(note = "it is in `operations`")]
+#[doc(hidden)]
+pub use crate::operations::{HttpOptions, HttpServer};
+#[deprecated(note = "it is in the module of its subject")]
+#[doc(hidden)]
+pub use crate::{
+    behaviour::{ServerGroup, ServerHandle, ServerRef, ServerStartError, StartOptions, StopError},
+    calls::{
+        Alias, AliasUntil, Failure, MultiReply, ReplyTo, RequestCollection, RequestError,
+        RequestHandle, RequestKey, Server,
+    },
+    leases::{Lease, LeaseError, LeaseLoss, LeaseOptions, LeaseStatus, Leases},
+    membership::{
+        Address, CloseReason, CommandError, ConnectionInfo, CostOracle, EventStream, Incarnation,
+        Instance, JoinError, JoinInfo, Member, NodeSpec, Notification, PeerInfo, Recovered,
+        Subscription, Tag, View, Views,
+    },
+    messaging::{
+        Broadcast, BroadcastHandler, Broadcasts, ChannelId, DeliveryHandle, Destination, Exchange,
+        HandlerError, InvalidWindow, LabelId, LabelName, Lane, Overflow, ReceivedBroadcast,
+        Recipient, Registration, SendOutcome, SendReliable, StreamError, StreamListener,
+        StreamReader, StreamWindow, StreamWriter, Target,
+    },
+    operations::{CertificateStatus, HealthError, KeyedCounts, NodeCounters, ReadyGuard, overview},
+    process::{
+        Down, Input, IntoExitReason, Monitor, MonitorOptions, NodeChange, NodeFilter, NodeMonitor,
+        Process, Reference, Request, Signal, SpawnOptions,
+    },
+    settings::{
+        ChannelName, ChannelOptions, Channels, ClusterName, Compression, Config, DiscoveryConfig,
+        DriverConfig, EncryptionMode, TlsConfig,
+    },
+    testing::{
+        Disk, Disturbance, LocalCluster, LocalClusterBuilder, NetworkEvent, NodeActivity,
+        PartitionId, SimulatedNetwork, interposition,
+    },
+};

@@ -1,0 +1,118 @@
+//! The public modules that only gather names by subject. The code stands on the floors.
+
+pub mod calls {
+    //! Calls beyond the common one: to many servers at once, or with a reply that is awaited later.
+    //!
+    //! Most callers need only [`Keyed::call`](crate::Keyed::call),
+    //! [`ServerHandle::call`](crate::behaviour::ServerHandle::call) or
+    //! [`Node::call`](crate::Node::call). See
+    //! [which call to take](crate::Node#choose-a-way-to-call).
+
+    pub use partisan_proto::interface::{Alias, AliasUntil, Server};
+    pub use partisan_proto::types::{Failure, ReplyTo};
+
+    pub use crate::api::calls::{
+        MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
+    };
+}
+
+pub mod leases {
+    //! Names that at most one node holds at a time, granted by a majority of voters.
+    //!
+    //! [`Keyed`](crate::Keyed) servers stand on leases. Take one yourself, from
+    //! [`Node::leases`](crate::Node::leases), for other work that must not run twice.
+    //! [`partisan_proto::processes::leases`] states the promises.
+
+    pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions, LeaseStatus};
+
+    pub use crate::api::leases::{Lease, LeaseError, Leases};
+}
+
+pub mod membership {
+    //! Who is in the cluster, who is connected, and how that changes.
+    //!
+    //! [`Node::view`](crate::Node::view) tells the present state, and
+    //! [`Node::events`](crate::Node::events) the changes. [`discovery`](crate::discovery)
+    //! finds the nodes to join.
+
+    pub use partisan_proto::connections::{ConnectionInfo, PeerInfo};
+    pub use partisan_proto::interface::Notification;
+    pub use partisan_proto::membership::{JoinInfo, Views};
+    pub use partisan_proto::types::{
+        Address, CloseReason, CommandError, Incarnation, Instance, JoinError, Member, NodeSpec, Tag,
+    };
+
+    pub use crate::api::broadcasts::CostOracle;
+    pub use crate::api::events::{EventStream, Subscription};
+    pub use crate::driver::view::View;
+    pub use crate::io::files::store::Recovered;
+}
+
+pub mod messaging {
+    //! Acknowledged messages, broadcasts to all nodes, and streams of any length.
+    //!
+    //! See [which way to send](crate::Node#choose-a-way-to-send).
+
+    pub use partisan_proto::interface::{Lane, SendReliable};
+    pub use partisan_proto::processes::groups::SendOutcome;
+    pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
+    pub use partisan_proto::types::{ChannelId, LabelId, LabelName, Target};
+    pub use partisan_proto::wire::Destination;
+
+    pub use crate::api::broadcasts::{
+        Broadcast, BroadcastHandler, Broadcasts, Exchange, HandlerError, Overflow,
+        ReceivedBroadcast, Registration,
+    };
+    pub use crate::api::sending::Recipient;
+    pub use crate::api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
+    pub use crate::driver::reliable::DeliveryHandle;
+}
+
+pub mod operations {
+    //! Health, counters and metrics of a running node.
+    //!
+    //! See [`Node::health`](crate::Node::health) and
+    //! [`Node::metrics_text`](crate::Node::metrics_text). With the feature `http`,
+    //! `Node::serve_http` serves both, and a live page.
+
+    pub use partisan_proto::processes::keyed::KeyedCounts;
+    #[doc(no_inline)]
+    pub use partisan_proto::processes::overview;
+
+    pub use crate::driver::shared::NodeCounters;
+    pub use crate::io::tls::CertificateStatus;
+    #[cfg(feature = "http")]
+    pub use crate::telemetry::http::{HttpOptions, HttpServer};
+    pub use crate::telemetry::{HealthError, ReadyGuard};
+}
+
+pub mod settings {
+    //! The parts of [`Settings`](crate::Settings): protocol, channels, queues, discovery and TLS.
+    //!
+    //! [`partisan_proto::config`] has the parts of [`Config`].
+
+    pub use partisan_proto::config::Config;
+    pub use partisan_proto::types::{
+        ChannelName, ChannelOptions, Channels, ClusterName, Compression,
+    };
+
+    pub use crate::config::discovery::DiscoveryConfig;
+    pub use crate::config::driver::DriverConfig;
+    pub use crate::io::tls::{EncryptionMode, TlsConfig};
+}
+
+pub mod testing {
+    //! Several nodes in one test, on real or simulated networks.
+    //!
+    //! [`LocalCluster`] starts nodes on this machine. To test a service under faults in virtual
+    //! time, use the service simulator of `partisan-sim`, which drives a [`SimulatedNetwork`].
+    //! [`Node::interpose`](crate::Node::interpose) drops, delays or changes single messages.
+
+    #[doc(no_inline)]
+    pub use partisan_proto::messaging::interposition;
+    pub use partisan_proto::wire::PartitionId;
+
+    pub use crate::api::cluster::{LocalCluster, LocalClusterBuilder};
+    pub use crate::io::files::disk::Disk;
+    pub use crate::io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
+}
