@@ -3,10 +3,9 @@
 //! It always writes the same seeds, with names like `seed-00` and `relay-00`. Inputs that a fuzzer
 //! has found stay.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use partisan_fuzz::corpus;
 use partisan_proto::types::Bounded;
 use partisan_proto::wire::{
     Confirm, ControlMessage, Destination, Digest, Frame, GoodbyeReason, Gossip, Hello, PartitionId,
@@ -19,45 +18,44 @@ use partisan_proto::{
 };
 
 fn main() -> std::io::Result<()> {
-    let corpora = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     let streams = streams();
     let cuts = [1, 3, 7, 64, 255];
     let decode = streams.iter().zip(cuts.iter().cycle());
     let decode = decode.map(|(stream, cut)| [&[*cut], &stream[..]].concat());
-    write(corpora.join("wire_decode"), decode)?;
+    write("wire_decode", decode)?;
     let overlay = overlay_streams();
     let decode = overlay.iter().zip(cuts.iter().cycle());
     let decode = decode.map(|(stream, cut)| [&[*cut], &stream[..]].concat());
-    write_as("relay", corpora.join("wire_decode"), decode)?;
+    write_as("relay", "wire_decode", decode)?;
     let random = &mut XorShift::of("wire_round_trip");
     let noise = (0..24).map(|i| random.bytes(16 + i * 16));
-    write(corpora.join("wire_round_trip"), noise)?;
+    write("wire_round_trip", noise)?;
     let flags = (0..4u8).flat_map(|flags| streams.iter().map(move |stream| (flags, stream)));
     let handshakes = flags.map(|(flags, stream)| [&[flags], &stream[..]].concat());
-    write(corpora.join("handshake"), handshakes)?;
+    write("handshake", handshakes)?;
     let handshakes = overlay.iter().map(|stream| [&[0_u8], &stream[..]].concat());
-    write_as("relay", corpora.join("handshake"), handshakes)?;
-    write_scripts(&corpora, "node", 30, script)?;
+    write_as("relay", "handshake", handshakes)?;
+    write_scripts("node", 30, script)?;
     let managed = |random: &mut XorShift, i| [&[i as u8], &script(random, i)[..]].concat();
-    write_scripts(&corpora, "managers", 64, managed)?;
+    write_scripts("managers", 64, managed)?;
     let drawn = |random: &mut XorShift, i| [&random.bytes(48)[..], &script(random, i)].concat();
-    write_scripts(&corpora, "settings", 64, drawn)?;
-    write_scripts(&corpora, "broadcasts", 40, broadcasts)?;
-    write(corpora.join("references"), references(&mut XorShift::of("references")))?;
-    write(corpora.join("messages"), messages())?;
-    write_scripts(&corpora, "processes", 40, processes)?;
-    write_scripts(&corpora, "calls", 12, |random, _| random.bytes(2048))?;
-    write_scripts(&corpora, "host", 12, |random, i| random.bytes(256 + i * 96))?;
-    write_scripts(&corpora, "deliveries", 40, deliveries)?;
+    write_scripts("settings", 64, drawn)?;
+    write_scripts("broadcasts", 40, broadcasts)?;
+    write("references", references(&mut XorShift::of("references")))?;
+    write("messages", messages())?;
+    write_scripts("processes", 40, processes)?;
+    write_scripts("calls", 12, |random, _| random.bytes(2048))?;
+    write_scripts("host", 12, |random, i| random.bytes(256 + i * 96))?;
+    write_scripts("deliveries", 40, deliveries)?;
     for target in ["admission", "order"] {
-        write_scripts(&corpora, target, 12, |random, i| random.bytes(256 + i * 128))?;
+        write_scripts(target, 12, |random, i| random.bytes(256 + i * 128))?;
     }
-    write_scripts(&corpora, "statem", 60, |random, i| random.bytes(128 + i * 16))?;
+    write_scripts("statem", 60, |random, i| random.bytes(128 + i * 16))?;
     let frames = erlang_frames();
-    write(corpora.join("erlang_term"), frames.iter().cloned())?;
+    write("erlang_term", frames.iter().cloned())?;
     let conversation =
         |random: &mut XorShift, number: usize| erlang_conversation(random, &frames, number >= 40);
-    write_scripts(&corpora, "erlang_machine", 60, conversation)
+    write_scripts("erlang_machine", 60, conversation)
 }
 
 /// The frames that were recorded between Erlang nodes, without their lengths.
@@ -110,29 +108,28 @@ fn erlang_conversation(random: &mut XorShift, frames: &[Vec<u8>], has_hyparview:
 
 /// Writes `count` scripts for a target.
 fn write_scripts(
-    corpora: &Path,
     target: &str,
     count: usize,
     draw: impl Fn(&mut XorShift, usize) -> Vec<u8>,
 ) -> std::io::Result<()> {
     let random = &mut XorShift::of(target);
-    write(corpora.join(target), (0..count).map(|number| draw(random, number)))
+    write(target, (0..count).map(|number| draw(random, number)))
 }
 
-fn write(folder: PathBuf, seeds: impl IntoIterator<Item = Vec<u8>>) -> std::io::Result<()> {
-    write_as("seed", folder, seeds)
+fn write(target: &str, seeds: impl IntoIterator<Item = Vec<u8>>) -> std::io::Result<()> {
+    write_as("seed", target, seeds)
 }
 
 fn write_as(
     name: &str,
-    folder: PathBuf,
+    target: &str,
     seeds: impl IntoIterator<Item = Vec<u8>>,
 ) -> std::io::Result<()> {
-    fs::create_dir_all(&folder)?;
+    let mut inputs = corpus::read(target)?;
     for (number, seed) in seeds.into_iter().enumerate() {
-        fs::write(folder.join(format!("{name}-{number:02}")), seed)?;
+        inputs.insert(format!("{name}-{number:02}"), seed);
     }
-    Ok(())
+    corpus::write(target, &inputs)
 }
 
 /// Streams of a peer with a session: notices about relayed messages, injected partitions, and

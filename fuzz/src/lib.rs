@@ -1,8 +1,8 @@
 //! The fuzz targets: one function for each. It takes the bytes of the fuzzer, and panics when the
 //! protocol breaks a promise.
 //!
-//! Ordinary tests call these functions, too, with the committed inputs (`corpus/`). `cargo fuzz run
-//! <target> --features libfuzzer` looks for new inputs.
+//! Ordinary tests call these functions, too, with the committed inputs ([`corpus`]). `fuzz/run`
+//! looks for new inputs.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -11,6 +11,7 @@ mod admission;
 mod arena;
 mod broadcasts;
 mod calls;
+pub mod corpus;
 mod deliveries;
 mod discovery;
 mod endpoint;

@@ -1,24 +1,28 @@
 //! Runs every committed fuzzer input again.
 
-use std::fs;
-use std::path::Path;
+use partisan_fuzz::corpus;
 
 #[test]
 fn every_committed_fuzzer_input_passes() {
-    let corpora = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     for &(name, target) in partisan_fuzz::TARGETS {
-        let folder = corpora.join(name);
-        let mut inputs: Vec<_> = fs::read_dir(&folder)
-            .unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
-            .map(|entry| entry.unwrap().path())
-            .collect();
-        inputs.sort();
+        let inputs = corpus::read(name).unwrap();
         assert!(inputs.len() >= 10, "{name} has too few inputs");
-        for input in inputs {
-            let data = fs::read(&input).unwrap();
+        for (input, data) in inputs {
             let outcome = std::panic::catch_unwind(|| target(&data));
-            assert!(outcome.is_ok(), "{} fails", input.display());
+            assert!(outcome.is_ok(), "`{input}` of fuzz/corpus/{name}.txt fails");
         }
+    }
+}
+
+#[test]
+fn a_corpus_is_lines_of_names_and_base64() {
+    let text = "a Zg==\nb Zm8=\nc Zm9v\nd +/8AEA==\nempty \n";
+    let inputs = corpus::parse(text).unwrap();
+    let data: Vec<&[u8]> = inputs.values().map(Vec::as_slice).collect();
+    assert_eq!(data, [&b"f"[..], b"fo", b"foo", &[251, 255, 0, 16], b""]);
+    assert_eq!(corpus::format(&inputs), text);
+    for damaged in ["a", "a Zg=", "a Z!==", "a Z=g=", "a Zg==\na Zg=="] {
+        assert!(corpus::parse(damaged).is_err(), "{damaged}");
     }
 }
 
