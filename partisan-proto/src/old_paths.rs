@@ -1,8 +1,33 @@
-//! The paths that modules had in version 0.1.0: programs that name them keep compiling.
+//! The paths of earlier releases: programs that name them keep compiling.
+//!
+//! `deprecated` on a re-export warns nobody. It tells `cargo semver-checks` to go on guarding a
+//! hidden path.
+
+#[deprecated(note = "it is called `NodeOptions`")]
+#[doc(hidden)]
+pub use crate::node::NodeOptions as Birth;
+#[deprecated(note = "it is in the module of its subject")]
+#[doc(hidden)]
+pub use crate::{
+    connections::{ConnectionInfo, Counters, PeerInfo, RoundTrips},
+    driver::{built_in, process_host},
+    interface::{
+        BroadcastTimer, Change, ContactId, Context, Delivery, DialError, ExchangeId, ExchangeInfo,
+        ExchangeOutcome, ExchangeResult, ExchangeSelector, Fetched, Lanes, Me, Merged, Neighbors,
+        Parcel, PeerRoutes, ProcessAct, Question, QuestionId, Response, Routes, Snapshot, Timer,
+    },
+    membership::{JoinInfo, Manager, MembershipCounters, ViewCounters, Views},
+    messaging::broadcast::{BroadcastCounters, BroadcastTree},
+    types::{
+        CloseReason, ClusterName, ConfigError, ConnectionId, Epoch, HandlerId, HandlerName, Host,
+        Instance, JoinError, LabelId, LabelName, MessageId, Misbehaviour, OpenError, Random,
+        Reference, Refusal, Seed, Serial, Tag, Target, Ticket,
+    },
+};
 
 macro_rules! old_paths {
     ($($old:ident => $($($new:ident)::+),+;)*) => {$(
-        #[deprecated(note = "its items are elsewhere, and most of them in the crate's root")]
+        #[deprecated(note = "the front page of the crate says where its items are")]
         #[doc(hidden)]
         pub mod $old {
             $(pub use crate::$($new)::+::*;)+

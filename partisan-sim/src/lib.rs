@@ -1,12 +1,42 @@
-//! Two deterministic simulators of Partisan clusters: one process, virtual time, faults from a seed.
+//! Tests a Partisan cluster in one process: in virtual time, with faults from a seed. One seed gives one
+//! run, identical to the bit. There are two simulators.
 //!
-//! - *The protocol simulator* ([`World`]) performs the actions of the same [`partisan_proto::Node`]
-//!   that runs on real networks. It runs state machines: actors, behaviors and managers. Hours of
-//!   cluster time pass in seconds, and a cluster may have very many nodes.
-//! - *The service simulator* (`services`, with the feature of that name) runs real nodes of
-//!   `partisan-tokio`, and ordinary async code on them.
+//! # Test your service
 //!
-//! One seed gives one run, identical to the bit. A test in the protocol simulator:
+//! *The service simulator* ([`services`], with the cargo feature of that name) runs real nodes of
+//! `partisan-tokio`, and your ordinary async code on them. A sweep runs a test with many seeds, and
+//! shrinks a failure to the faults that matter.
+//!
+//! ```
+//! # #[cfg(feature = "services")]
+//! # fn main() {
+//! use std::error::Error;
+//! use std::time::Duration;
+//! use partisan_sim::services::{Simulation, Sweep};
+//! use partisan_tokio::TopicEvent;
+//! use partisan_tokio::testing::LocalCluster;
+//!
+//! async fn news_arrive(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+//!     let cluster = LocalCluster::builder(2).driver(simulation.driver()).start().await?;
+//!     cluster.join_all(Duration::from_secs(60)).await?;
+//!     let prices = cluster.node(1).topic::<u32>("prices").await?;
+//!     let mut subscriber = cluster.node(0).topic::<u32>("prices").await?.subscribe().await?;
+//!     prices.publish(&42).await?;
+//!     assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(42)));
+//!     Ok(())
+//! }
+//!
+//! Sweep::new(0..5).run(news_arrive);
+//! # }
+//! # #[cfg(not(feature = "services"))]
+//! # fn main() {}
+//! ```
+//!
+//! # Test a protocol, or a large cluster
+//!
+//! *The protocol simulator* ([`World`]) performs the actions of the same [`partisan_proto::Node`]
+//! that runs on real networks. It runs state machines: actors, behaviors and managers. Hours of
+//! cluster time pass in seconds, and a cluster may have thousands of nodes.
 //!
 //! ```
 //! use partisan_proto::{ChannelId, Duration};
@@ -32,34 +62,22 @@
 //! assert_eq!(world.violations(), []);
 //! ```
 //!
-//! | to find | look into |
+//! | to | use |
 //! |---|---|
-//! | the event loop; what a test can do to a cluster | [`world`] |
-//! | connections, latency, partitions; dropping or rewriting single frames | [`network`] |
-//! | whole runs: faults, workloads, sweeps, shrinking, named scenarios | [`run`] |
-//! | every run of a small cluster, and of your own protocol | [`explore`] |
-//! | the rules that checkers enforce | [`check`] |
-//! | the properties of an overlay in numbers | [`measure`] |
-//! | pictures, and the report of a run | [`picture`] |
-//! | your own overlay in all of these | [`CustomOverlay`] |
-//! | the service simulator | `services` (feature `services`) |
-//! | the experiments of the papers | [`paper`] |
-//! | whole applications, whose code also runs on tokio | [`applications`] |
-//!
-//! The modules lie in layers, and each imports only from those below it. From the bottom: `world`
-//! and `network`; `measure`; `check`; `run`; `picture`; `applications`, `explore`, `paper` and
-//! `services`.
+//! | script a cluster | [`world`] |
+//! | set latency, cut links, drop or rewrite single frames | [`network`] |
+//! | sweep whole runs with faults and workloads | [`run`]; for your own overlay, [`CustomOverlay`] |
+//! | try every run of a small cluster, or of your own protocol | [`explore`] |
+//! | check rules, measure an overlay, draw a run | [`check`], [`measure`], [`picture`] |
 
 #![forbid(unsafe_code)]
 
-pub mod applications;
 pub mod check;
 pub mod draw;
 pub mod explore;
 pub mod measure;
 pub mod network;
 mod old_paths;
-pub mod paper;
 pub mod picture;
 pub mod run;
 #[cfg(feature = "services")]
@@ -67,6 +85,18 @@ pub mod services;
 #[doc(hidden)]
 pub mod tier;
 pub mod world;
+
+#[path = ""]
+pub mod showcase {
+    //! What this project runs in the protocol simulator. Your own tests need none of it.
+
+    pub mod applications;
+    pub mod paper;
+}
+
+/// The service simulator. Build with the cargo feature `services` to get it.
+#[cfg(all(doc, not(feature = "services")))]
+pub mod services {}
 
 #[doc(inline)]
 pub use network::latency::Latency;

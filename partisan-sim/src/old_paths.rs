@@ -1,4 +1,8 @@
-//! Module paths of version 0.1.0, kept so that programs that use them still compile.
+//! The paths of earlier releases: programs that name them keep compiling.
+
+#[deprecated(note = "it is in `showcase`")]
+#[doc(hidden)]
+pub use crate::showcase::{applications, paper};
 
 macro_rules! old_paths {
     ($($old:ident => $($new:ident)::+;)*) => {$(

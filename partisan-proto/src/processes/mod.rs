@@ -62,14 +62,11 @@
 //! leave keeps them and a restart does not.
 
 pub mod behaviour;
-pub mod call;
 pub mod client;
 pub mod description;
 pub mod groups;
-pub mod host;
 pub mod keyed;
 pub mod leases;
-pub mod mailbox;
 mod marked;
 mod names;
 mod offer;
@@ -80,6 +77,17 @@ pub mod streams;
 #[cfg(test)]
 mod testing;
 pub mod topics;
+
+// The documentation shows what is for drivers in `crate::driver` alone.
+#[path = ""]
+mod for_drivers {
+    pub mod call;
+    pub mod host;
+    pub mod mailbox;
+}
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use for_drivers::{call, host, mailbox};
 
 pub(crate) use marked::{is_between_servers, is_record};
 pub use offer::Offer;

@@ -3,7 +3,9 @@
 use super::source::Source;
 
 /// For each file that makes a first page: the most types and the most modules that it may show.
-const PAGES: [(&str, usize, usize); 3] = [
+const PAGES: [(&str, usize, usize); 5] = [
+    ("partisan-proto/src/lib.rs", 35, 12),
+    ("partisan-sim/src/lib.rs", 18, 12),
     ("partisan-tokio/src/lib.rs", 40, 7),
     ("partisan-tokio/src/subjects.rs", 100, 9),
     ("partisan-tokio/src/prelude.rs", 15, 0),

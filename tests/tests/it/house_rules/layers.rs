@@ -8,7 +8,7 @@ use super::{Complaints, ban, check};
 /// The layers of `partisan-sim`, from the top: their modules, and what the root of the crate
 /// exports of them.
 const LAYERS: [&[&str]; 7] = [
-    &["applications", "explore", "paper", "services"],
+    &["applications", "explore", "paper", "services", "showcase"],
     &["picture"],
     &["run", "CustomOverlay", "Report", "Scenario", "Sparse", "Story"],
     &["check"],

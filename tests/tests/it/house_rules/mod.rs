@@ -224,7 +224,9 @@ fn wing_order(source: &Source) -> Complaints {
         None if folder == "erlang" => WINGS[..WINGS.len() - 1].to_vec(),
         None => return Vec::new(),
     };
-    let forbidden: Vec<String> = forbidden.iter().map(|wing| format!("crate::{wing}")).collect();
+    // `driver` shows items of all wings.
+    let forbidden = forbidden.iter().chain(&["driver"]);
+    let forbidden: Vec<String> = forbidden.map(|wing| format!("crate::{wing}")).collect();
     let forbidden: Vec<&str> = forbidden.iter().map(String::as_str).collect();
     let advice = "that is a higher wing: leave a `Change` for it, or move the type to a lower one";
     ban(source, 0..source.tests_at, &forbidden, advice)
