@@ -68,9 +68,43 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A driver on real sockets has many more duties, which `docs/embedding.md` lists. The modules below
-//! hold the rules for them, as plain values without locks or a clock. A driver with one thread
-//! gets most of them from a [`ProcessHost`](process_host::ProcessHost).
+//! # The duties of a driver
+//!
+//! On real sockets there is more to do. The modules below hold the rules, as plain values without
+//! locks or a clock. With one thread, a [`ProcessHost`](process_host::ProcessHost) keeps the duties
+//! of processes, destinations and incarnations, and holds the mailboxes.
+//!
+//! | a driver must | or else | see |
+//! |---|---|---|
+//! | **Start** | | |
+//! | give each start a greater incarnation | peers take the node for its earlier run | [`Incarnation::at_restart`](crate::Incarnation::at_restart) |
+//! | take the seed from the operating system, and report a fresh one before each connection | nonces repeat | [`Event::Reseeded`](crate::Event::Reseeded) |
+//! | replace the stored state atomically, and pass it to the next start | the node forgets its cluster | [`Action::Persist`](crate::Action::Persist) |
+//! | **Connections** | | |
+//! | try the addresses of a dial in order, each for a limited time | dials hang | [`Action::Open`](crate::Action::Open) |
+//! | report the address of an accepted connection | idle connections keep peers out | [`Event::AcceptedFrom`](crate::Event::AcceptedFrom) |
+//! | decode with the small frame limit until the handshake has ended, and close on an error | strangers take memory | [`wire::decode`](crate::wire::decode) |
+//! | report long frames and messages that arrive past the node | a slow lane counts as dead | [`Event::Heard`](crate::Event::Heard) |
+//! | write control frames first, and close a connection whose control frames pile up | pings wait behind messages | [`queues::QueueGauge`] |
+//! | count each kind of frame in a queue, and report `Event::Room` | one kind of traffic starves the others | [`queues::LaneShares`] |
+//! | report a full queue at once, and when it has drained | the queue has no bound | [`Event::Congested`](crate::Event::Congested), [`Event::Drained`](crate::Event::Drained) |
+//! | compress where the channel says so | nothing is compressed | [`PeerRoutes::compresses`](crate::PeerRoutes::compresses), [`wire::compress_frame`](crate::wire::compress_frame) |
+//! | write the queue of a connection that closes with `flush`, and wait for the peer's close, within a deadline | goodbyes and last messages are lost | [`Action::Close`](crate::Action::Close) |
+//! | call `Node::encrypt` and turn connections to TLS, or tell its user that it does not | a cluster with a secret talks in plain text | `tls` |
+//! | **Messages** | | |
+//! | keep a send that fails with `QueueFull` or `LaneDown`, and repeat it | messages are lost | [`Command::Send`](crate::Command::Send) |
+//! | bound each mailbox, ask its senders to wait, and stop reading beyond that | memory has no bound | [`mailbox`] |
+//! | say which destinations exist | the node acknowledges messages that nobody gets | [`Node::handle_with`](crate::Node::handle_with) |
+//! | drop a message for a process of another incarnation | a new process gets the messages of an old one | [`host::Directory`] |
+//! | show frames to the interposers, if it has any | they see nothing | [`messaging::interposition`](crate::messaging::interposition) |
+//! | **Processes** | | |
+//! | run actors, let their output wait for slow receivers, and never drop a signal | messages are lost, monitors never fire | [`process_host`] |
+//! | answer each request, those for built-in functions too | `spawn_on` and `whereis_on` of peers time out | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
+//! | hand over the shards, and end the processes in order before `Command::Stop` | servers do not terminate, leases are not given back | [`Command::HandOver`](crate::Command::HandOver), then [`host::Stop`] |
+//! | **Cluster** | | |
+//! | answer the questions of broadcast stores and cost oracles, if it has any | each waits for its deadline | [`Action::Ask`](crate::Action::Ask) |
+//! | follow the policy of discovery, if it looks for nodes | nodes that start together form several clusters | [`discovery`] |
+//! | pass notifications and findings to the rule of readiness, if it answers probes | a node that is alone gets traffic | [`readiness`](crate::readiness) |
 
 #[cfg(feature = "tls")]
 #[doc(inline)]

@@ -19,6 +19,18 @@
 //!
 //! No frame names the version of a peer. So the node reads the forms of Partisan 5 and 6, answers
 //! in the form of the request, and sends those of 5, which 6 accepts.
+//!
+//! | | Partisan 5 | Partisan 6 |
+//! |---|---|---|
+//! | end of a monitored process | the cast `{'DOWN', Ref, process, Target, Reason}` to `partisan_monitor` | that tuple to the watcher's pid, and the cast `{gc_proc_mon_out, Ref}` to `partisan_monitor` |
+//! | loss of one channel | monitors stay | from 6.1, its monitors end in both directions, without a message |
+//! | broadcasts | to `partisan_plumtree_broadcast` | to `partisan_bcast_HANDLER`, with a tree and a channel for each group. The old name hands them on |
+//! | function call, to `partisan_rpc_backend` | `{call, M, F, A, Timeout, {origin, Pid}}`, answered by `{rpc_response, Value}`. Partisan 7 is to drop it | a monitor on that name, then `{'$partisan_erpc_req', Id, Alias, M, F, A}`. The answer goes to `{encoded_ref, "#Ref<...>"}`: `{'$partisan_erpc_res', Id, {Id, return, Value}}`, or with `{Id, error, Reason, Stack}` |
+//! | `block_call` | none | `{'$partisan_rpc_block_call', Id, Pid, M, F, A}`, answered by `{'$partisan_rpc_block_reply', Id, Value}` |
+//! | function cast | none | `{'$partisan_erpc_cast', M, F, A}`. It arrives as `Content::Rpc`, and its answer goes nowhere |
+//! | an unknown frame | stops its connection | is ignored from 6.2 |
+//! | peer discovery | adds and removes | only adds, from 6.3 |
+//! | authentication | none | optional from 6.4: three frames that begin with `PAUTH1`, in place of the acceptor's hello |
 
 mod authentication;
 mod channel;
