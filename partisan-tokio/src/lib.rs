@@ -77,7 +77,7 @@
 //! [`process`]. The event loop takes a call only to keep that order, for an actor, or for a built-in
 //! function.
 //!
-//! [`DriverConfig`](settings::DriverConfig) bounds every queue. When the queue of a connection is full, `send` waits and
+//! [`DriverConfig`] bounds every queue. When the queue of a connection is full, `send` waits and
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection
 //! is delivered after the protocol has closed that connection.
 

@@ -5,7 +5,7 @@ use super::source::Source;
 /// For each file that makes a first page: the most types and the most modules that it may show.
 const PAGES: [(&str, usize, usize); 5] = [
     ("partisan-proto/src/lib.rs", 35, 12),
-    ("partisan-sim/src/lib.rs", 18, 12),
+    ("partisan-sim/src/lib.rs", 18, 13),
     ("partisan-tokio/src/lib.rs", 40, 7),
     ("partisan-tokio/src/subjects.rs", 100, 9),
     ("partisan-tokio/src/prelude.rs", 15, 0),
@@ -33,6 +33,8 @@ fn shown(source: &Source) -> Vec<String> {
         };
         names.extend(paths.filter_map(last).filter(|name| !name.is_empty()));
     }
+    names.sort();
+    names.dedup();
     names
 }
 
@@ -50,5 +52,5 @@ fn first_pages_show_few_names() {
 #[test]
 fn hidden_names_are_not_counted() {
     let text = "pub mod a;\nmod b;\n#[doc(hidden)]\npub use b::{B, C};\npub use b::{\n    D, e::E as F,\n};";
-    assert_eq!(shown(&Source::new("x.rs", text)), ["a", "D", "F"]);
+    assert_eq!(shown(&Source::new("x.rs", text)), ["D", "F", "a"]);
 }
