@@ -21,8 +21,10 @@ pub(crate) struct Known {
 #[derive(Debug, Default)]
 struct Entry {
     used: u64,
-    /// The neighbor through which it was last heard of.
+    /// The neighbor through which its newest message came, or the answer to a flood.
     via: Option<NodeId>,
+    /// The last flood that has looked for it here since `via` was set.
+    sought_by: Option<RelayId>,
     incarnation: Incarnation,
     /// When a message of this incarnation last arrived.
     heard: Instant,
@@ -65,8 +67,9 @@ impl Known {
         }
         entry.heard = now;
         let novelty = entry.seen.insert(id.sequence, bounds.window);
-        if novelty == Novelty::New {
-            entry.via = Some(from);
+        // Each neighbor on a path has then seen a message that is at least as new. So no path is a circle.
+        if novelty == Novelty::New && (id.sequence == entry.seen.newest || entry.via.is_none()) {
+            (entry.via, entry.sought_by) = (Some(from), None);
         }
         novelty
     }
@@ -80,7 +83,23 @@ impl Known {
         })
     }
 
-    /// Records the path to a node.
+    /// Records that a flood looks for a node.
+    pub(crate) fn seek(&mut self, node: NodeId, flood: RelayId) {
+        if let Some(entry) = self.nodes.get_mut(&node) {
+            entry.sought_by = Some(flood);
+        }
+    }
+
+    /// Records the path on which a flood has found a node. A path that was learned since that flood stays:
+    /// the two may have crossed, and would form a circle.
+    pub(crate) fn found(&mut self, node: NodeId, flood: RelayId, via: NodeId, bounds: Bounds) {
+        let entry = self.entry(node, bounds);
+        if entry.via.is_none() || entry.sought_by == Some(flood) {
+            (entry.via, entry.sought_by) = (Some(via), None);
+        }
+    }
+
+    #[cfg(test)]
     pub(crate) fn learn(&mut self, node: NodeId, via: NodeId, bounds: Bounds) {
         self.entry(node, bounds).via = Some(via);
     }
@@ -137,7 +156,7 @@ impl Hash for Known {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for (node, entry) in &self.nodes {
             (node, entry.used, entry.via, entry.incarnation, entry.heard).hash(state);
-            (entry.seen.newest, &entry.seen.bits).hash(state);
+            (entry.sought_by, entry.seen.newest, &entry.seen.bits).hash(state);
         }
     }
 }
@@ -240,6 +259,21 @@ mod tests {
             "it is not remembered"
         );
         assert_eq!(known.len(), 3);
+    }
+
+    #[test]
+    fn a_late_message_or_answer_replaces_no_newer_path() {
+        let mut known = Known::default();
+        known.meet(NOW, id(1, 1, 2), node(9), BOUNDS);
+        assert_eq!(known.meet(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::New);
+        assert_eq!(known.way(node(1)), Some(node(9)));
+        known.seek(node(1), id(2, 1, 1));
+        known.meet(NOW, id(1, 1, 3), node(7), BOUNDS);
+        known.found(node(1), id(2, 1, 1), node(6), BOUNDS);
+        assert_eq!(known.way(node(1)), Some(node(7)));
+        known.seek(node(1), id(2, 1, 2));
+        known.found(node(1), id(2, 1, 2), node(6), BOUNDS);
+        assert_eq!(known.way(node(1)), Some(node(6)));
     }
 
     #[test]

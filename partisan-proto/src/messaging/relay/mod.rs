@@ -7,11 +7,11 @@
 //! 1. If it is connected to the target, it hands the message over, even with a ttl of 0.
 //! 2. Otherwise it asks the membership manager for the next hop
 //!    ([`Manager::next_hop`](crate::Manager::next_hop)).
-//! 3. Otherwise it uses the path on which it last heard of the target. Each relayed message shows
-//!    the nodes that it passes the path to its origin.
+//! 3. Otherwise it uses the path on which the newest message of the target came. Since the numbers
+//!    of messages never fall along such a path, it is no circle (as in DSDV, Perkins and Bhagwat 1994).
 //! 4. Otherwise it sends copies to all neighbors except the one that the message came from. The
 //!    target answers the first copy along the path of that copy, and the next message uses only
-//!    this path.
+//!    this path. In a full mesh all nodes have a copy after one hop, so each passes it to three only.
 //!
 //! **New neighbors.** A node has a neighbor a moment before its lanes to it are open. The neighbor
 //! gets its copy as soon as there is a lane, if that takes no longer than ten seconds. Up to 256
@@ -22,8 +22,9 @@
 //! remove the path. So a wrong path costs the sender one message, and the next one is flooded.
 //!
 //! **Termination.** Each node handles a message once, identified by its origin, incarnation and
-//! number, and never sends it to the same node twice. So a message stops, and crosses each
-//! connection at most once in each direction. The ttl starts with
+//! number. A message on a single path may come back because the path has changed meanwhile; then
+//! the node passes it on once more. It never sends it to the same node twice. So a message stops,
+//! and crosses each connection at most once in each direction. The ttl starts with
 //! [`RelayConfig::ttl`](crate::config::RelayConfig::ttl) and decreases with each hop. A node that
 //! receives a message with a ttl of 0 can only hand it to the target. If a copy on a longer path
 //! arrives first, it may have fewer hops left than a later one.
@@ -59,6 +60,7 @@ mod tests;
 mod waiting;
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -74,6 +76,11 @@ use crate::wire::{
 };
 use known::{Bounds, Known, Novelty};
 use waiting::{Copies, Waiting};
+
+/// To how many neighbors a node of a full mesh passes a copy.
+const COPIES_IN_A_MESH: usize = 3;
+/// For how many messages on single paths a node remembers the next hop.
+const MAX_PASSED: usize = 1_024;
 
 /// Counters of relayed messages since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -102,6 +109,8 @@ pub(crate) struct Relay {
     sequence: u64,
     known: Known,
     waiting: Waiting,
+    /// The newest messages that this node has passed along a single path, and who got them.
+    passed: VecDeque<(RelayId, NodeId)>,
     /// The start of the present second for the limit of notices, and how many were sent in it.
     notices_sent: (Instant, u32),
     counters: RelayCounters,
@@ -171,22 +180,16 @@ impl Relay {
             self.counters.duplicates += 1;
             return;
         }
-        match self.known.meet(cx.now, header.id, from, bounds(cx)) {
+        let novelty = self.known.meet(cx.now, header.id, from, bounds(cx));
+        let passing = Passing { header, channel, payload, from: Some(from) };
+        match novelty {
             Novelty::New => {}
             Novelty::TooOld => {
                 self.counters.outdated += 1;
                 return;
             }
-            Novelty::Seen => {
-                self.counters.duplicates += 1;
-                if !header.flooded && header.target != cx.me.instance.node {
-                    self.known.forget_way(header.target);
-                    self.send_failure(cx, &header, RelayFailure::Circle);
-                }
-                return;
-            }
+            Novelty::Seen => return self.came_back(cx, transport, &passing),
         }
-        let passing = Passing { header, channel, payload, from: Some(from) };
         if passing.header.target == cx.me.instance.node {
             return self.deliver(cx, passing);
         }
@@ -206,6 +209,29 @@ impl Relay {
             if !passing.header.flooded || of_target {
                 self.send_failure(cx, &passing.header, reason);
             }
+        }
+    }
+
+    /// Handles a message that has been here before.
+    fn came_back(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        passing: &Passing,
+    ) {
+        self.counters.duplicates += 1;
+        let header = &passing.header;
+        if header.flooded || header.target == cx.me.instance.node {
+            return;
+        }
+        let place = self.passed.iter().rposition(|(id, _)| *id == header.id);
+        let before = place.and_then(|place| self.passed.remove(place));
+        let has_hops = header.ttl > 0 && header.ttl + header.hops <= MAX_RELAY_TTL;
+        let has_changed = |hop: &NodeId| before.is_some_and(|(_, before)| before != *hop);
+        let hop = self.hop(cx, transport, passing).filter(|hop| has_hops && has_changed(hop));
+        if hop.is_none_or(|hop| self.transmit(cx, transport, passing, hop, false).is_err()) {
+            self.known.forget_way(header.target);
+            self.send_failure(cx, header, RelayFailure::Circle);
         }
     }
 
@@ -239,7 +265,10 @@ impl Relay {
         transport: &mut impl Transport,
         passing: &Passing,
     ) -> Result<(), CommandError> {
-        let RelayHeader { target, ttl, flooded, .. } = passing.header;
+        let RelayHeader { id, target, ttl, flooded, .. } = passing.header;
+        if flooded {
+            self.known.seek(target, id);
+        }
         if cx.routes.peer(target).is_some() {
             match self.transmit(cx, transport, passing, target, flooded) {
                 // Other nodes may have an open lane to the target.
@@ -255,12 +284,19 @@ impl Relay {
         }
         if let Some(hop) = self.hop(cx, transport, passing) {
             match self.transmit(cx, transport, passing, hop, flooded) {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    if !flooded && passing.from.is_some() {
+                        self.passed.drain(..self.passed.len().saturating_sub(MAX_PASSED - 1));
+                        self.passed.push_back((id, hop));
+                    }
+                    return Ok(());
+                }
                 // The path is right, and the congestion will end.
                 Err(error @ CommandError::QueueFull(_)) => return Err(error),
                 Err(_) => self.known.unlearn(target, hop),
             }
         }
+        self.known.seek(target, id);
         self.flood(cx, transport, passing)?;
         if !flooded && passing.from.is_some() {
             let notice = Box::new(notice(&passing.header));
@@ -294,7 +330,13 @@ impl Relay {
     ) -> Result<(), CommandError> {
         let behind = [passing.from, Some(passing.header.id.origin)];
         let all = cx.neighbors.iter().map(|neighbor| neighbor.node);
-        let ahead: Vec<NodeId> = all.filter(|node| !behind.contains(&Some(*node))).collect();
+        let mut ahead: Vec<NodeId> = all.filter(|node| !behind.contains(&Some(*node))).collect();
+        if passing.header.flooded && cx.config.manager.is_full_mesh() {
+            // The next ones in the ring of identifiers, so that the copies can reach every node.
+            let after_me = ahead.partition_point(|node| *node < cx.me.instance.node);
+            ahead.rotate_left(after_me);
+            ahead.truncate(COPIES_IN_A_MESH);
+        }
         let mut outcome = Err(CommandError::NoRelay(passing.header.target));
         let (mut failed, mut closed) = (None, Vec::new());
         for node in ahead {
@@ -384,7 +426,7 @@ impl Relay {
                 self.known.unlearn(notice.target, from.node);
             }
             RelayMessage::Found(_) if notice.target != cx.me.instance.node => {
-                self.known.learn(notice.target, from.node, bounds(cx));
+                self.known.found(notice.target, notice.id, from.node, bounds(cx));
             }
             RelayMessage::Found(_) => {}
         }
@@ -488,6 +530,7 @@ impl Relay {
         hasher.write_u64(self.sequence);
         self.known.hash(hasher);
         self.waiting.hash(hasher);
+        self.passed.hash(hasher);
         self.notices_sent.hash(hasher);
     }
 }

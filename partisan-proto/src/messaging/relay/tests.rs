@@ -128,15 +128,7 @@ impl World {
     }
 
     fn send_to(&mut self, from: usize, to: NodeId, text: &str) -> Result<u64, CommandError> {
-        let parcel = Parcel {
-            to,
-            channel: ChannelId::DEFAULT,
-            key: Some(1),
-            destination: Destination::Inbox,
-            cargo: RelayedFrame::Message,
-            payload: text.as_bytes().to_vec().into(),
-        };
-        let result = self.step(from, |relay, cx, ways| relay.send(cx, ways, parcel));
+        let result = self.step(from, |relay, cx, ways| relay.send(cx, ways, parcel(to, text)));
         self.settle();
         result
     }
@@ -178,6 +170,17 @@ impl World {
     /// Checks that no message crossed a connection twice in one direction.
     fn check_edges(&self) {
         assert!(self.sent.values().all(|count| *count == 1), "{:?}", self.sent);
+    }
+}
+
+fn parcel(to: NodeId, text: &str) -> Parcel {
+    Parcel {
+        to,
+        channel: ChannelId::DEFAULT,
+        key: Some(1),
+        destination: Destination::Inbox,
+        cargo: RelayedFrame::Message,
+        payload: text.as_bytes().to_vec().into(),
     }
 }
 
@@ -252,7 +255,8 @@ fn a_flood_in_a_clique_crosses_each_edge_once_each_way_and_delivers_once() {
     // The target is connected to one node of the clique only.
     let mut edges = clique(6);
     edges.push((5, 6));
-    let mut world = World::new(7, &edges);
+    let manager = crate::config::HyParViewConfig::default().into();
+    let mut world = World::with(7, &edges, &Config { manager, ..Config::default() });
     world.send(0, 6, "hello").unwrap();
     assert_eq!(world.texts(6), ["hello"]);
     world.check_edges();
@@ -263,6 +267,34 @@ fn a_flood_in_a_clique_crosses_each_edge_once_each_way_and_delivers_once() {
         3,
         "from each node of the clique except the origin and 5"
     );
+}
+
+#[test]
+fn a_flood_in_a_full_mesh_costs_four_frames_for_each_node() {
+    let mut world = World::new(41, &clique(40));
+    world.send(0, 40, "nobody has it").unwrap();
+    assert_eq!(world.transmissions(), 4 * 39);
+    // The origin has one neighbor, and so has the target.
+    let mut world = World::new(32, &[clique(30), vec![(30, 7), (31, 22)]].concat());
+    world.send(30, 31, "far").unwrap();
+    assert_eq!(world.texts(31), ["far"]);
+}
+
+#[test]
+fn a_message_that_comes_back_takes_the_path_that_has_changed_meanwhile() {
+    let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (4, 5)]);
+    let bounds = Bounds { nodes: 9, window: 64 };
+    for (node, via) in [(1, 2), (2, 3), (3, 1)] {
+        world.net.nodes[node].1.known.learn(id(5), id(via), bounds);
+    }
+    world.hops.insert(0, 1);
+    world.step(0, |relay, cx, ways| relay.send(cx, ways, parcel(id(5), "on time"))).unwrap();
+    let (from, to, frame) = world.net.queue.pop_front().unwrap();
+    world.give(from, to, frame);
+    world.net.nodes[1].1.known.learn(id(5), id(4), bounds);
+    world.settle();
+    assert_eq!((world.texts(5), &world.failed[..]), (vec!["on time"], &[][..]));
+    world.check_edges();
 }
 
 #[test]
