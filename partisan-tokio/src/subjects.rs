@@ -69,7 +69,7 @@ pub mod messaging {
 }
 
 pub mod operations {
-    //! Health, counters and metrics of a running node.
+    //! Health, counters, metrics and traces of a running node.
     //!
     //! See [`Node::health`](crate::Node::health) and
     //! [`Node::metrics_text`](crate::Node::metrics_text). With the feature `http`,
@@ -78,6 +78,7 @@ pub mod operations {
     pub use partisan_proto::processes::keyed::KeyedCounts;
     #[doc(no_inline)]
     pub use partisan_proto::processes::overview;
+    pub use partisan_proto::types::TraceParent;
 
     pub use crate::driver::shared::NodeCounters;
     pub use crate::io::tls::CertificateStatus;

@@ -32,8 +32,8 @@ use crate::interface::Me;
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
     FEATURE_CUSTOM, FEATURE_FENCES, FEATURE_FLOW, FEATURE_LEASE_OPTIONS, FEATURE_LEASES,
-    FEATURE_LZ4, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, Hello, Nonce, Proof, Role,
-    VersionRange,
+    FEATURE_LZ4, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Nonce, Proof,
+    Role, VersionRange,
 };
 
 /// The present step of a handshake.
@@ -81,6 +81,7 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
             | FEATURE_FENCES
             | FEATURE_LEASE_OPTIONS
             | FEATURE_TIMEOUTS
+            | FEATURE_TRACES
             | if of.tls { FEATURE_TLS } else { 0 },
         max_frame: config.connections.max_frame,
         role,

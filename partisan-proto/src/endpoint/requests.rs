@@ -16,7 +16,7 @@ use crate::processes::client::{Downs, Request, ServiceError, Source, check_fan_o
 use crate::processes::{ActorContext, Input};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
-    Ticket,
+    Ticket, TraceParent,
 };
 
 /// The requests of an endpoint.
@@ -43,12 +43,18 @@ impl Requests {
 trait AnyRequest: fmt::Debug + Send {
     fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError>;
 
+    fn trace(&self) -> Option<TraceParent>;
+
     fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome>;
 }
 
 impl<T: Send + 'static> AnyRequest for Request<T> {
     fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
         Self::write(self, me)
+    }
+
+    fn trace(&self) -> Option<TraceParent> {
+        self.trace
     }
 
     fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome> {
@@ -218,7 +224,10 @@ impl Endpoint {
 
     fn call(&mut self, ticket: Ticket, request: Box<dyn AnyRequest>) {
         let number = request.write(self.id()).and_then(|(server, payload, timeout)| {
-            self.as_caller(|cx| cx.call(Server::Process(server), payload, Some(timeout)))
+            self.as_caller(|cx| {
+                cx.set_trace(request.trace());
+                cx.call(Server::Process(server), payload, Some(timeout))
+            })
         });
         match number {
             Ok(number) => _ = self.requests.open.insert(number, (ticket, request)),

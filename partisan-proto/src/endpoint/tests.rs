@@ -2,6 +2,7 @@
 
 mod leases;
 mod requests;
+mod traces;
 
 use alloc::boxed::Box;
 use alloc::vec;

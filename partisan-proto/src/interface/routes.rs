@@ -404,6 +404,12 @@ impl Routes {
         self.has_feature(node, crate::wire::FEATURE_TIMEOUTS)
     }
 
+    /// Whether this peer has announced [`FEATURE_TRACES`](crate::wire::FEATURE_TRACES).
+    #[must_use]
+    pub fn reads_traces(&self, node: NodeId) -> bool {
+        self.has_feature(node, crate::wire::FEATURE_TRACES)
+    }
+
     /// Whether this peer has announced [`FEATURE_LEASES`].
     pub(crate) fn takes_lease_messages(&self, node: NodeId) -> bool {
         self.has_feature(node, FEATURE_LEASES)

@@ -98,7 +98,9 @@ impl<'a> Kind<'a> {
                 (Self::Acknowledgement, &[])
             }
             Frame::Relayed { header, payload } => (Self::Relayed(&header.destination), payload),
-            Frame::Request { header, payload } => (Self::Request(&header.to), payload),
+            Frame::Request { header, payload } => {
+                (Self::Request(&header.to), header.split_trace(payload).0)
+            }
             Frame::Reply { payload, .. } => (Self::Reply, payload),
             Frame::Broadcast(message) => (Self::Broadcast, &message.payload),
             Frame::Control(ControlMessage::Acknowledge(_)) => (Self::Acknowledgement, &[]),
@@ -272,7 +274,13 @@ pub fn rewrite(frame: Frame, payload: Bytes) -> Frame {
         Frame::Relayed { header, .. } if !header.cargo.acknowledges() => {
             Frame::Relayed { header, payload }
         }
-        Frame::Request { header, .. } => Frame::Request { header, payload },
+        Frame::Request { header, payload: before } => {
+            let payload = match header.split_trace(&before) {
+                (_, []) => payload,
+                (_, trace) => [&payload[..], trace].concat().into(),
+            };
+            Frame::Request { header, payload }
+        }
         Frame::Reply { header, .. } => Frame::Reply { header, payload },
         Frame::Broadcast(message) => {
             let mut message = (*message).clone();

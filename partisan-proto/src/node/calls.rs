@@ -15,7 +15,7 @@ use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
     CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant, NodeId,
-    ReplyTo, RequestId, Serial,
+    ReplyTo, RequestId, Serial, TraceParent,
 };
 use crate::wire::{Frame, ServerAt};
 
@@ -29,6 +29,8 @@ pub(super) struct NodeCalls {
     timer: Option<(Instant, RequestId)>,
     /// The frames in the actions before this index do not overtake the calls that wait.
     pub(super) ordered: usize,
+    /// The trace context of the call that the present event makes.
+    pub(super) trace: Option<TraceParent>,
 }
 
 /// The node during one step, as the rules of calls see it.
@@ -41,7 +43,8 @@ pub(super) struct Step<'a, 'b> {
 
 impl NodeCalls {
     pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
-        Self { table: CallTable::of_node(config.calls.clone()), birth, timer: None, ordered: 0 }
+        let table = CallTable::of_node(config.calls.clone());
+        Self { table, birth, timer: None, ordered: 0, trace: None }
     }
 }
 
@@ -196,6 +199,14 @@ impl CallDriver for Step<'_, '_> {
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {
         self.cx.routes.reads_timeouts(peer)
+    }
+
+    fn reads_traces(&self, peer: NodeId) -> bool {
+        self.cx.routes.reads_traces(peer)
+    }
+
+    fn trace(&self) -> Option<TraceParent> {
+        self.calls.trace
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -22,6 +22,7 @@ mod self_describing;
 mod serialized;
 mod spec;
 mod time;
+mod trace;
 mod whole;
 
 pub use bounded::Bounded;
@@ -46,5 +47,6 @@ pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,
 };
 pub use time::{Duration, Instant};
+pub use trace::TraceParent;
 pub(crate) use whole::read_flat;
 pub use whole::read_whole;

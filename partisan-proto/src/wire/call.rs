@@ -1,17 +1,24 @@
 //! Requests and their answers.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::ProcessAt;
 use super::header::Header;
-use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId};
+use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId, TraceParent};
 
 /// The bit of [`Hello::features`](super::Hello::features) of nodes that read the remaining time of a
 /// request: see [`RequestHeader::with_timeout`].
 pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
 
+/// The bit of [`Hello::features`](super::Hello::features) of nodes that read the trace context of a request: see
+/// [`RequestHeader::mark_trace`].
+pub const FEATURE_TRACES: u64 = 1 << 11;
+
 /// The high bits of the number of a request that carries its remaining time.
 const TIMED: u64 = 0x71AE;
+/// As [`TIMED`], for a request that also carries a trace context.
+const TRACED: u64 = 0x71AF;
 const NUMBER_BITS: u32 = 48;
 const OWNER_BITS: u32 = 40;
 
@@ -92,13 +99,49 @@ impl RequestHeader {
     /// Removes what [`RequestHeader::with_timeout`] has added, and returns it.
     pub fn take_timeout(&mut self) -> Option<Option<Duration>> {
         let RequestId { owner, number } = &mut self.request;
-        if *number >> NUMBER_BITS != TIMED {
+        if !matches!(*number >> NUMBER_BITS, TIMED | TRACED) {
             return None;
         }
         let time = owner.0 >> OWNER_BITS;
         owner.0 &= (1 << OWNER_BITS) - 1;
         *number &= (1 << NUMBER_BITS) - 1;
         Some(time.checked_sub(1).map(Duration::from_millis))
+    }
+
+    /// Says that the payload ends in a [`TraceParent`], for a peer with [`FEATURE_TRACES`]. Returns `false` if
+    /// [`RequestHeader::with_timeout`] has not marked the header, which then stays as it is.
+    ///
+    /// ```text
+    /// number  = 0x71AF  number:48
+    /// payload = request  trace_id[16]  span_id[8]  flags:u8
+    /// ```
+    pub const fn mark_trace(&mut self) -> bool {
+        let is_timed = self.request.number >> NUMBER_BITS == TIMED;
+        if is_timed {
+            self.request.number |= TRACED << NUMBER_BITS;
+        }
+        is_timed
+    }
+
+    /// Removes the trace context from a payload, and returns it. Call this before
+    /// [`RequestHeader::take_timeout`], which removes the mark.
+    #[inline]
+    pub fn take_trace(&self, payload: &mut Bytes) -> Option<TraceParent> {
+        let (request, trace) = self.split_trace(payload);
+        let (length, trace) = (request.len(), TraceParent::from_bytes(trace));
+        payload.truncate(length);
+        trace
+    }
+
+    /// Divides a payload into the request and the bytes of its trace context.
+    #[inline]
+    pub(crate) const fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        match payload.len().checked_sub(TraceParent::LENGTH) {
+            Some(length) if self.request.number >> NUMBER_BITS == TRACED => {
+                payload.split_at(length)
+            }
+            _ => (payload, &[]),
+        }
     }
 }
 

@@ -57,7 +57,9 @@ mod varint;
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
 pub use broadcast::{BroadcastMessage, MAX_BROADCAST_HEADER, MAX_KEY};
-pub use call::{FEATURE_TIMEOUTS, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt};
+pub use call::{
+    FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,
+};
 pub use compress::{COMPRESS_FROM, FEATURE_LZ4};
 pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,

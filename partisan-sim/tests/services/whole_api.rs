@@ -183,6 +183,7 @@ async fn membership(task: &Task) -> Outcome {
         (node.delay_ready(), node.ready().await).1;
         node.ready().await;
         node.metrics_text().await.is_empty();
+        node.trace_calls(|_| None, |_, _| {});
     }
     Ok(())
 }

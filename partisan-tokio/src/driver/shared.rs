@@ -19,7 +19,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Answerers, Bursts, Subscriptions};
-use crate::driver::calls::CallTables;
+use crate::driver::calls::handled::Handled;
+use crate::driver::calls::{CallTables, Spans};
 use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
@@ -85,10 +86,14 @@ pub(crate) struct DriverCounters {
     pub(crate) stalled: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) warnings: AtomicU64,
-    /// The round trips that the application's recorder knows.
+    /// The counts of each histogram that the application's recorder knows.
     #[cfg(feature = "metrics")]
-    pub(crate) recorded: Mutex<partisan_proto::RoundTrips>,
+    pub(crate) recorded: Mutex<std::collections::BTreeMap<Series, Vec<u64>>>,
 }
+
+/// The name of a metric, and its labels.
+#[cfg(feature = "metrics")]
+type Series = (&'static str, Vec<(&'static str, std::borrow::Cow<'static, str>)>);
 
 /// The state that the event loop, the tasks of connections and all handles of a node share.
 ///
@@ -131,6 +136,8 @@ pub(crate) struct Driver {
     pub(crate) answerers: Arc<Answerers>,
     pub(crate) operations: OperationSender,
     pub(crate) calls: CallTables,
+    pub(crate) spans: Spans,
+    pub(crate) handled: Handled,
     pub(crate) intake: Intake,
     pub(crate) bursts: Bursts,
     /// The process on whose behalf handles make calls and set monitors.
@@ -203,6 +210,8 @@ impl Driver {
             is_over: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             calls: CallTables::new(config.calls.clone()),
+            spans: Spans::new(core.spec().name().to_string()),
+            handled: Handled::new(),
             intake: Intake::new(),
             bursts: Bursts::new(),
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),

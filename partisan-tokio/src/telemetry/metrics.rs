@@ -4,13 +4,15 @@ pub(super) mod application;
 
 use std::borrow::Cow;
 use std::slice;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
+use partisan_proto::RoundTrips;
 use partisan_proto::processes::call::{CallCounters, ServerKind};
 use partisan_proto::processes::overview::Overview;
 
 use super::counters;
 use super::sample::{Peer, Sample};
+use crate::driver::calls::handled::{self, KindCounts};
 use crate::driver::traffic::ChannelTraffic;
 
 /// The value of the label `peer` that stands for all peers without a name of their own here. It has a
@@ -35,9 +37,15 @@ pub(crate) struct Metric {
     pub(crate) values: Vec<(Labels, f64)>,
 }
 
-/// The name and meaning of the only histogram.
-pub(crate) const ROUND_TRIPS: (&str, &str) =
-    ("partisan_round_trip_seconds", "Round trips to connected peers.");
+/// A distribution of times, for each combination of labels.
+#[derive(Debug)]
+pub(crate) struct Histogram {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) bounds: &'static [Duration],
+    /// Each with the count of each bucket, of which the last has no bound, and with the sum of the times.
+    pub(crate) values: Vec<(Labels, Vec<u64>, Duration)>,
+}
 
 /// The labels of a value, besides the label `node`, which all have.
 pub(crate) type Labels = Vec<Label>;
@@ -62,6 +70,11 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     all.extend(peers(sample, named));
     all.extend(application::sums(overview));
     all.extend(requests(&sample.counters.protocol.calls));
+    if !sample.handled.is_empty() {
+        let calls = sample.handled.iter().map(|kind| (kind_labels(kind), kind.calls as f64));
+        let help = "Calls that handlers have begun.";
+        all.push(Metric::new(Kind::Counter, "handler_calls", help, calls.collect()));
+    }
     let failures = counters::failures(&sample.counters);
     let reason = |(reason, _, count): (&'static str, _, u64)| {
         (vec![("reason", Cow::Borrowed(reason))], count as f64)
@@ -74,6 +87,28 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     ));
     all.extend(counters::all(&sample.counters).into_iter().map(counter));
     all
+}
+
+pub(crate) fn histograms(sample: &Sample) -> impl Iterator<Item = Histogram> {
+    let trips = &sample.counters.protocol.round_trips;
+    let round_trips = Histogram {
+        name: "partisan_round_trip_seconds",
+        help: "Round trips to connected peers.",
+        bounds: &RoundTrips::BOUNDS,
+        values: vec![(Labels::new(), trips.counts().to_vec(), trips.total())],
+    };
+    let value = |kind: &KindCounts| (kind_labels(kind), kind.buckets.to_vec(), kind.total);
+    let handlers = Histogram {
+        name: "partisan_handler_seconds",
+        help: "How long the handlers of calls took. Above 1,000 calls a second, a sample stands for all.",
+        bounds: &handled::BOUNDS,
+        values: sample.handled.iter().map(value).collect(),
+    };
+    [round_trips, handlers].into_iter().filter(|histogram| !histogram.values.is_empty())
+}
+
+fn kind_labels(kind: &KindCounts) -> Labels {
+    vec![("server", kind.server.name().into()), ("kind", kind.name.clone().into())]
 }
 
 /// A counter of milliseconds becomes one of seconds, as Prometheus wants all times.

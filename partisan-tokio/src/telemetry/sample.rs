@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::api::Node;
+use crate::driver::calls::handled::KindCounts;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::shared::NodeCounters;
 use crate::driver::status::Status;
@@ -27,6 +28,7 @@ pub(crate) struct Sample {
     pub(crate) view: View,
     pub(crate) config: Arc<Config>,
     pub(crate) counters: NodeCounters,
+    pub(crate) handled: Vec<KindCounts>,
     pub(crate) uptime: Duration,
     /// Every configured channel.
     pub(crate) channels: Vec<(String, ChannelTraffic)>,
@@ -91,6 +93,7 @@ impl Sample {
             channels: config.channels.iter().map(|(id, name, _)| (id, name)).map(channel).collect(),
             peers: peers(node, &view, others, status.as_ref(), &queued),
             counters: driver.counters(),
+            handled: driver.handled.read(),
             uptime: driver.started.elapsed(),
             status,
             stopped,

@@ -2,9 +2,7 @@
 
 use std::fmt::{Result, Write};
 
-use partisan_proto::RoundTrips;
-
-use super::metrics::{Kind, Label, Metric, ROUND_TRIPS, application, metrics};
+use super::metrics::{Histogram, Kind, Label, Metric, application, histograms, metrics};
 use super::sample::Sample;
 use crate::api::Node;
 
@@ -25,7 +23,7 @@ impl Node {
         for metric in metrics(&sample, &overview, NAMED_PEERS).iter().chain(&lists) {
             let _ = text.metric(metric);
         }
-        let _ = text.round_trips(&sample.counters.protocol.round_trips);
+        let _ = histograms(&sample).try_for_each(|histogram| text.histogram(histogram));
         text.text
     }
 }
@@ -48,17 +46,20 @@ impl Text {
     }
 
     /// Prometheus wants to know for each bound how many took no longer.
-    fn round_trips(&mut self, round_trips: &RoundTrips) -> Result {
-        let (name, help) = ROUND_TRIPS;
+    fn histogram(&mut self, Histogram { name, help, bounds, values }: Histogram) -> Result {
         self.describe(name, help, "histogram")?;
-        let bounds = RoundTrips::BOUNDS.iter().map(|bound| bound.as_secs_f64().to_string());
-        let mut sum = 0;
-        for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(round_trips.counts()) {
-            sum += count;
-            self.value(&format!("{name}_bucket"), &[("le", bound.into())], sum as f64)?;
+        for (labels, counts, total) in values {
+            let bounds = bounds.iter().map(|bound| bound.as_secs_f64().to_string());
+            let mut sum = 0;
+            for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
+                sum += count;
+                let labels = [&labels[..], &[("le", bound.into())]].concat();
+                self.value(&format!("{name}_bucket"), &labels, sum as f64)?;
+            }
+            self.value(&format!("{name}_sum"), &labels, total.as_secs_f64())?;
+            self.value(&format!("{name}_count"), &labels, sum as f64)?;
         }
-        self.value(&format!("{name}_sum"), &[], round_trips.total().as_secs_f64())?;
-        self.value(&format!("{name}_count"), &[], sum as f64)
+        Ok(())
     }
 
     fn describe(&mut self, name: &str, help: &str, kind: &str) -> Result {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::ProcessHost;
 use super::life::Spawner;
 use super::mailboxes::{Entry, Key};
-use crate::interface::{Request, Servant};
+use crate::interface::{Event, ProcessAct, Request, Servant};
 use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::call::{Take, Turn};
@@ -109,6 +109,18 @@ impl ProcessHost {
         None
     }
 
+    /// Gives the node the trace context of the call that an event makes.
+    pub(super) fn pass_trace(&mut self, node: &mut Node, event: &Event) {
+        let Some(parts) = node.services.get_mut() else { return };
+        parts.calls.trace = None;
+        if let Event::Process { process, act } = event
+            && let ProcessAct::Call { number, .. } = **act
+        {
+            parts.calls.trace =
+                self.processes.get_mut(process).and_then(|it| it.runner.take_trace(number));
+        }
+    }
+
     /// Tells the processes which of their requests have ended.
     pub(super) fn note_ended_requests(&mut self, node: &mut Node) {
         let Some(parts) = node.services.get_mut() else { return };
@@ -126,7 +138,7 @@ impl ProcessHost {
         else {
             return true;
         };
-        let turn = entry.runner.callers.take(self.now, process, reply_to, Take::First);
+        let (turn, _) = entry.runner.callers.take(self.now, process, reply_to, Take::First);
         if turn == Turn::Refuse {
             self.tell_node(built_in::reply(*reply_to, Err(Failure::Overloaded)));
         }

@@ -262,6 +262,7 @@ impl ProcessHost {
         self.now = now;
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
+        self.pass_trace(node, &event);
         node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
         self.note_ended_requests(node);
         if let Some(name) = name {

@@ -198,6 +198,9 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn follow(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
+        if !self.engine.is_busy() {
+            cx.end_handler();
+        }
         if let ControlFlow::Break(reason) = flow {
             self.end(cx, reason);
         }
@@ -338,6 +341,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn refuse(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo) {
+        cx.end_handler();
         self.statistics.not_understood += 1;
         cx.reply(reply_to, Err((self.refusal)()));
     }

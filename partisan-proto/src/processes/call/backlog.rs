@@ -16,7 +16,7 @@ use super::pace::Pace;
 use super::wait::Wait;
 use crate::interface::Share;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Failure, Instant, ReplyTo, Serial};
+use crate::types::{Duration, Failure, Instant, ReplyTo, Serial, TraceParent};
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
 /// The position of the answer to a probe. It passes all other frames and needs no room in the pace.
@@ -147,9 +147,12 @@ impl Outgoing {
             payload,
         };
         match self.message.clone() {
-            CallMessage::Request(to, payload) => {
+            CallMessage::Request(to, mut payload) => {
                 let header = RequestHeader { birth, request, to };
-                let header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
+                let mut header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
+                if self.wait.is_traced && !header.mark_trace() {
+                    payload.truncate(payload.len().saturating_sub(TraceParent::LENGTH));
+                }
                 Frame::Request { header: Box::new(header), payload }
             }
             CallMessage::Reply(Ok(payload)) => reply(None, payload),

@@ -10,16 +10,26 @@ use core::panic::RefUnwindSafe;
 
 use super::counters::{ServerKind, Tally};
 use super::queue::{ServerQueue, Serving, Take, Turn};
+use super::trace::Handlers;
 use super::wait::Wait;
 use crate::processes::host::is_service;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial};
+use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 
 /// The tables of calls of a driver with threads; for drivers. See
 /// [`Runner::share_callers`](crate::processes::host::Runner::share_callers).
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
-    /// Calls [`CallTable::take_request`](super::CallTable::take_request) of the table of this request.
-    fn take_request(&self, request: &ReplyTo, server: Serial, serving: Serving) -> Turn;
+    /// Calls [`CallTable::take_request`](super::CallTable::take_request) of the table of this request, and
+    /// [`CallTable::trace_of`](super::CallTable::trace_of) under the same lock.
+    fn take_request(
+        &self,
+        request: &ReplyTo,
+        server: Serial,
+        serving: Serving,
+    ) -> (Turn, Option<TraceParent>);
+
+    /// Calls [`CallTable::trace_of`](super::CallTable::trace_of) of the table of this request.
+    fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent>;
 
     /// Calls [`CallTable::time_left`](super::CallTable::time_left) of the table of this request.
     fn time_left(&self, request: &ReplyTo) -> Option<Duration>;
@@ -30,6 +40,7 @@ pub(crate) struct Callers {
     pub(crate) serving: Serving,
     /// The actor puts requests aside, so it asks for their turn itself.
     pub(crate) is_deferring: bool,
+    pub(crate) handlers: Handlers,
     source: Source,
 }
 
@@ -40,8 +51,11 @@ enum Source {
     Copied(Box<Copied>),
 }
 
+/// What a host copies of an open call.
+pub(super) type CopiedCall = (Wait, Option<TraceParent>);
+
 struct Copied {
-    waits: OrderedMap<ReplyTo, Wait>,
+    waits: OrderedMap<ReplyTo, CopiedCall>,
     queue: ServerQueue,
     tally: Arc<Tally>,
 }
@@ -60,7 +74,8 @@ impl Callers {
     /// since a late `Release` or `Leave` must still take effect.
     pub(crate) fn new(name: Option<&ProcessName>) -> Self {
         let serving = Serving::new(ServerKind::Process, name.is_some_and(is_of_library));
-        Self { serving, is_deferring: false, source: Source::Unknown }
+        let handlers = Handlers::new(serving.begins_all);
+        Self { serving, is_deferring: false, handlers, source: Source::Unknown }
     }
 
     pub(crate) fn share(&mut self, callers: Arc<dyn SharedCallers>) {
@@ -78,7 +93,7 @@ impl Callers {
     pub(crate) fn admits(
         &mut self,
         (request, is_local): (ReplyTo, bool),
-        mut wait: Wait,
+        (mut wait, trace): CopiedCall,
         tally: &Arc<Tally>,
     ) -> bool {
         if !self.are_known() {
@@ -89,31 +104,53 @@ impl Callers {
         let Source::Copied(copied) = &mut self.source else { return true };
         let is_admitted = is_local || copied.queue.admits(&mut wait, tally);
         if is_admitted {
-            copied.waits.insert(request, wait);
+            copied.waits.insert(request, (wait, trace));
         }
         is_admitted
     }
 
     pub(crate) fn on_end(&mut self, &EndedRequest { request, gone, .. }: &EndedRequest) {
         if let Source::Copied(copied) = &mut self.source
-            && let Some(wait) = copied.waits.remove(&request)
+            && let Some((wait, _)) = copied.waits.remove(&request)
         {
             copied.queue.on_end(request, &wait, gone);
         }
     }
 
-    /// The process `me` takes a request.
+    /// The process `me` takes a request. Returns its trace context too.
     #[inline]
-    pub(crate) fn take(&mut self, now: Instant, me: Serial, request: &ReplyTo, take: Take) -> Turn {
+    pub(crate) fn take(
+        &mut self,
+        now: Instant,
+        me: Serial,
+        request: &ReplyTo,
+        take: Take,
+    ) -> (Turn, Option<TraceParent>) {
         let serving = Serving { take, ..self.serving };
         match &mut self.source {
-            Source::Unknown => Turn::Begin(None),
+            Source::Unknown => (Turn::Begin(None), None),
             Source::Shared(callers) => callers.take_request(request, me, serving),
             Source::Copied(copied) => {
                 let Copied { waits, queue, tally } = &mut **copied;
-                queue.take((request, waits.get_mut(request)), serving, tally, || now)
+                let (wait, trace) =
+                    waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();
+                (queue.take((request, wait), serving, tally, || now), trace.flatten())
             }
         }
+    }
+
+    pub(super) fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
+        match &self.source {
+            Source::Unknown => None,
+            Source::Shared(callers) => callers.trace_of(request),
+            Source::Copied(copied) => copied.waits.get(request)?.1,
+        }
+    }
+
+    /// Ends a step. Only the handler of a behavior can outlast it.
+    #[inline]
+    pub(crate) fn end_step(&mut self) {
+        if self.is_deferring { self.handlers.pause() } else { self.handlers.end() }
     }
 
     pub(crate) fn time_left(&self, now: Instant, request: &ReplyTo) -> Option<Duration> {
@@ -121,7 +158,7 @@ impl Callers {
             Source::Unknown => None,
             Source::Shared(callers) => callers.time_left(request),
             Source::Copied(copied) => {
-                copied.waits.get(request).map_or(Some(Duration::ZERO), |wait| wait.left(now))
+                copied.waits.get(request).map_or(Some(Duration::ZERO), |(wait, _)| wait.left(now))
             }
         }
     }

@@ -26,6 +26,8 @@
 //! Answers are addressed to requests, not to processes. So no caller takes an answer for that of
 //! another call, and any process on any node that holds the [`ReplyTo`] may answer.
 //!
+//! A call may carry a [`TraceParent`]. The calls that an actor makes while it handles the request inherit it.
+//!
 //! A request is for a process or for a *function*: code that the application registers under a
 //! name. A function runs once for each request, and its runs are concurrent (`partisan_rpc`,
 //! `erpc`).
@@ -63,6 +65,7 @@ mod rules;
 mod table;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod wait;
 
 use core::ops::DerefMut;
@@ -78,10 +81,12 @@ pub(crate) use self::queue::Take;
 pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
 pub use self::table::CallTable;
+#[doc(hidden)]
+pub use self::trace::HandlerObserver;
 use crate::interface::{Lane, Request};
 use crate::types::{
     CallError, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId, ReplyTo,
-    Serial,
+    Serial, TraceParent,
 };
 use crate::wire::{Frame, ServerAt};
 
@@ -132,6 +137,17 @@ pub trait CallDriver {
     /// [`Routes::reads_timeouts`](crate::Routes::reads_timeouts).
     fn reads_timeouts(&self, _peer: NodeId) -> bool {
         false
+    }
+
+    /// Whether requests to this peer carry their trace context: see
+    /// [`Routes::reads_traces`](crate::Routes::reads_traces).
+    fn reads_traces(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    /// The trace context of the call that is being made.
+    fn trace(&self) -> Option<TraceParent> {
+        None
     }
 
     /// Sends a frame.

@@ -60,7 +60,8 @@ impl<D: CallDriver> Calls<D> {
 
     /// Handles a request of a peer. Of two open requests with one identifier, only the first is
     /// served.
-    pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, payload: Bytes) {
+    pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, mut payload: Bytes) {
+        let trace = header.take_trace(&mut payload);
         let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
         let reply_to = ReplyTo { node: route.peer, birth, request };
@@ -81,7 +82,10 @@ impl<D: CallDriver> Calls<D> {
         let begun = table.begin(reply_to, call, fault, is_for_library);
         drop(table);
         match (begun, servant) {
-            (Ok(()), Some(servant)) => self.serve(Request { reply_to, servant, payload }),
+            (Ok(()), Some(servant)) => {
+                self.keep_trace(reply_to, trace);
+                self.serve(Request { reply_to, servant, payload });
+            }
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
                 let message = CallMessage::Reply(Err(failure));
                 self.send(route, Outgoing { address: reply_to, message, wait });
@@ -263,6 +267,7 @@ impl<D: CallDriver> Calls<D> {
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
+        let payload = self.with_trace((node, lane), payload, &mut wait);
         let outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         let frame = self.frame(node, &outgoing, || now);
         let route = match self.route(node, lane, frame.payload_frame_len()) {
@@ -295,6 +300,7 @@ impl<D: CallDriver> Calls<D> {
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
         let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
         if self.begin(reply_to, call, fault, false).is_some() {
+            self.keep_trace(reply_to, self.0.trace());
             self.serve(Request { reply_to, servant, payload });
         }
     }

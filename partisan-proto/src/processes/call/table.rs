@@ -6,7 +6,7 @@ use core::hash::Hasher;
 use core::mem;
 
 use super::backlog::{Backlog, CallMessage, Outgoing};
-use super::callers::EndedRequest;
+use super::callers::{CopiedCall, EndedRequest};
 use super::counters::Tally;
 use super::open::{OpenCall, OpenCalls};
 use super::pace::PROBER;
@@ -18,6 +18,7 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
 use crate::types::{
     CallError, Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial,
+    TraceParent,
 };
 
 /// The table remembers at least this many requests of peers whose callers have gone, and at most twice as
@@ -50,6 +51,8 @@ pub struct CallTable<C> {
     needs_flush: bool,
     /// The processes of the library that are known to make calls.
     pub(super) library: OrderedSet<Serial>,
+    /// The trace contexts of the open calls that this node serves. Most calls have none.
+    traces: OrderedMap<ReplyTo, TraceParent>,
 }
 
 /// Where the queues of the servers are judged.
@@ -103,6 +106,7 @@ impl<C> CallTable<C> {
             unheard: [OrderedSet::new(), OrderedSet::new()],
             needs_flush: false,
             library: OrderedSet::new(),
+            traces: OrderedMap::new(),
         }
     }
 
@@ -138,6 +142,13 @@ impl<C> CallTable<C> {
     #[must_use]
     pub fn time_left(&self, request: &ReplyTo, now: Instant) -> Option<Duration> {
         self.open.get(request).map_or(Some(Duration::ZERO), |call| call.wait.left(now))
+    }
+
+    /// The trace context of a request that this node has received and not answered.
+    #[inline]
+    #[must_use]
+    pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
+        if self.traces.is_empty() { None } else { self.traces.get(request).copied() }
     }
 
     /// How many calls of this node wait for answers, and how many requests it has not answered.
@@ -204,8 +215,15 @@ impl<C> CallTable<C> {
     }
 
     /// What a host copies for the server of an open request.
-    pub(crate) fn wait_of(&self, request: &ReplyTo) -> Option<(Wait, &Arc<Tally>)> {
-        Some((self.open.get(request)?.wait, &self.tally))
+    pub(crate) fn wait_of(&self, request: &ReplyTo) -> Option<(CopiedCall, &Arc<Tally>)> {
+        Some(((self.open.get(request)?.wait, self.trace_of(request)), &self.tally))
+    }
+
+    pub(super) fn set_trace(&mut self, request: ReplyTo, trace: TraceParent) {
+        // Another thread may have ended the call.
+        if self.open.contains(&request) {
+            self.traces.insert(request, trace);
+        }
     }
 
     /// Takes the requests of processes that have ended since the last call of this method.
@@ -361,6 +379,9 @@ impl<C> CallTable<C> {
     #[inline]
     fn remove(&mut self, address: &ReplyTo, gone: Option<Instant>) -> Option<Ended<C>> {
         let call = self.open.remove(address)?;
+        if !self.traces.is_empty() {
+            self.traces.remove(address);
+        }
         match (&mut self.queues, call.queue()) {
             (Queues::Here(queues), Some(server)) if gone.is_some() || !queues.is_empty() => {
                 with_queue(queues, server, |queue| queue.on_end(*address, &call.wait, gone));
@@ -414,7 +435,7 @@ impl<C> CallTable<C> {
             _ => {}
         }
         if matches!(self.queues, Queues::Off) {
-            outgoing.wait = Wait::EXEMPT;
+            outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
         }
         self.needs_flush |= self.backlog.paces.contains_key(&route);
         self.backlog.push(now, route, outgoing);

@@ -16,6 +16,8 @@ pub(crate) struct Wait {
     pub(super) may_be_system: bool,
     /// Whether the frames of this call pass those of the application.
     pub(super) is_of_library: bool,
+    /// Whether the payload that this node sends ends in a trace context.
+    pub(super) is_traced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +48,8 @@ impl Wait {
 
     #[inline]
     pub(super) const fn new(since: Option<Instant>, limit: Limit) -> Self {
-        Self { since, limit, stage: Stage::Queued, may_be_system: false, is_of_library: false }
+        let (may_be_system, is_of_library, is_traced) = (false, false, false);
+        Self { since, limit, stage: Stage::Queued, may_be_system, is_of_library, is_traced }
     }
 
     #[inline]

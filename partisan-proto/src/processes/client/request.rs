@@ -15,7 +15,8 @@ use crate::processes::keyed::KeyedError;
 use crate::processes::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
 use crate::processes::topics::{TopicCall, TopicReply, TopicServer};
 use crate::types::{
-    CallError, ChannelId, Duration, Failure, NodeId, ProcessId, ProcessName, Target, read_whole,
+    CallError, ChannelId, Duration, Failure, NodeId, ProcessId, ProcessName, Target, TraceParent,
+    read_whole,
 };
 
 /// The timeout of a request that its server answers at once.
@@ -29,6 +30,7 @@ pub struct Request<T> {
     call: Result<Call, ServiceError>,
     timeout: Duration,
     read: Read<T>,
+    pub(crate) trace: Option<TraceParent>,
 }
 
 /// Reads a reply that is no refusal. `None` if it does not belong to the call.
@@ -70,7 +72,13 @@ impl<T> Request<T> {
         timeout: Duration,
         read: Read<T>,
     ) -> Self {
-        Self { call, timeout, read }
+        Self { call, timeout, read, trace: None }
+    }
+
+    /// Gives the request a trace context. The server of a key gets it with the call.
+    pub const fn with_trace(mut self, trace: TraceParent) -> Self {
+        self.trace = Some(trace);
+        self
     }
 
     /// Returns the call that the node `me` must make next: its server, its payload and its timeout.

@@ -14,9 +14,9 @@ use core::task::Context;
 use core::{fmt, mem};
 
 use super::{Catch, Output, Queued, caught, urgent_signal};
-use crate::processes::call::{Callers, SharedCallers};
+use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
-use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial};
+use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
 /// An actor, with the numbers of its calls and timers and with its [`Output`].
 ///
@@ -96,6 +96,17 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// calls itself.
     pub fn share_callers(&mut self, callers: Arc<dyn SharedCallers>) {
         self.callers.share(callers);
+    }
+
+    /// Lets an observer follow the handlers of the actor's calls. It hears nothing of the library's servers.
+    pub fn observe(&mut self, observer: Box<dyn HandlerObserver>) {
+        self.callers.handlers.observer = Some(observer);
+    }
+
+    /// Takes the trace context of the actor's call with this number. The driver asks when it makes the call.
+    #[inline]
+    pub fn take_trace(&mut self, number: u64) -> Option<TraceParent> {
+        self.callers.handlers.take_planned(number)
     }
 
     /// See [`Actor::label`].
@@ -247,13 +258,16 @@ impl<A: Actor + ?Sized> Runner<A> {
         let Step { now, serials, effects, .. } = step;
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
-        code(&mut self.actor, &mut cx)
+        let result = code(&mut self.actor, &mut cx);
+        self.callers.end_step();
+        result
     }
 
     /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
     /// again.
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
+        self.callers.handlers.resume();
         let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
@@ -270,6 +284,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
             state = caught(|| (actor.is_waiting(), actor.backlog()));
         }
+        self.callers.end_step();
         (self.is_waiting, self.backlog) = state.unwrap_or_default();
     }
 }

@@ -383,6 +383,7 @@ impl KeyedProcess {
 impl Actor for KeyedProcess {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.defer_requests(ServerKind::Keyed);
+        cx.set_keyed_kind(self.kind.options.kind());
         self.monitor = cx.monitor(self.shard);
         if self.check_tenure(cx) {
             self.create(cx);

@@ -374,14 +374,17 @@ impl Requests {
             // It expires in this step, and is certain not to have run.
             Some(call) if call.deadline <= cx.now() => return,
             Some(call) if cx.has_gone(&call.reply_to) => return self.forget(cx, id),
-            Some(Call { payload, deadline, sent, .. }) => {
+            Some(Call { reply_to, payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
                 // Only a server that has refused the call needs the mark, or one whose node leaves.
                 let needs_mark = entry.tries > 0 || peers.is_leaving(server.node);
                 let is_marked = entry.is_nested && needs_mark && peers.takes_nested(server.node);
                 let payload = if is_marked { nested_request(payload) } else { payload.clone() };
-                *sent.insert(cx.call(Server::Process(server.into()), payload, timeout))
+                cx.set_trace(cx.trace_of(reply_to));
+                let number = cx.call(Server::Process(server.into()), payload, timeout);
+                cx.set_trace(None);
+                *sent.insert(number)
             }
         };
         self.open.insert(number, Open::Entry(id, server));

@@ -190,7 +190,7 @@ pub struct ActorContext<'a> {
     serials: &'a mut dyn FnMut() -> Serial,
     effects: &'a mut Vec<Effect>,
     mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
-    pub(super) callers: Option<&'a mut Callers>,
+    pub(crate) callers: Option<&'a mut Callers>,
     /// When the caller of the request that is being handled gives up.
     pub(crate) deadline: Option<Instant>,
     /// The requests that this step has dropped without an answer.
@@ -410,6 +410,7 @@ impl<'a> ActorContext<'a> {
         lane: Lane,
     ) -> u64 {
         let number = self.number();
+        self.handlers().into_iter().for_each(|handlers| handlers.plan(number));
         self.act(ProcessAct::Call { number, server, payload, timeout, lane });
         number
     }

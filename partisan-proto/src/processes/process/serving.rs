@@ -2,7 +2,7 @@
 
 use super::{ActorContext, Input};
 use crate::processes::call::{Callers, ServerKind, Take, Turn};
-use crate::types::{Duration, Failure, ReplyTo};
+use crate::types::{Duration, Failure, ReplyTo, TraceParent};
 
 impl<'a> ActorContext<'a> {
     /// Returns how long the caller of the request that is being handled still waits. A handler can
@@ -40,10 +40,12 @@ impl<'a> ActorContext<'a> {
     #[inline]
     pub(crate) fn admits(&mut self, input: &Input) -> bool {
         self.deadline = None;
-        match (input, &self.callers) {
-            (Input::Request { reply_to, .. }, Some(callers)) if !callers.is_deferring => {
-                self.take_request(*reply_to, Take::First)
-            }
+        if self.callers.as_ref().is_none_or(|callers| callers.is_deferring) {
+            return true;
+        }
+        self.end_handler();
+        match input {
+            Input::Request { reply_to, .. } => self.take_request(*reply_to, Take::First),
             _ => true,
         }
     }
@@ -51,9 +53,13 @@ impl<'a> ActorContext<'a> {
     /// Whether the actor begins a request now. If not, the request needs no answer.
     #[inline]
     pub(crate) fn take_request(&mut self, request: ReplyTo, take: Take) -> bool {
-        match self.turn(&request, take) {
+        let (turn, trace) = self.turn(&request, take);
+        match turn {
             Turn::Begin(left) => {
                 self.deadline = left.map(|left| self.now() + left);
+                if let Some(callers) = self.callers.as_mut().filter(|_| take == Take::First) {
+                    callers.handlers.begin(callers.serving.kind, trace);
+                }
                 return true;
             }
             Turn::Skip => self.skipped.push(request),
@@ -90,8 +96,10 @@ impl<'a> ActorContext<'a> {
     }
 
     #[inline]
-    fn turn(&mut self, request: &ReplyTo, take: Take) -> Turn {
+    fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, Option<TraceParent>) {
         let (now, me) = (self.now(), self.me().serial);
-        self.callers.as_mut().map_or(Turn::Begin(None), |it| it.take(now, me, request, take))
+        self.callers
+            .as_mut()
+            .map_or((Turn::Begin(None), None), |it| it.take(now, me, request, take))
     }
 }

@@ -33,11 +33,12 @@ impl Recording {
                 message(header.target, &header.destination, payload, Some(remark))
             }
             Frame::Request { header, payload } => {
-                let mut header = header.clone();
+                let (mut header, mut payload) = (header.clone(), payload.clone());
+                header.take_trace(&mut payload);
                 header.take_timeout();
                 let call = ReplyTo { node: from, birth: header.birth, request: header.request };
                 let server = self.processes.of_server(to, &header.to);
-                self.calls.on_request(call, (to, server), payload)
+                self.calls.on_request(call, (to, server), &payload)
             }
             Frame::Reply { header, payload } => {
                 let call = ReplyTo { node: to, birth: header.birth, request: header.request };

@@ -24,6 +24,7 @@ use super::effects::{Performer, Wait, Waited, log_report};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::Driver;
+use crate::driver::calls::ActorObserver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailbox::Entry;
 use crate::driver::processes::spawn::{Task, task};
@@ -103,6 +104,8 @@ pub(crate) fn actor_task(
     let about = (process.id(), process.operations().clone());
     let (mut runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
+    let mailbox = Arc::clone(&process.state().mailbox);
+    runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));
     let mut actor =
         Box::new(ActorTask { process, runner, effects, waits: None, needs_loop: false, end: None });
     let code = async move {

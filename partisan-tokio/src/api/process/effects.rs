@@ -11,6 +11,7 @@ use partisan_proto::interface::{self, Broadcast};
 use partisan_proto::processes::behaviour::{Report, Severity};
 use partisan_proto::processes::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::processes::{Actor, Effect};
+use partisan_proto::types::RequestId;
 use partisan_proto::wire::Destination;
 use partisan_proto::{
     CommandError, ExitReason, Instant, NodeId, ProcessAct, ProcessName, Serial, Signal,
@@ -112,6 +113,12 @@ impl EffectDriver for Performer<'_> {
         let process = &self.actor.process;
         if let ProcessAct::Reply { reply_to, result } = act {
             return process.node().driver.reply_now(reply_to, result);
+        }
+        if let ProcessAct::Call { number, .. } = act
+            && let Some(trace) = self.actor.runner.take_trace(number)
+        {
+            let call = RequestId { owner: process.id().serial, number };
+            process.node().driver.spans.plan(call, trace);
         }
         let (number, payload) = expected(&act);
         // These fail when the process has ended or the node has stopped.

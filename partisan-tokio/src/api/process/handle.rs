@@ -124,7 +124,7 @@ impl Process {
     #[inline]
     fn begins(&self, input: &Input) -> bool {
         let Input::Request(request) = input else { return true };
-        self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving)
+        self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving).0
     }
 
     /// The next input, if it was taken from the mailbox together with earlier ones.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::Signal;
 use partisan_proto::processes::call::SharedCallers;
-use partisan_proto::types::{Failure, ReplyTo, write_whole};
+use partisan_proto::types::{Failure, ReplyTo, TraceParent, write_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -78,6 +78,13 @@ impl Request {
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&self.reply_to)
+    }
+
+    /// The trace context of the caller, until the call ends. A process has no handlers, so it makes the span
+    /// for a request itself: see [`Node::trace_calls`].
+    #[must_use]
+    pub fn trace(&self) -> Option<TraceParent> {
+        self.driver.trace_of(&self.reply_to)
     }
 
     /// Sends the answer, serialized with postcard.

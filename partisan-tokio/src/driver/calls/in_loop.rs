@@ -60,6 +60,7 @@ impl EventLoop {
         for ended in mem::take(&mut self.ended) {
             match ended {
                 Ended::Process(process, reason) => {
+                    self.driver.spans.forget(process);
                     Calls(port()).on_process_ended(process, &reason);
                     let shard = self.driver.calls.of_server(process);
                     Calls(port().on(shard)).on_process_ended(process, &reason);
@@ -114,12 +115,14 @@ impl EventLoop {
     fn on_call_act(&mut self, owner: Serial, act: ProcessAct) {
         match act {
             ProcessAct::Call { number, server, payload, timeout, lane } => {
+                let request = RequestId { owner, number };
+                let trace = self.driver.spans.take_planned(request);
                 let Some(actor) = self.processes.state(owner).map(Caller::Actor) else { return };
                 if self.core.is_library_process(owner) {
                     self.driver.calls.main.table.lock().add_library_process(owner);
                 }
-                let request = RequestId { owner, number };
-                Calls(self.port()).call(Call { request, server, payload, timeout, lane }, actor);
+                let call = Call { request, server, payload, timeout, lane };
+                Calls(self.port().traced(trace)).call(call, actor);
             }
             ProcessAct::Abandon { number } => {
                 Calls(self.port()).abandon(RequestId { owner, number });

@@ -6,9 +6,11 @@
 //! its place behind monitors, links and exit signals, to the calls of actors, and to the calls of
 //! built-in functions. It uses the same tables, so the core's `Node` sees no call.
 
+pub(crate) mod handled;
 mod in_loop;
 mod pending;
 mod port;
+mod spans;
 mod tables;
 
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use bytes::Bytes;
 use partisan_proto::processes::call::{
     CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
 };
-use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::types::{Failure, ReplyTo, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 use partisan_proto::{ProcessAct, Serial};
 
@@ -26,6 +28,7 @@ pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
 pub(crate) use self::port::Caller;
 use self::port::Port;
+pub(crate) use self::spans::{ActorObserver, Spans};
 pub(crate) use self::tables::CallTables;
 use self::tables::Shard;
 use super::Driver;
@@ -112,19 +115,19 @@ impl Driver {
         Calls(Port::new(self).at(&reply_to)).reply(reply_to, result);
     }
 
-    /// Whether a task begins the request that it has taken from the queue of this server.
+    /// Whether a task begins the request that it has taken from the queue of this server, and its trace context.
     #[inline]
     pub(crate) fn begins(
         self: &Arc<Self>,
         request: ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> bool {
-        let turn = self.take_request(&request, server, serving);
+    ) -> (bool, Option<TraceParent>) {
+        let (turn, trace) = self.take_request(&request, server, serving);
         if turn == Turn::Refuse {
             self.reply_now(request, Err(Failure::Overloaded));
         }
-        matches!(turn, Turn::Begin(_))
+        (matches!(turn, Turn::Begin(_)), trace)
     }
 
     /// The table of a call that any node has made.
@@ -136,11 +139,18 @@ impl Driver {
 
 impl SharedCallers for Driver {
     #[inline]
-    fn take_request(&self, request: &ReplyTo, server: Serial, serving: Serving) -> Turn {
-        self.table_of(request)
-            .table
-            .lock()
-            .take_request(request, (server, serving), || self.clock())
+    fn take_request(
+        &self,
+        request: &ReplyTo,
+        server: Serial,
+        serving: Serving,
+    ) -> (Turn, Option<TraceParent>) {
+        let mut table = self.table_of(request).table.lock();
+        (table.take_request(request, (server, serving), || self.clock()), table.trace_of(request))
+    }
+
+    fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
+        self.table_of(request).table.lock().trace_of(request)
     }
 
     fn time_left(&self, request: &ReplyTo) -> Option<Duration> {

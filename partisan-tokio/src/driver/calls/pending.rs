@@ -54,7 +54,7 @@ impl<'a> PendingCall<'a> {
             false => Deadline::At(driver.clock() + timeout),
         });
         let (caller, outcome) = oneshot::channel();
-        let mut port = Port::new(&driver).on(shard);
+        let mut port = Port::new(&driver).on(shard).traced(driver.spans.current());
         port.mailbox = Some(Cow::Borrowed(mailbox));
         let (servant, caller) = (Servant::Process(server), Caller::Task(caller));
         Calls(port).call_local(request, servant, payload, deadline, caller);
@@ -66,6 +66,7 @@ impl<'a> PendingCall<'a> {
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let (request, timeout) = (call.request, call.timeout);
         let (caller, outcome) = oneshot::channel();
+        let port = || Port::new(&driver).traced(driver.spans.current());
         match &call.server {
             Server::Function(node, name) if *node == driver.me && name.is_reserved() => {
                 let permit = Box::pin(driver.operations.room(call.payload.len())).await;
@@ -73,8 +74,8 @@ impl<'a> PendingCall<'a> {
                 // This fails when the node has stopped. It drops the caller, which is the outcome.
                 _ = permit.in_order(order.sender(), call);
             }
-            _ if is_cast => Calls(Port::new(&driver)).cast(call, Caller::Task(caller)),
-            _ => Calls(Port::new(&driver)).call(call, Caller::Task(caller)),
+            _ if is_cast => Calls(port()).cast(call, Caller::Task(caller)),
+            _ => Calls(port()).call(call, Caller::Task(caller)),
         }
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
         let goes_on = is_cast && !driver.table_of(&address).table.lock().is_refused(&address);

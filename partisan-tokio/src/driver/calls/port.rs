@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, Request, Servant, Share};
 use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Deadline, follower_bytes};
-use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId};
+use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, TraceParent};
 use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{
     Action, CommandError, ConnectionId, Instance, Instant, NodeId, Serial, Signal,
@@ -38,13 +38,21 @@ pub(super) struct Port<'a> {
     pub(super) mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
     /// Takes the requests for built-in functions. Only the event loop has it.
     pub(super) actions: Option<&'a mut Vec<Action>>,
+    /// The trace context of the call that is being made.
+    trace: Option<TraceParent>,
 }
 
 impl<'a> Port<'a> {
     /// For the main table.
     #[inline]
     pub(super) fn new(driver: &'a Arc<Driver>) -> Self {
-        Self { driver, shard: &driver.calls.main, mailbox: None, actions: None }
+        Self { driver, shard: &driver.calls.main, mailbox: None, actions: None, trace: None }
+    }
+
+    /// For a call with this trace context.
+    #[inline]
+    pub(super) fn traced(self, trace: Option<TraceParent>) -> Self {
+        Self { trace, ..self }
     }
 
     /// For this table.
@@ -133,6 +141,15 @@ impl CallDriver for Port<'_> {
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {
         self.driver.published.load().view.routes().reads_timeouts(peer)
+    }
+
+    fn reads_traces(&self, peer: NodeId) -> bool {
+        self.driver.published.load().view.routes().reads_traces(peer)
+    }
+
+    #[inline]
+    fn trace(&self) -> Option<TraceParent> {
+        self.trace
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -216,7 +216,8 @@ impl EventLoop {
             caught(|| drop(task));
             return;
         };
-        let task = self.driver.machine.task(TaskKind::Process(serial), task.in_current_span());
+        let task = task.instrument(self.driver.spans.of_process());
+        let task = self.driver.machine.task(TaskKind::Process(serial), task);
         entry.task = Some(self.processes.tasks.spawn(task));
     }
 

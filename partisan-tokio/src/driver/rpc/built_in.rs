@@ -27,7 +27,7 @@ impl EventLoop {
             },
             Ok(Served::Overview) => {
                 let (driver, function) = (&self.driver, overview_of(&self.driver, &name));
-                match driver.functions.start(&name, function, payload, reply_to, driver) {
+                match driver.functions.start(&name, (function, None), payload, reply_to, driver) {
                     Ok(()) => return,
                     Err(failure) => Err(failure),
                 }

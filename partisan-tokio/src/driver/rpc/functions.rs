@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use partisan_proto::processes::call::ServerKind;
 use partisan_proto::processes::host::{catch_as_failure, catch_panic};
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
@@ -17,6 +18,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::runners::{Job, Runners};
 use crate::driver::Driver;
+use crate::driver::calls::handled::KindId;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::processes::ProcessState;
 use crate::driver::processes::spawn::Task;
@@ -39,7 +41,8 @@ pub(crate) type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + S
 
 /// What a node offers to other nodes by name.
 pub(crate) struct Functions {
-    functions: Mutex<ByName<Function>>,
+    /// Each with its kind in the metrics, once it was called.
+    functions: Mutex<ByName<(Function, Option<KindId>)>>,
     factories: Mutex<ByName<Factory>>,
     /// One permit for each function that may run; a long argument takes several. Closed when the node
     /// has stopped.
@@ -66,7 +69,7 @@ impl Functions {
     }
 
     pub(crate) fn add(&self, name: &str, function: Function) -> Result<(), NodeError> {
-        self.offer(&self.functions, name, function)
+        self.offer(&self.functions, name, (function, None))
     }
 
     /// Adds a function of the library under a reserved name, which the application can neither take
@@ -74,7 +77,7 @@ impl Functions {
     pub(crate) fn add_reserved(&self, name: ProcessName, function: Function) {
         let mut functions = self.functions.lock();
         if !self.permits.is_closed() {
-            functions.entry(name).or_insert(function);
+            functions.entry(name).or_insert((function, None));
         }
     }
 
@@ -106,7 +109,13 @@ impl Functions {
         reply_to: ReplyTo,
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
-        let function = self.functions.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
+        let mut functions = self.functions.lock();
+        let (function, kind) = functions.get_mut(name).ok_or(Failure::NoFunction)?;
+        if kind.is_none() && !name.is_reserved() {
+            *kind = Some(driver.handled.kind(ServerKind::Function, name.as_str()));
+        }
+        let function = (Arc::clone(function), *kind);
+        drop(functions);
         self.start(name, function, payload, reply_to, driver)
     }
 
@@ -115,7 +124,7 @@ impl Functions {
     pub(super) fn start(
         &self,
         name: &ProcessName,
-        function: Function,
+        (function, kind): (Function, Option<KindId>),
         payload: Bytes,
         reply_to: ReplyTo,
         driver: &Arc<Driver>,
@@ -128,6 +137,7 @@ impl Functions {
         self.runners.run(Job {
             name: name.clone(),
             function,
+            kind,
             payload,
             reply_to,
             driver: Arc::clone(driver),

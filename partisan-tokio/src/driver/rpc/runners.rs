@@ -20,6 +20,7 @@ use tracing::{Instrument, Span};
 
 use super::functions::Function;
 use crate::driver::Driver;
+use crate::driver::calls::handled::KindId;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
 use crate::types::sync::Mutex;
@@ -36,6 +37,8 @@ tokio::task_local! {
 pub(crate) struct Job {
     pub(crate) name: ProcessName,
     pub(crate) function: Function,
+    /// `None` for a function of the library, which gets no span and no metrics.
+    pub(crate) kind: Option<KindId>,
     pub(crate) payload: Bytes,
     pub(crate) reply_to: ReplyTo,
     pub(crate) driver: Arc<Driver>,
@@ -108,12 +111,17 @@ async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
 
 impl Job {
     async fn run(self, sender: &Sender) {
-        let Self { name, function, payload, reply_to, driver, permit } = self;
-        if !driver.begins(reply_to, Serial::NODE, Serving::new(ServerKind::Function, false)) {
-            return;
-        }
-        let running = catch_panic(async move { function(payload).await });
+        let Self { name, function, kind, payload, reply_to, driver, permit } = self;
+        let serving = Serving::new(ServerKind::Function, false);
+        let (true, trace) = driver.begins(reply_to, Serial::NODE, serving) else { return };
+        let stripe = reply_to.request.number / 64;
+        let timing = kind.and_then(|kind| driver.handled.begin(kind, stripe, || driver.clock()));
+        let running = catch_panic(async {
+            let span = kind.map(|_| driver.spans.of_handler(|| (name.as_str(), None), trace));
+            async move { function(payload).await }.instrument(span.unwrap_or_else(Span::none)).await
+        });
         let result = REQUEST.scope(reply_to, running).await;
+        timing.into_iter().for_each(|timing| driver.handled.end(timing, driver.clock()));
         let result = result.unwrap_or_else(|text| {
             tracing::error!(function = %name, panic = text, "a function panicked");
             Err(Failure::Exited(ExitReason::panicked(&text)))

@@ -24,6 +24,15 @@ fn request(timeout: Option<Duration>) -> Frame {
     Frame::Request { header: header.with_timeout(timeout).into(), payload: b"ask"[..].into() }
 }
 
+fn traced_request() -> Frame {
+    let Frame::Request { mut header, payload } = request(None) else { unreachable!() };
+    assert!(header.mark_trace());
+    Frame::Request {
+        header,
+        payload: [&payload[..], &[0x11; 16], &[0x22; 8], &[1]].concat().into(),
+    }
+}
+
 pub(super) fn vectors() -> Vec<Vector> {
     let flow = |message| control(ControlMessage::Flow(message));
     let receiver = ReceiverId(0x0123_4567_89ab_cdef);
@@ -80,6 +89,7 @@ pub(super) fn vectors() -> Vec<Vector> {
         ),
         ("request_timeout", "a request with 5 s left", request(Some(Duration::from_secs(5)))),
         ("request_no_timeout", "a request that is always carried out", request(None)),
+        ("request_traced", "a request with a trace context", traced_request()),
         ("custom", "a message of a custom manager", control(custom)),
         (
             "refuse_unencrypted",

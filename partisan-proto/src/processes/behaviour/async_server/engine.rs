@@ -76,6 +76,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
                     (self.server, self.handler) = (Some(server), None);
                     if let Some((caller, reply)) = reply {
                         caller.reply(cx, &reply);
+                        cx.end_handler();
                     }
                 }
                 Poll::Pending if has_acted => {}

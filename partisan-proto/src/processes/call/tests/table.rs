@@ -61,6 +61,14 @@ impl CallDriver for &mut Recorder {
         Ok(route(to.as_u64()).connection)
     }
 
+    fn reads_timeouts(&self, _: NodeId) -> bool {
+        true
+    }
+
+    fn trace(&self) -> Option<TraceParent> {
+        TraceParent::new([1; 16], [2; 8], 1)
+    }
+
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
         if self.is_full {
             return Err(CommandError::QueueFull(route.peer));
@@ -69,7 +77,11 @@ impl CallDriver for &mut Recorder {
             Calls(&mut **self).abandon(id(number));
         }
         self.sent.push(match frame {
-            Frame::Request { header, .. } => ("request", header.request.number),
+            Frame::Request { mut header, payload } => {
+                assert!(payload.is_empty(), "a peer that reads no trace context gets none");
+                header.take_timeout();
+                ("request", header.request.number)
+            }
             Frame::Reply { header, .. } => ("reply", header.request.number),
             Frame::Signal(signal) => match *signal {
                 ProcessMessage::Abandon { request, .. } => ("abandon", request.number),
@@ -217,4 +229,16 @@ fn calls_are_found_however_many_came_and_went_after_them() {
         assert!(driver.outcomes.iter().map(|(caller, _)| caller).eq(&open));
         assert_eq!(driver.table.counts(), (0, 0));
     }
+}
+
+#[test]
+fn a_trace_context_is_kept_only_here_and_only_while_its_call_is_open() {
+    let mut driver = Recorder::new(CallConfig::default());
+    driver.call_peer(1);
+    driver.call_local(2, None);
+    assert_eq!(driver.sent, [("request", 1)]);
+    let [remote, local] = [1, 2].map(|it| ReplyTo { node: ME, birth: BIRTH, request: id(it) });
+    assert_eq!([remote, local].map(|it| driver.table.trace_of(&it).is_some()), [false, true]);
+    Calls(&mut driver).abandon(id(2));
+    assert_eq!(driver.table.trace_of(&local), None);
 }

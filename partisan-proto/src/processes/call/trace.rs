@@ -1,0 +1,205 @@
+//! The trace context of calls, and the handlers in which they are served.
+//!
+//! The context stands beside a call, never in the payload that a server or an interposer sees. The table of
+//! the server's node keeps it while the call is open. The calls that an actor makes while it handles a request
+//! inherit it, so a node that records no spans breaks no trace.
+//!
+//! A context never makes a call fail: a request travels without it if the peer cannot read it, or if the frame
+//! would become too long.
+
+use alloc::boxed::Box;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+
+use bytes::Bytes;
+
+use super::wait::Wait;
+use super::{CallDriver, Calls, ServerKind};
+use crate::interface::Lane;
+use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
+use crate::types::{NodeId, ReplyTo, TraceParent};
+use crate::wire::MAX_REQUEST_HEADER;
+
+/// The most calls of one actor that wait in its output with a context. One more takes the context of the oldest,
+/// which has usually expired there.
+const PLANNED_MAX: usize = 4_096;
+
+/// Follows the handlers of the calls that one actor serves; for drivers. See
+/// [`Runner::observe`](crate::processes::host::Runner::observe).
+///
+/// One handler runs at a time. One that waits takes several steps, and is paused between them.
+pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// The actor is a keyed server of this kind.
+    fn on_keyed(&mut self, kind: &str);
+
+    /// The handler of a call begins. Only behaviors have handlers.
+    fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>);
+
+    /// The step ends, and the handler waits.
+    fn on_pause(&mut self);
+
+    /// Another step of the handler that waits begins.
+    fn on_resume(&mut self);
+
+    /// The handler has returned.
+    fn on_end(&mut self);
+
+    /// The context for a call that the actor makes now. With `None` the call inherits that of the request.
+    fn trace(&self) -> Option<TraceParent>;
+}
+
+/// What one actor knows about the handler that runs.
+#[derive(Default)]
+pub(crate) struct Handlers {
+    pub(crate) observer: Option<Box<dyn HandlerObserver>>,
+    /// Whether the observer follows a handler.
+    is_observed: bool,
+    /// The servers of the library do work for many callers in one step, so their calls inherit nothing.
+    is_of_library: bool,
+    /// `None` until the actor meets a context.
+    traces: Option<Box<Traces>>,
+}
+
+#[derive(Default)]
+struct Traces {
+    /// The context of the request that is being handled.
+    inherited: Option<TraceParent>,
+    /// The argument of [`ActorContext::set_trace`].
+    chosen: Option<Option<TraceParent>>,
+    /// The contexts of the calls that the driver has yet to make, by their numbers.
+    planned: OrderedMap<u64, TraceParent>,
+}
+
+impl Handlers {
+    pub(super) fn new(is_of_library: bool) -> Self {
+        Self { is_of_library, ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn begin(&mut self, server: ServerKind, parent: Option<TraceParent>) {
+        self.end();
+        if self.is_of_library {
+            return;
+        }
+        if parent.is_some() {
+            self.traces.get_or_insert_default().inherited = parent;
+        }
+        if let Some(observer) = self.observer.as_mut().filter(|_| server != ServerKind::Process) {
+            observer.on_begin(server, parent);
+            self.is_observed = true;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn pause(&mut self) {
+        self.tell(|observer| observer.on_pause());
+    }
+
+    #[inline]
+    pub(crate) fn resume(&mut self) {
+        self.tell(|observer| observer.on_resume());
+    }
+
+    #[inline]
+    pub(crate) fn end(&mut self) {
+        self.tell(|observer| observer.on_end());
+        self.is_observed = false;
+        if let Some(traces) = &mut self.traces {
+            (traces.inherited, traces.chosen) = (None, None);
+        }
+    }
+
+    /// Notes the context of the call that the actor makes now.
+    #[inline]
+    pub(crate) fn plan(&mut self, number: u64) {
+        let (chosen, inherited) =
+            self.traces.as_ref().map_or((None, None), |it| (it.chosen, it.inherited));
+        let observed = || self.observer.as_ref().filter(|_| !self.is_of_library)?.trace();
+        let Some(trace) = chosen.unwrap_or_else(|| observed().or(inherited)) else { return };
+        let planned = &mut self.traces.get_or_insert_default().planned;
+        if planned.len() == PLANNED_MAX {
+            planned.pop_first();
+        }
+        planned.insert(number, trace);
+    }
+
+    #[inline]
+    pub(crate) fn take_planned(&mut self, number: u64) -> Option<TraceParent> {
+        self.traces.as_mut()?.planned.remove(&number)
+    }
+
+    #[inline]
+    fn tell(&mut self, event: impl FnOnce(&mut dyn HandlerObserver)) {
+        if self.is_observed
+            && let Some(observer) = &mut self.observer
+        {
+            event(&mut **observer);
+        }
+    }
+}
+
+impl ActorContext<'_> {
+    /// Returns the trace context of a request that this process has received and not answered.
+    #[must_use]
+    pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
+        self.callers.as_ref()?.trace_of(request)
+    }
+
+    /// Sets the trace context of the calls that follow, until the handler or the step ends.
+    ///
+    /// By default a call has the context of the request that is being handled. On tokio, after
+    /// `Node::trace_calls`, it has that of the current span.
+    pub fn set_trace(&mut self, trace: Option<TraceParent>) {
+        if let Some(handlers) = self.handlers()
+            && (trace.is_some() || handlers.traces.is_some() || handlers.observer.is_some())
+        {
+            handlers.traces.get_or_insert_default().chosen = Some(trace);
+        }
+    }
+
+    /// Says that the handler of a behavior has returned.
+    #[inline]
+    pub(crate) fn end_handler(&mut self) {
+        self.handlers().into_iter().for_each(Handlers::end);
+    }
+
+    /// Says that this actor is a keyed server of this kind.
+    pub(crate) fn set_keyed_kind(&mut self, kind: &str) {
+        if let Some(observer) = self.handlers().and_then(|it| it.observer.as_mut()) {
+            observer.on_keyed(kind);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn handlers(&mut self) -> Option<&mut Handlers> {
+        self.callers.as_mut().map(|callers| &mut callers.handlers)
+    }
+}
+
+impl<D: CallDriver> Calls<D> {
+    /// Appends the context of a new call to its payload, if it can travel to this peer.
+    #[inline]
+    pub(super) fn with_trace(
+        &mut self,
+        (peer, lane): (NodeId, Lane),
+        payload: Bytes,
+        wait: &mut Wait,
+    ) -> Bytes {
+        let Some(trace) = self.0.trace() else { return payload };
+        let longest = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + TraceParent::LENGTH;
+        if !self.0.reads_traces(peer) || self.0.lane(peer, lane, longest).is_err() {
+            return payload;
+        }
+        wait.is_traced = true;
+        let [trace_id, span_id, flags] = trace.parts();
+        [&payload[..], trace_id, span_id, flags].concat().into()
+    }
+
+    /// Keeps the context of a call that this node serves.
+    #[inline]
+    pub(super) fn keep_trace(&mut self, request: ReplyTo, trace: Option<TraceParent>) {
+        if let Some(trace) = trace {
+            self.0.table().set_trace(request, trace);
+        }
+    }
+}

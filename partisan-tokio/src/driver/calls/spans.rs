@@ -1,0 +1,178 @@
+//! The `tracing` spans of handlers, and the trace context of calls.
+//!
+//! The span of a handler is the child of its caller's span, or else a root. It is never below the span of its
+//! node, which would make one trace of all that the node ever does.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+
+use partisan_proto::Serial;
+use partisan_proto::processes::call::{HandlerObserver, ServerKind};
+use partisan_proto::types::{RequestId, TraceParent};
+use tracing::{Span, debug_span, info_span};
+
+use super::handled::{KindId, Timing};
+use crate::driver::Driver;
+use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::types::sync::Mutex;
+
+/// The `tracing` target of the spans.
+const TARGET: &str = "partisan::calls";
+
+type ContextOf = dyn Fn(&Span) -> Option<TraceParent> + Send + Sync;
+type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
+
+/// Connects the calls of a node with the spans of the application.
+pub(crate) struct Spans {
+    node: String,
+    propagator: OnceLock<(Box<ContextOf>, Box<SetParent>)>,
+    /// The contexts of the calls of actors that are on their way to the event loop.
+    planned: OnceLock<Mutex<BTreeMap<RequestId, TraceParent>>>,
+}
+
+/// Gives each handler of one actor its span, and counts it.
+pub(crate) struct ActorObserver {
+    driver: Arc<Driver>,
+    /// Has the label of the actor.
+    mailbox: AssertUnwindSafe<Arc<MailboxQueue>>,
+    /// `None` before the first call, unless the actor is a keyed server.
+    kind: Option<KindId>,
+    /// The length of the kind in the label of a keyed server, which is `kind/key`.
+    kind_length: Option<u16>,
+    span: AssertUnwindSafe<Span>,
+    timing: Option<Timing>,
+}
+
+impl Spans {
+    pub(crate) const fn new(node: String) -> Self {
+        Self { node, propagator: OnceLock::new(), planned: OnceLock::new() }
+    }
+
+    pub(crate) fn propagate(&self, context_of: Box<ContextOf>, set_parent: Box<SetParent>) {
+        _ = self.propagator.set((context_of, set_parent));
+    }
+
+    /// The span in which a process runs, if it starts now.
+    pub(crate) fn of_process(&self) -> Span {
+        if self.propagator.get().is_some() { Span::none() } else { Span::current() }
+    }
+
+    /// The context for a call that is made now.
+    #[inline]
+    pub(crate) fn current(&self) -> Option<TraceParent> {
+        let (context_of, _) = self.propagator.get()?;
+        let span = Span::current();
+        // A process that has started before `Node::trace_calls` runs in the span of its node.
+        let about = span.metadata()?;
+        let is_of_node = about.name() == "partisan" && about.target().starts_with("partisan_tokio");
+        if is_of_node { None } else { context_of(&span) }
+    }
+
+    /// The span of a handler. `names` returns its kind and its key.
+    #[inline]
+    pub(crate) fn of_handler<'a>(
+        &self,
+        names: impl Fn() -> (&'a str, Option<&'a str>),
+        parent: Option<TraceParent>,
+    ) -> Span {
+        let node = self.node.as_str();
+        let Some((_, set_parent)) = self.propagator.get() else {
+            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1);
+        };
+        let (kind, key) = names();
+        let span = info_span!(
+            target: TARGET, parent: None, "call", node, kind, key, otel.name = kind, otel.kind = "server"
+        );
+        if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
+            set_parent(&span, parent);
+        }
+        span
+    }
+
+    /// Notes the context of a call that an actor hands to the event loop.
+    pub(crate) fn plan(&self, call: RequestId, trace: TraceParent) {
+        self.planned.get_or_init(Mutex::default).lock().insert(call, trace);
+    }
+
+    pub(super) fn take_planned(&self, call: RequestId) -> Option<TraceParent> {
+        self.planned.get()?.lock().remove(&call)
+    }
+
+    /// Drops the contexts of the calls that an actor has left at its end.
+    pub(super) fn forget(&self, actor: Serial) {
+        if let Some(planned) = self.planned.get() {
+            planned.lock().retain(|call, _| call.owner != actor);
+        }
+    }
+}
+
+impl fmt::Debug for Spans {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Spans").finish_non_exhaustive()
+    }
+}
+
+impl ActorObserver {
+    pub(crate) fn new(driver: Arc<Driver>, mailbox: Arc<MailboxQueue>) -> Self {
+        let (mailbox, span) = (AssertUnwindSafe(mailbox), AssertUnwindSafe(Span::none()));
+        Self { driver, mailbox, kind: None, kind_length: None, span, timing: None }
+    }
+
+    /// The kind and the key.
+    fn names(&self) -> (&str, Option<&str>) {
+        let label = self.mailbox.label();
+        match self.kind_length.and_then(|length| label.split_at_checked(length.into())) {
+            Some((kind, rest)) => (kind, rest.get(1..)),
+            None => (label, None),
+        }
+    }
+
+    #[inline]
+    fn end_timing(&mut self) {
+        if let Some(timing) = self.timing.take() {
+            self.driver.handled.end(timing, self.driver.clock());
+        }
+    }
+}
+
+impl HandlerObserver for ActorObserver {
+    fn on_keyed(&mut self, kind: &str) {
+        self.kind_length = kind.len().try_into().ok();
+    }
+
+    fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>) {
+        let driver = &*self.driver;
+        let kind = self.kind.unwrap_or_else(|| driver.handled.kind(server, self.names().0));
+        let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
+        self.timing = driver.handled.begin(kind, stripe, || driver.clock());
+        (self.kind, self.span.0) = (Some(kind), driver.spans.of_handler(|| self.names(), parent));
+        self.on_resume();
+    }
+
+    fn on_pause(&mut self) {
+        self.span.with_subscriber(|(id, subscriber)| subscriber.exit(id));
+    }
+
+    fn on_resume(&mut self) {
+        self.span.with_subscriber(|(id, subscriber)| subscriber.enter(id));
+    }
+
+    fn on_end(&mut self) {
+        self.on_pause();
+        self.span.0 = Span::none();
+        self.end_timing();
+    }
+
+    fn trace(&self) -> Option<TraceParent> {
+        self.driver.spans.current()
+    }
+}
+
+/// A server that is killed ends its handler.
+impl Drop for ActorObserver {
+    fn drop(&mut self) {
+        self.end_timing();
+    }
+}

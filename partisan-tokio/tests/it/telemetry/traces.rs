@@ -1,0 +1,218 @@
+//! One request across three nodes: its spans and its metrics.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use partisan_proto::types::TraceParent;
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+use partisan_tokio::{
+    DriverConfig, Keyed, KeyedOptions, LeaseOptions, LocalCluster, ServerRef, SimulatedNetwork,
+};
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Dispatch, Event, Instrument, Metadata, Subscriber, info_span};
+use tracing_core::span::Current;
+
+use super::exposition::Exposition;
+use crate::support::DEADLINE;
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Keeps all spans of one thread. The identifier of a span is its place, counted from 1.
+#[derive(Clone, Default)]
+struct Spans(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    all: Vec<Kept>,
+    entered: Vec<u64>,
+}
+
+struct Kept {
+    about: &'static Metadata<'static>,
+    fields: BTreeMap<&'static str, String>,
+    parent: Option<u64>,
+    handles: usize,
+}
+
+impl Subscriber for Spans {
+    fn enabled(&self, about: &Metadata<'_>) -> bool {
+        about.is_span()
+    }
+
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        let (mut state, mut fields) = (self.0.lock().unwrap(), BTreeMap::new());
+        span.record(&mut |field: &Field, value: &dyn Debug| {
+            fields.insert(field.name(), format!("{value:?}").replace('"', ""));
+        });
+        let parent = state.entered.last().copied().filter(|_| span.is_contextual());
+        state.all.push(Kept { about: span.metadata(), fields, parent, handles: 1 });
+        Id::from_u64(state.all.len() as u64)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn event(&self, _: &Event<'_>) {}
+
+    fn enter(&self, span: &Id) {
+        self.0.lock().unwrap().entered.push(span.into_u64());
+    }
+
+    fn exit(&self, span: &Id) {
+        assert_eq!(self.0.lock().unwrap().entered.pop(), Some(span.into_u64()));
+    }
+
+    fn clone_span(&self, span: &Id) -> Id {
+        self.change(span, |kept| kept.handles += 1);
+        span.clone()
+    }
+
+    fn try_close(&self, span: Id) -> bool {
+        self.change(&span, |kept| kept.handles -= 1);
+        false
+    }
+
+    fn current_span(&self) -> Current {
+        let state = self.0.lock().unwrap();
+        let current = |id: &u64| Current::new(Id::from_u64(*id), state.all[*id as usize - 1].about);
+        state.entered.last().map_or_else(Current::none, current)
+    }
+}
+
+impl Spans {
+    fn change(&self, span: &Id, change: impl FnOnce(&mut Kept)) {
+        change(&mut self.0.lock().unwrap().all[span.into_u64() as usize - 1]);
+    }
+
+    /// The path from its root to each span with this name, sorted. All spans of a path must have ended.
+    fn paths(&self, name: &str) -> Vec<String> {
+        let all = &self.0.lock().unwrap().all;
+        let path = |span| {
+            let up = |span: &&Kept| span.parent.map(|id| &all[id as usize - 1]);
+            let steps = std::iter::successors(Some(span), up).map(|span| {
+                assert_eq!(span.handles, 0, "{:?} goes on", span.fields);
+                let field = |name| span.fields.get(name).map(|it| it.rsplit("::").next().unwrap());
+                let fields = ["node", "kind", "key"].into_iter().filter_map(field);
+                [span.about.name()].into_iter().chain(fields).collect::<Vec<_>>().join(" ")
+            });
+            steps.reduce(|path, parent| format!("{parent} > {path}")).unwrap()
+        };
+        let mut paths: Vec<_> = all.iter().filter(|it| it.about.name() == name).map(path).collect();
+        paths.sort();
+        paths
+    }
+}
+
+/// Waits, and calls the bank.
+#[derive(Debug)]
+struct Shop(ServerRef<Bank>);
+
+impl Protocol for Shop {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Shop {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+        cx.sleep(PAUSE).await;
+        cx.call(&self.0, &(), None).await.unwrap();
+    }
+}
+
+/// Calls a function of its node, by way of a handle.
+#[derive(Debug)]
+struct Bank(partisan_tokio::Node);
+
+impl Protocol for Bank {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Bank {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+        self.0.rpc::<_, ()>(self.0.id(), "book", &(), DEADLINE).await.unwrap();
+        cx.cast(&ServerRef::<Self>::from(cx.me()), &()).unwrap();
+    }
+
+    async fn handle_cast(&mut self, (): (), _: &AsyncContext) {
+        drop(info_span!("later"));
+    }
+}
+
+async fn requests_have_a_trace_each(driver: DriverConfig) {
+    // With only one subscriber, `tracing` lets the first thread that meets a span decide for all threads.
+    let (spans, _second) = (Spans::default(), Dispatch::new(Spans::default()));
+    let _installed = tracing::subscriber::set_default(spans.clone());
+    let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let [front, host, back] = [0, 1, 2].map(|index| cluster.node(index));
+    for node in cluster.nodes() {
+        let spans = spans.clone();
+        node.trace_calls(
+            |span| TraceParent::new([1; 16], span.id()?.into_u64().to_be_bytes(), 1),
+            move |span, parent| {
+                let parent = Some(u64::from_be_bytes(parent.span_id()));
+                spans.change(&span.id().unwrap(), |kept| kept.parent = parent);
+            },
+        );
+    }
+    back.register_function("book", async |()| Ok::<_, ()>(info_span!("booked").in_scope(|| ())))
+        .unwrap();
+    let bank = back.start_async_server(Bank(back.clone())).await.unwrap();
+    let voters = LeaseOptions::new(&[host.name()]).length(Duration::from_secs(2));
+    let (options, reference) = (KeyedOptions::new("shops/east").unwrap(), bank.reference().clone());
+    let create = move |_| AsyncServerProcess::of_async(Shop(reference.clone()));
+    let _hosted =
+        Keyed::start(&host.leases(voters).await.unwrap(), options.clone(), create).await.unwrap();
+    let shops = Keyed::<Shop>::client(front, options).await.unwrap();
+
+    // These pass the router, and wait behind each other. The next two go straight to the server.
+    let buy = || async { shops.call_with("a/b", &(), DEADLINE).await.unwrap() };
+    tokio::join!(buy().instrument(info_span!("first")), buy().instrument(info_span!("second")));
+    buy().instrument(info_span!("third")).await;
+    buy().await;
+    bank.call(&()).await.unwrap();
+
+    let (host_name, back_name) = (host.name(), back.name());
+    let at_bank = format!("call {back_name} Bank > call {back_name} book > booked");
+    let at_shop = format!("call {host_name} shops/east a/b > {at_bank}");
+    let mut wanted = ["first", "second", "third"].map(|it| format!("{it} > {at_shop}")).to_vec();
+    wanted.extend([at_shop, at_bank]);
+    wanted.sort();
+    assert_eq!(spans.paths("booked"), wanted);
+    assert_eq!(spans.paths("call").len(), 4 * 3 + 2, "the library's own calls have no span");
+    assert_eq!(
+        spans.paths("later")[..4],
+        ["later"; 4],
+        "a cast is in no trace of a call or a node"
+    );
+
+    let metrics = Exposition::parse(&host.metrics_text().await).unwrap();
+    let shops = [("server", "keyed"), ("kind", "shops/east")];
+    assert_eq!(metrics.value("partisan_handler_calls_total", &[]), 4.0);
+    assert_eq!(metrics.value("partisan_handler_seconds_count", &shops), 4.0);
+    assert_eq!(metrics.value("partisan_handler_seconds_bucket", &[("le", "0.01")]), 0.0);
+    assert!(metrics.value("partisan_handler_seconds_sum", &shops) >= 4.0 * PAUSE.as_secs_f64());
+    let metrics = Exposition::parse(&back.metrics_text().await).unwrap();
+    for label in [("server", "gen_server"), ("kind", "book")] {
+        assert_eq!(metrics.value("partisan_handler_calls_total", &[label]), 5.0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_have_a_trace_each_in_a_simulated_network() {
+    let mut driver = DriverConfig::default();
+    driver.network = Some(SimulatedNetwork::new(1));
+    requests_have_a_trace_each(driver).await;
+}
+
+#[tokio::test]
+async fn requests_have_a_trace_each_over_tcp() {
+    requests_have_a_trace_each(DriverConfig::default()).await;
+}
