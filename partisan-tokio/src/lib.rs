@@ -90,6 +90,8 @@ pub mod guide;
 mod io;
 mod old_paths;
 pub mod prelude;
+#[cfg(feature = "service")]
+mod service;
 mod subjects;
 mod telemetry;
 mod types;
@@ -107,6 +109,11 @@ pub use config::file::SettingsFile;
 pub use config::settings::Settings;
 pub use driver::messaging::mailbox::{Mailbox, Message};
 pub use old_paths::*;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub use service::program;
+#[cfg(feature = "service")]
+pub use service::{Service, ServiceError, ServiceOptions};
 pub use subjects::*;
 pub use types::error::{NodeError, SendError, StartError};
 

@@ -7,3 +7,6 @@ pub use crate::{
     Activation, Keyed, KeyedOptions, Node, NodeName, SelfDescribing, Settings, Subscriber, Topic,
     TopicEvent,
 };
+#[cfg(feature = "service")]
+#[doc(no_inline)]
+pub use crate::{Service, ServiceOptions};

@@ -122,13 +122,11 @@ impl Simulation {
         self.end_program(node);
     }
 
-    /// Stops the node of a machine with [`Node::shutdown`](partisan_tokio::Node::shutdown). The
+    /// Stops the node of a machine in order, and a `Service` as SIGTERM does. The
     /// program then has a second to return, and is killed after that.
     pub async fn stop(&self, node: NodeId) {
         let Some(program) = self.0.machines.begin_stop(node) else { return };
-        if let Some(running) = self.0.network.node(node) {
-            running.shutdown().await;
-        }
+        self.0.network.terminate(node).await;
         let deadline = Instant::now() + LAST_STEPS;
         while !program.is_finished() && Instant::now() < deadline {
             sleep(LAST_STEPS / 100).await;

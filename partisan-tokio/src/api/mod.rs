@@ -44,6 +44,6 @@ mod faults;
 mod client;
 pub(crate) mod cluster;
 pub(crate) mod events;
-mod simulated;
+pub(crate) mod simulated;
 
 pub use node::Node;

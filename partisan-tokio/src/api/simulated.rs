@@ -5,6 +5,8 @@ use std::sync::Weak;
 
 use partisan_proto::processes::host::is_service;
 use partisan_proto::{NodeId, ProcessName};
+use tokio::task::AbortHandle;
+use tokio_util::sync::CancellationToken;
 
 use super::Node;
 use crate::driver::Driver;
@@ -35,7 +37,39 @@ impl Program for WeakNode {
     }
 }
 
+/// A program that stops its node by itself when it is told to, as on SIGTERM.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "service"), allow(dead_code))]
+pub(crate) struct Terminable {
+    /// Ends when the node has stopped.
+    pub(crate) task: AbortHandle,
+    pub(crate) stop: CancellationToken,
+}
+
+impl Program for Terminable {
+    fn abort(&self) {
+        self.task.abort();
+    }
+
+    fn has_ended(&self) -> bool {
+        self.task.is_finished()
+    }
+}
+
 impl SimulatedNetwork {
+    /// Stops the node of a machine in order, and waits for that. A `Service` stops as on SIGTERM, and any other
+    /// node by [`Node::shutdown`].
+    pub async fn terminate(&self, id: NodeId) {
+        let Some(node) = self.node(id) else { return };
+        let programs = self.programs(id);
+        let running = programs.iter().rev().filter(|program| !program.has_ended());
+        match running.map(|it| &**it as &dyn Any).find_map(<dyn Any>::downcast_ref::<Terminable>) {
+            Some(service) => service.stop.cancel(),
+            None => node.shutdown().await,
+        }
+        node.stopped().await;
+    }
+
     /// A handle of the node that runs on a machine now.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<Node> {

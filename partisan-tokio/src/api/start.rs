@@ -13,7 +13,7 @@ use crate::types::error::StartError;
 
 impl Node {
     /// Starts a node: binds its listeners, reads its stored membership and runs it in the
-    /// background.
+    /// background. For a whole service, with a settings file, joins and signals, use `Service::start`.
     ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.

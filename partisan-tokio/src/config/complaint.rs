@@ -11,6 +11,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue};
 
+use crate::config::layers::APP;
 use crate::config::shape::shape;
 use crate::types::excerpt::excerpt;
 
@@ -99,10 +100,10 @@ pub(crate) fn correction<T: DeserializeOwned>(text: &str, error: &toml::de::Erro
 }
 
 /// Whether a text at these keys may be repeated: they lead to a setting that is neither a secret nor a
-/// private key, and the text holds no further settings.
+/// private key, and the text holds no further settings. Any setting of the application may be a secret.
 fn is_public<T: DeserializeOwned>(keys: &[String], text: &str) -> bool {
     let is_private = |key: &String| key.contains("secret") || key == "key";
-    !keys.is_empty()
+    keys.first().is_some_and(|first| first != APP)
         && shape::<T>(keys).is_some()
         && !keys.iter().any(is_private)
         && !text.contains('{')

@@ -11,6 +11,7 @@ use partisan_proto::processes::mailbox::{Load, OVERFLOW_BYTES};
 use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;
+use crate::config::unapplied::Unapplied;
 use crate::io::simulated::SimulatedNetwork;
 use crate::io::tls::TlsConfig;
 
@@ -91,6 +92,9 @@ pub struct DriverConfig {
     /// Runs the node in a simulated network, for tests. Not in files. Default: TCP.
     #[serde(skip)]
     pub network: Option<SimulatedNetwork>,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unapplied: Unapplied,
 }
 
 impl Default for DriverConfig {
@@ -117,6 +121,7 @@ impl Default for DriverConfig {
             tls: TlsConfig::default(),
             discovery: DiscoveryConfig::default(),
             network: None,
+            unapplied: Unapplied::default(),
         }
     }
 }

@@ -55,6 +55,14 @@ impl Variables {
         Ok(read)
     }
 
+    /// The names of variables that nothing reads, without those that are ignored anyway.
+    pub(crate) fn names(variables: Vec<(OsString, OsString)>) -> impl Iterator<Item = String> {
+        variables.into_iter().filter_map(|(name, value)| {
+            let (name, value) = (name.into_string().ok()?, value.to_string_lossy());
+            (!value.trim().is_empty() && !is_of_kubernetes(&name, &value)).then(|| excerpt(&name))
+        })
+    }
+
     /// Puts the settings in place of those in the table.
     pub(crate) fn apply<T: DeserializeOwned>(self, table: &mut Table) {
         let is_set = |key| self.settings.iter().any(|(keys, _)| keys == &[CONFIG, key]);
@@ -76,7 +84,8 @@ impl Variables {
 /// Kubernetes sets variables such as `PARTISAN_SERVICE_HOST` and `PARTISAN_PORT_9000_TCP` for a service
 /// that is called `partisan`.
 fn is_of_kubernetes(key: &str, value: &str) -> bool {
-    key.contains("SERVICE_") || key.contains("PORT_") || value.contains("://")
+    let is_link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
+    key.contains("SERVICE_") || key.contains("PORT_") || is_link
 }
 
 /// The keys that a variable stands for, and what the last one holds.
@@ -140,9 +149,16 @@ fn parse<T: DeserializeOwned>(
     put::<T>(&mut alone, keys, 0, value.clone());
     let written = toml::to_string(&alone).map_err(|error| wrong(variable, &error.to_string()))?;
     match toml::from_str::<T>(&written) {
-        Ok(_) => Ok(value),
-        Err(error) => Err(wrong(variable, &correction::<T>(&written, &error))),
+        Err(error) if !is_incomplete(&error) => {
+            Err(wrong(variable, &correction::<T>(&written, &error)))
+        }
+        _ => Ok(value),
     }
+}
+
+/// Whether a key is missing, which another place of the settings may have.
+pub(super) fn is_incomplete(error: &toml::de::Error) -> bool {
+    error.message().starts_with("missing field")
 }
 
 /// Puts a value into a table. Of several choices, the new one replaces the old one.

@@ -2,29 +2,35 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use partisan_proto::config::Secret;
+use partisan_proto::processes::leases::LeaseOptions;
 use partisan_proto::{Address, Config, NodeName, Tag};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use toml::Table;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::complaint::{complaint, decode};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
-use crate::config::environment::Variables;
+use crate::config::layers::Layers;
+use crate::config::leases::{LeaseKeys, span};
 use crate::config::settings::{Settings, addresses_as_text, loopback};
+use crate::config::unapplied::Unapplied;
 use crate::io::files::disk::read_bounded;
 use crate::io::tls::TlsConfig;
 use crate::types::error::StartError;
-use crate::types::excerpt::{excerpt, path_of_secret};
+use crate::types::excerpt::path_of_secret;
 
 /// The longest file with settings or a secret, in MiB.
 const TEXT_MIB_MAX: u64 = 1;
 /// The longest path, in bytes: `PATH_MAX` of Linux. Errors repeat paths.
 const PATH_MAX: usize = 4096;
+/// With the default of `stop_grace`, a whole stop takes less than the 30 s that Kubernetes gives it.
+const STOP_GRACE: Duration = Duration::from_secs(3);
 
-/// A settings file of the program `partisan`: [`Settings`], and the additional keys of the program.
+/// The settings file of a service: [`Settings`], and the keys beside them. `Service::start` reads it and
+/// applies all keys. [`Node::start`](crate::Node::start) applies only `settings`, and warns of the others.
 ///
 /// The file is TOML in UTF-8, or in UTF-16 as some editors save it. A leading `~` in a path means
 /// the home directory. Errors name the file, the line and the key, and say what to write instead.
@@ -42,6 +48,10 @@ pub struct SettingsFile {
     pub http: Option<Address>,
     /// Host names under which it answers them, besides `localhost` and IP addresses.
     pub http_hosts: Vec<String>,
+    /// The voters and the length of leases: the table `[leases]`.
+    pub leases: Option<LeaseOptions>,
+    /// How long the work of the application may go on after a service was told to stop.
+    pub stop_grace: Duration,
     /// The file from which the secret in `settings` was read.
     pub secret_file: Option<PathBuf>,
     /// The file from which the secret before that one was read.
@@ -54,8 +64,8 @@ pub struct SettingsFile {
 /// The keys of the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Keys {
-    name: Option<NodeName>,
+pub(super) struct Keys {
+    pub(super) name: Option<NodeName>,
     #[serde(default = "loopback", with = "addresses_as_text")]
     listen: Vec<Address>,
     #[serde(default, with = "addresses_as_text")]
@@ -72,6 +82,11 @@ struct Keys {
     http_hosts: Vec<String>,
     secret_file: Option<PathBuf>,
     previous_secret_file: Option<PathBuf>,
+    #[serde(default, deserialize_with = "span")]
+    stop_grace: Option<Duration>,
+    leases: Option<LeaseKeys>,
+    #[serde(rename = "app")]
+    _app: Option<IgnoredAny>,
     #[serde(default)]
     config: Config,
     #[serde(default)]
@@ -83,12 +98,15 @@ struct Keys {
 }
 
 impl Keys {
-    fn into_file(
+    pub(super) fn into_file(
         self,
         name: NodeName,
         unknown_variables: Vec<String>,
     ) -> Result<SettingsFile, StartError> {
+        let keys = self.beside_settings();
         let Self { listen, advertise, tags, state_dir, config, mut driver, .. } = self;
+        driver.unapplied = Unapplied { keys, variables: unknown_variables.clone() };
+        let leases = self.leases.map(|keys| keys.into_options(&name)).transpose()?;
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
         let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
@@ -111,10 +129,25 @@ impl Keys {
             control,
             http: self.http,
             http_hosts: self.http_hosts,
+            leases,
+            stop_grace: self.stop_grace.unwrap_or(STOP_GRACE),
             secret_file,
             previous_secret_file,
             unknown_variables,
         })
+    }
+
+    /// The keys that are set and have no place in [`Settings`].
+    fn beside_settings(&self) -> Vec<&'static str> {
+        let keys = [
+            ("join", !self.join.is_empty()),
+            ("control", self.control.is_some()),
+            ("http", self.http.is_some()),
+            ("http_hosts", !self.http_hosts.is_empty()),
+            ("leases", self.leases.is_some()),
+            ("stop_grace", self.stop_grace.is_some()),
+        ];
+        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
     }
 }
 
@@ -153,26 +186,11 @@ impl SettingsFile {
         name: Option<NodeName>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, StartError> {
-        let text = path.map(read_text).transpose()?.unwrap_or_default();
-        let file = path.unwrap_or_else(|| Path::new("settings"));
-        let mut keys: Keys = parse(file, &text)?;
-        let mut variables = Variables::read::<Keys>(variables)?;
-        let unknown_variables = std::mem::take(&mut variables.unknown);
-        if !variables.is_empty() {
-            let wrong = |error: toml::de::Error| {
-                let message = excerpt(error.message().trim());
-                mistake(format!("the environment does not fit the settings file: {message}"))
-            };
-            let mut table: Table = text.parse().map_err(wrong)?;
-            variables.apply::<Keys>(&mut table);
-            keys = table.try_into().map_err(wrong)?;
-        }
-        let nameless = || match path {
-            Some(path) => StartError::NoName { path: path.into() },
-            None => StartError::Nameless,
-        };
-        let name = name.or_else(|| keys.name.take()).ok_or_else(nameless)?;
-        keys.into_file(name, unknown_variables)
+        let mut layers = Layers::default();
+        layers.variables.extend(variables);
+        path.map(|path| layers.add_file(path)).transpose()?;
+        layers.refuse_app()?;
+        Ok(layers.read(name)?.0)
     }
 
     /// Replaces a leading `~` with the home directory. Write `./~` for a directory whose name is

@@ -132,7 +132,7 @@ impl Settings {
         {
             driver.tls = TlsConfig { encryption, reload_interval, ..self.driver.tls };
         }
-        self.driver = driver;
+        self.driver = DriverConfig { unapplied: self.driver.unapplied, ..driver };
         self
     }
 
@@ -169,8 +169,8 @@ impl Settings {
         parse(Path::new("settings"), text)
     }
 
-    /// Reads settings from a TOML file. A leading `~` in `state_dir` means the home directory. To
-    /// read the additional keys of the program `partisan` as well, use [`SettingsFile`].
+    /// Reads settings from a TOML file. A leading `~` in `state_dir` means the home directory. The
+    /// keys of a whole service, such as `join` and `[leases]`, are errors here: `Service::start` applies them.
     ///
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read; [`StartError::Settings`], with

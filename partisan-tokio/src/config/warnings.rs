@@ -26,6 +26,7 @@ impl Settings {
         );
         open.into_iter()
             .chain(self.tls_warning().into_iter().chain(backlog).map(Into::into))
+            .chain(self.driver.unapplied.warnings())
             .collect()
     }
 

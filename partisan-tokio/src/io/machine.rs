@@ -101,6 +101,12 @@ impl Machine {
         self.0.is_none()
     }
 
+    /// Whether the machine has sockets for HTTP and for `partisan ctl`. A simulated one has not.
+    #[cfg(feature = "service")]
+    pub(crate) const fn can_serve(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub(crate) fn disk(&self) -> Disk {
         self.0.as_ref().map_or_else(Disk::default, |(network, node)| network.disk(node.id()))
     }

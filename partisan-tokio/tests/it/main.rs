@@ -26,6 +26,7 @@ mod retire;
 mod returning;
 mod rpc;
 mod servers;
+mod service;
 mod simulated;
 mod slow_link;
 mod slow_receivers;

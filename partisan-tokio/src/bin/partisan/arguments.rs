@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use partisan_proto::config::duration_text;
+use partisan_tokio::service::program::requests::{LogLevel, State};
+use partisan_tokio::service::program::{ManagerName, Provider};
 use partisan_tokio::{Address, ClusterName, NodeName, Tag};
-
-use crate::requests::{LogLevel, State};
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -136,7 +136,7 @@ pub(crate) struct NodeArguments {
     /// Find the nodes of the cluster, and join them: dns:NAME:PORT, the addresses of a host name;
     /// srv:_partisan._tcp.NAME, a service; or file:PATH, one address on each line. May be repeated
     /// with different kinds, and replaces those in the settings file.
-    #[arg(long, value_name = "PROVIDER", value_parser = provider)]
+    #[arg(long, value_name = "PROVIDER")]
     pub(crate) discover: Vec<Provider>,
     /// The addresses to tell other nodes, in place of those to listen at. Needed behind network
     /// address translation, and when listening at 0.0.0.0 on a machine with several addresses and
@@ -201,26 +201,6 @@ pub(crate) enum LogFormat {
     #[default]
     Text,
     Json,
-}
-
-/// The membership managers, and the strategies of the pluggable manager.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ManagerName {
-    /// Every node is connected to every other: the default, for up to some hundred nodes.
-    Pluggable,
-    /// Each node is connected to a few others and knows some more: for thousands of nodes.
-    #[value(name = "hyparview")]
-    HyParView,
-    /// Servers are connected to each other, clients to servers.
-    ClientServer,
-    /// Only the nodes in the settings and those that were joined; no node learns of others.
-    Static,
-    /// Partial views that grow with the logarithm of the cluster's size; removals reach all nodes.
-    #[value(name = "scamp-v1")]
-    ScampV1,
-    /// As scamp-v1, and a node that leaves repairs the views of others.
-    #[value(name = "scamp-v2")]
-    ScampV2,
 }
 
 #[derive(Debug, Args)]
@@ -469,26 +449,6 @@ pub(crate) enum ErlangManager {
     /// partisan_hyparview_peer_service_manager: each node is connected to a few others.
     #[value(name = "hyparview")]
     HyParView,
-}
-
-/// A provider of discovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Provider {
-    Dns(Address),
-    Srv(String),
-    File(PathBuf),
-}
-
-pub(crate) fn provider(text: &str) -> Result<Provider, String> {
-    match text.split_once(':') {
-        Some(("dns", address)) => {
-            let address = address.parse().map_err(|error| format!("{error}"))?;
-            Ok(Provider::Dns(address))
-        }
-        Some(("srv", name)) => Ok(Provider::Srv(name.into())),
-        Some(("file", path)) if !path.is_empty() => Ok(Provider::File(path.into())),
-        _ => Err("write dns:NAME:PORT, srv:NAME or file:PATH".into()),
-    }
 }
 
 fn span(text: &str) -> Result<Duration, String> {

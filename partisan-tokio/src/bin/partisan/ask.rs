@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use partisan_tokio::SettingsFile;
+use partisan_tokio::service::program::requests::{Reply, Request};
 
 use crate::arguments::{Ask, CtlArguments};
 use crate::failure::Failure;
-use crate::requests::{Reply, Request};
 use crate::table::render;
 
 /// How long an answer may take, in addition to the wait that the user asked for.
@@ -174,7 +174,7 @@ impl Connection {
                 socket.display()
             ))
         };
-        let path = crate::socket_path::SocketPath::new(socket).map_err(silent)?;
+        let path = partisan_tokio::service::program::SocketPath::new(socket).map_err(silent)?;
         let mut stream = tokio::net::UnixStream::connect(path.get()).await.map_err(silent)?;
         let mut line = serde_json::to_string(request)
             .map_err(|error| Failure::failed(format!("cannot write the request: {error}")))?;

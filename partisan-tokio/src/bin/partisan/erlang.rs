@@ -9,13 +9,13 @@ use partisan_tokio::erlang::{
     Authentication, Content, Mailbox, Manager, Node, NodeError, NodeEvent, Notification, RemoteRef,
     Settings, StartError, Term, TlsFiles,
 };
+use partisan_tokio::service::program::Signals;
+use partisan_tokio::service::program::harmless;
 
 use crate::arguments::{ErlangArguments, ErlangManager, LogFormat};
 use crate::failure::Failure;
 use crate::node::console::{Console, Line};
 use crate::node::log::Log;
-use crate::node::signals::Signals;
-use crate::node::tell::harmless;
 
 const HELP: &str = "\
 NODE NAME TEXT  send a text to the process NAME on NODE, as in: alice sink hello

@@ -1,5 +1,8 @@
 //! Failures of the program.
 
+use partisan_tokio::StartError;
+use partisan_tokio::service::ServiceError;
+
 /// The message to print, and the exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -26,5 +29,26 @@ impl Failure {
     /// No node answers at the control socket.
     pub(crate) fn silent(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: 4 }
+    }
+}
+
+/// Where a flag can mend the mistake, the text names it.
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Self {
+        let nameless = "the node has no name; give --name NAME, set PARTISAN_NAME, or";
+        let text = match &error {
+            ServiceError::Start(StartError::NoName { path }) => {
+                format!("{nameless} write `name = \"...\"` at the top of {}", path.display())
+            }
+            ServiceError::Start(StartError::Nameless) => {
+                format!("{nameless} use a settings file that has one")
+            }
+            ServiceError::NoRole { server, client } => {
+                format!("a node is a server or a client: give --tag {server} or --tag {client}")
+            }
+            ServiceError::Interrupted => String::new(),
+            error => error.to_string(),
+        };
+        Self { text, code: error.exit_code() }
     }
 }

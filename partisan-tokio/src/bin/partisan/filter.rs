@@ -1,7 +1,8 @@
 //! Chooses the members that `partisan ctl members` lists.
 
+use partisan_tokio::service::program::requests::{MemberRow, Reply};
+
 use crate::arguments::{Ask, MemberFilter};
-use crate::requests::{MemberRow, Reply};
 
 impl Ask {
     /// Removes from an answer the members that were not asked for. Returns whether it removed any.

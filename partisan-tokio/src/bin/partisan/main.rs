@@ -10,10 +10,7 @@ mod filter;
 mod manual;
 mod node;
 mod output;
-mod requests;
 mod secret;
-#[cfg(unix)]
-mod socket_path;
 mod table;
 
 use std::io::Write;

@@ -4,8 +4,10 @@ mod application;
 
 use std::fmt::Write;
 
-use crate::node::tell::harmless;
-use crate::requests::{CallRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow};
+use partisan_tokio::service::program::harmless;
+use partisan_tokio::service::program::requests::{
+    CallRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
+};
 
 /// Formats a table. Each column is as wide as its widest cell; the last one is not padded. No
 /// cell can control the terminal.

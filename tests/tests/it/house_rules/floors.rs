@@ -7,8 +7,8 @@ use super::{Complaints, ban, check, holds};
 
 const DRIVER: &str = "partisan-tokio/src/";
 /// The floors, from the bottom.
-const FLOORS: [&str; 8] =
-    ["types", "io", "config", "driver", "discovery", "api", "erlang", "telemetry"];
+const FLOORS: [&str; 9] =
+    ["types", "io", "config", "driver", "discovery", "api", "erlang", "telemetry", "service"];
 /// The floors that run a node, on a real machine or on a simulated one.
 const ON_ANY_MACHINE: [&str; 4] = ["driver", "discovery", "api", "erlang"];
 /// The API through which a test chooses and inspects a simulated network.

@@ -10,6 +10,9 @@ use std::time::{Instant, SystemTime};
 
 use clap::ValueEnum;
 use partisan_tokio::NodeName;
+use partisan_tokio::service::program::harmless;
+use partisan_tokio::service::program::requests::LogLevel;
+use partisan_tokio::service::program::time;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
@@ -17,11 +20,8 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber, set_global_default};
 use tracing::{Event, Level, Metadata};
 
-use super::tell::harmless;
-use super::wall_clock;
 use crate::arguments::LogFormat;
 use crate::output::Output;
-use crate::requests::LogLevel;
 
 /// The target of the events of the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -89,7 +89,7 @@ impl Log {
         let level = level_of(metadata.level());
         if self.is_json() {
             let line = Line {
-                time: wall_clock::text(SystemTime::now()),
+                time: time(SystemTime::now()),
                 level,
                 node: self.0.node.as_str(),
                 target: metadata.target(),

@@ -106,7 +106,7 @@ fn help() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::Request;
+    use partisan_tokio::service::program::requests::Request;
 
     fn request(line: &str) -> Request {
         let Ok(Entered::Ask(ask)) = parse(line) else { panic!("{line}: {:?}", parse(line)) };

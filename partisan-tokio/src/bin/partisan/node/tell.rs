@@ -1,9 +1,10 @@
 //! Prints the events of a node in plain words.
 
+use partisan_tokio::service::program::events::describe;
 use partisan_tokio::{Address, EventStream, Node, NodeEvent, NodeSpec, Notification};
+use tokio::sync::mpsc;
 
 use super::console::Console;
-use super::events::describe;
 
 /// Prints events until the node has stopped.
 pub(crate) async fn events(node: Node, mut events: EventStream, console: Console) {
@@ -22,6 +23,13 @@ pub(crate) async fn events(node: Node, mut events: EventStream, console: Console
     }
 }
 
+/// Prints what the service tells its operator.
+pub(crate) async fn notices(notices: &mut mpsc::Receiver<String>, console: &Console) {
+    while let Some(text) = notices.recv().await {
+        console.tell(&text);
+    }
+}
+
 /// A warning for the case that a node on another machine gets only addresses that it cannot dial.
 fn unreachable(own: &NodeSpec, peer: &NodeSpec) -> Option<String> {
     let told = own.addresses().first()?;
@@ -32,14 +40,6 @@ fn unreachable(own: &NodeSpec, peer: &NodeSpec) -> Option<String> {
              --advertise with an address at which others reach this node"
         )
     })
-}
-
-/// Replaces control characters in a text from another node, and those that change the direction of the
-/// text behind them. A terminal would execute them.
-pub(crate) fn harmless(text: &str) -> String {
-    let is_override = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let replace = |c: char| if c.is_control() || is_override(c) { '\u{fffd}' } else { c };
-    text.chars().map(replace).collect()
 }
 
 #[cfg(test)]
@@ -57,10 +57,5 @@ mod tests {
         assert!(unreachable(&here, &far).unwrap().contains("127.0.0.1:9000"));
         assert_eq!(unreachable(&here, &here), None);
         assert_eq!(unreachable(&far, &here), None);
-    }
-
-    #[test]
-    fn texts_of_other_nodes_cannot_control_the_terminal() {
-        assert_eq!(harmless("a\u{1b}[2Jb\nc\u{202e}"), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}");
     }
 }

@@ -1,10 +1,10 @@
 //! Formats overviews and shards for people.
 
 use partisan_tokio::overview::{Groups, Keyed, KeyedDetails, Leases, Mailboxes, Overview, Topics};
+use partisan_tokio::service::program::harmless;
+use partisan_tokio::service::program::requests::{OverviewRow, ShardsRow};
 
 use super::{or_dash, table, yes_or_no};
-use crate::node::tell::harmless;
-use crate::requests::{OverviewRow, ShardsRow};
 
 /// The concerns, and then a paragraph for each part that the application uses.
 pub(super) fn overview(OverviewRow { node, concerns, overview }: &OverviewRow) -> String {

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::SystemTime;
 
-use partisan_tokio::Node;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::events::describe;
-use super::wall_clock;
-use crate::requests::{EventRow, Reply};
+use super::requests::{EventRow, Reply};
+use crate::Node;
+use crate::service::text::time;
 
 /// Sends events until the client closes the connection or the node has stopped. A slow client misses
 /// the oldest events and is told how many.
@@ -24,7 +24,7 @@ pub(crate) async fn monitor(
             let Some(event) = describe(node, &event) else { continue };
             let about = event.node.and_then(|about| node.name_of(about));
             let row = EventRow {
-                at: wall_clock::text(SystemTime::now()),
+                at: time(SystemTime::now()),
                 kind: event.kind.into(),
                 node: about.map(|name| name.to_string()),
                 text: event.text,

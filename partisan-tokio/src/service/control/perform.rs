@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use partisan_tokio::{
-    Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
-};
-
-use super::{Host, application, overlay, partitions, processes, wall_clock};
-use crate::requests::{
+use super::requests::{
     ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, State,
     TreeRow,
+};
+use super::{Host, application, overlay, partitions, processes};
+use crate::service::text::time;
+use crate::{
+    Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
 };
 
 /// How long the members may take to tell their tags.
@@ -21,7 +21,7 @@ const SEND_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Performs a request and returns the answer. For `Shutdown` and `Retire`, the caller has to stop
 /// the node.
-pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
+pub async fn perform(host: &Host, request: Request) -> Reply {
     let node = &host.node;
     let result = match request {
         Request::Members => return Reply::Members(members(node).await),
@@ -49,12 +49,10 @@ pub(crate) async fn perform(host: &Host, request: Request) -> Reply {
         Request::Calls => processes::calls(node).await.map(Reply::Calls),
         Request::Tags { set, remove } => tags(node, &set, &remove).map(Reply::Tags),
         Request::Health => return Reply::Health(health(node).await),
-        Request::Log { level } => {
-            if let Some(level) = level {
-                host.log.set_level(level);
-            }
-            Ok(Reply::Done(host.log.level().as_str().into()))
-        }
+        Request::Log { level } => match host.operator.log_level(level) {
+            Some(level) => Ok(Reply::Done(level.as_str().into())),
+            None => Err("this service has a log of its own; set its level there".into()),
+        },
         Request::Monitor => Err("events need a connection of their own".into()),
         Request::Broadcast { text } => overlay::broadcast(node, &text).await.map(Reply::Done),
         Request::Partition { ttl, for_ms } => {
@@ -84,7 +82,7 @@ async fn health(node: &Node) -> HealthRow {
         healthy: health.is_ok(),
         ready: ready.is_ok(),
         problem,
-        certificate_expires: certificate.map(|status| wall_clock::text(status.expires)),
+        certificate_expires: certificate.map(|status| time(status.expires)),
         certificate_warnings: warnings,
     }
 }
@@ -96,7 +94,7 @@ async fn members(node: &Node) -> Vec<MemberRow> {
         let partitions = view.partitions.iter().filter(|(_, silent)| *silent == node);
         partitions.map(|(id, _)| id.to_string()).collect()
     };
-    let row = |member: &partisan_tokio::Member| MemberRow {
+    let row = |member: &crate::Member| MemberRow {
         name: member.spec.name().to_string(),
         addresses: member.spec.addresses().iter().map(Address::to_string).collect(),
         incarnation: member.incarnation.0,
@@ -191,7 +189,7 @@ fn counters(node: &Node) -> BTreeMap<String, u64> {
 
 async fn joins(node: &Node) -> Result<Vec<JoinRow>, String> {
     let joins = node.joins().await.map_err(|error| error.to_string())?;
-    let row = |join: partisan_tokio::JoinInfo| {
+    let row = |join: crate::JoinInfo| {
         let addresses = join.contact.addresses.iter().map(Address::to_string);
         let addresses: Vec<String> = addresses.collect();
         JoinRow {

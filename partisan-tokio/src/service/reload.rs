@@ -2,30 +2,23 @@
 //! what needs a restart.
 
 use partisan_proto::config::ManagerConfig;
-use partisan_tokio::{Config, Contact, Node, Settings};
 
-use super::Host;
-use super::services::Services;
-use super::settings::{Plan, load};
-use crate::arguments::NodeArguments;
+use super::control::Host;
+use super::parts::Parts;
+use super::plan::Plan;
+use crate::{Config, Contact, Node, Settings};
 
 /// Reads the settings again. Returns a description of the changes since `plan` and of what was
 /// done.
-pub(crate) async fn reload(
-    host: &Host,
-    arguments: &NodeArguments,
-    plan: &mut Plan,
-    services: &mut Services,
-) -> String {
+pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> String {
     if plan.files.is_empty() {
         return "SIGHUP: there is no settings file to read again; nothing has changed".into();
     }
     let files: Vec<String> = plan.files.iter().map(|file| file.display().to_string()).collect();
     let files = files.join(" and ");
-    let new = match load(arguments) {
+    let new = match plan.read_again() {
         Ok(new) => new,
-        Err(failure) => {
-            let why = failure.text;
+        Err(why) => {
             return format!("! SIGHUP: nothing has changed, since the settings are wrong: {why}");
         }
     };
@@ -37,7 +30,11 @@ pub(crate) async fn reload(
         });
     }
     plan.join.clone_from(&new.join);
-    done.extend(services.change(host, plan, &new).await);
+    if plan.stop_grace != new.stop_grace {
+        plan.stop_grace = new.stop_grace;
+        done.push("new stop_grace".into());
+    }
+    done.extend(parts.change(host, plan, &new).await);
     done.extend(change_secret(&host.node, &mut plan.settings, &new.settings).await);
     if plan.settings.tags != new.settings.tags && !has_roles(&new.settings) {
         done.push(match host.node.set_tags(new.settings.tags.clone()) {
@@ -47,7 +44,9 @@ pub(crate) async fn reload(
         plan.settings.tags.clone_from(&new.settings.tags);
     }
     // The other settings of the plan stay as they were, so that the next reload lists them again.
-    let changed = changes(&plan.settings, &new.settings);
+    let mut changed = changes(&plan.settings, &new.settings);
+    changed.extend((plan.leases != new.leases).then(|| "leases".into()));
+    differences(&plan.app, &new.app, "app.", &mut changed);
     if !changed.is_empty() {
         done.push(format!("a restart is needed for {}", changed.join(", ")));
     }

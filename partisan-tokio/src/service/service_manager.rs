@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use partisan_tokio::{HealthError, Node};
 use tokio::time::{Instant, sleep};
 
-use super::tell::harmless;
+use super::text::harmless;
+use crate::{HealthError, Node};
 
 /// How long the start of the service waits for the node to be ready. The boot of the machine waits for
 /// that start, and the other nodes may be down for any length of time.
@@ -208,7 +208,7 @@ mod elsewhere {
 mod tests {
     use std::os::unix::net::UnixDatagram;
 
-    use partisan_tokio::{Settings, SimulatedNetwork};
+    use crate::{Settings, SimulatedNetwork};
 
     use super::*;
 

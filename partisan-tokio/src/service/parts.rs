@@ -1,26 +1,27 @@
 //! What a node offers to its operator, and how it finds others. All of it can change while the node
 //! runs.
 
-use partisan_tokio::discovery::Discovery;
-use partisan_tokio::{DiscoveryConfig, HttpOptions, HttpServer, Node};
+use std::net::SocketAddr;
 
-use super::Host;
-use super::control::Control;
-use super::settings::Plan;
-use crate::failure::Failure;
+use super::ServiceError;
+use super::control::Host;
+use super::control::socket::Control;
+use super::plan::Plan;
+use crate::discovery::Discovery;
+use crate::{DiscoveryConfig, HttpOptions, HttpServer, Node};
 
-/// The running services. They end when this is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Services {
+/// The running parts. They end when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Parts {
     control: Option<Control>,
     http: Option<HttpServer>,
     /// Each ends when it is dropped.
     discovery: Vec<Discovery>,
 }
 
-impl Services {
-    /// Starts the services of a plan.
-    pub(crate) async fn open(host: &Host, plan: &Plan) -> Result<Self, Failure> {
+impl Parts {
+    /// Starts the parts of a plan.
+    pub(crate) async fn open(host: &Host, plan: &Plan) -> Result<Self, ServiceError> {
         let control = plan.control.as_deref().map(|path| Control::open(path, host.clone()));
         let control = control.transpose()?;
         let http = match &plan.http {
@@ -31,13 +32,11 @@ impl Services {
         Ok(Self { control, http, discovery })
     }
 
-    /// The pages that show the node.
-    pub(crate) fn pages(&self) -> Vec<String> {
-        let addresses = self.http.iter().flat_map(HttpServer::addresses);
-        addresses.map(|address| format!("http://{address}/")).collect()
+    pub(crate) fn http_addresses(&self) -> &[SocketAddr] {
+        self.http.as_ref().map_or(&[], HttpServer::addresses)
     }
 
-    /// Changes the services from one plan to another. Returns what was done, in words. What cannot be
+    /// Changes the parts from one plan to another. Returns what was done, in words. What cannot be
     /// changed stays as it was, and so does its part of the plan.
     pub(crate) async fn change(&mut self, host: &Host, old: &mut Plan, new: &Plan) -> Vec<String> {
         let mut done = Vec::new();
@@ -52,7 +51,7 @@ impl Services {
                         None => "no control socket".into(),
                     }
                 }
-                Err(failure) => format!("the control socket stays: {}", failure.text),
+                Err(failure) => format!("the control socket stays: {failure}"),
             });
         }
         if old.http != new.http {
@@ -66,7 +65,7 @@ impl Services {
                     before.clone_from(after);
                     "new discovery".into()
                 }
-                Err(failure) => format!("discovery stays: {}", failure.text),
+                Err(failure) => format!("discovery stays: {failure}"),
             });
         }
         done
@@ -85,22 +84,21 @@ impl Services {
             None => self.http = None,
             Some(options) => match serve(node, options).await {
                 Ok(server) => self.http = Some(server),
-                Err(failure) => return format!("! {}", failure.text),
+                Err(failure) => return format!("! {failure}"),
             },
         }
         old.http.clone_from(&new.http);
-        match self.pages().first() {
-            Some(page) => format!("{page} shows this node"),
+        match self.http_addresses().first() {
+            Some(address) => format!("http://{address}/ shows this node"),
             None => "no HTTP".into(),
         }
     }
 }
 
-async fn serve(node: &Node, options: &HttpOptions) -> Result<HttpServer, Failure> {
-    let server = node.serve_http(options.clone()).await;
-    server.map_err(|error| Failure::failed(format!("cannot serve HTTP: {error}")))
+async fn serve(node: &Node, options: &HttpOptions) -> Result<HttpServer, ServiceError> {
+    node.serve_http(options.clone()).await.map_err(ServiceError::Http)
 }
 
-fn discover(node: &Node, config: &DiscoveryConfig) -> Result<Vec<Discovery>, Failure> {
-    node.discover_all(config).map_err(|error| Failure::usage(error.to_string()))
+fn discover(node: &Node, config: &DiscoveryConfig) -> Result<Vec<Discovery>, ServiceError> {
+    Ok(node.discover_all(config)?)
 }

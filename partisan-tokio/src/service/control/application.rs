@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use partisan_proto::processes::keyed::shard_of;
-use partisan_tokio::overview::{MAX_KINDS, Overview};
-use partisan_tokio::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
 
-use crate::requests::{OverviewRow, ShardRow, ShardsRow};
+use super::overlay::name;
+use super::requests::{OverviewRow, ShardRow, ShardsRow};
+use crate::overview::{MAX_KINDS, Overview};
+use crate::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
 
 /// How long another node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -96,11 +97,6 @@ fn refusal(name: &str, error: &RequestError) -> String {
         ),
         error => format!("{name} does not answer: {error}"),
     }
-}
-
-/// The name of a node, or its identifier if this node has never met it.
-fn name(node: &Node, id: NodeId) -> String {
-    node.name_of(id).map_or_else(|| format!("node {id}"), |name| name.to_string())
 }
 
 #[cfg(test)]

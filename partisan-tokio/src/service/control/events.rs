@@ -1,21 +1,21 @@
 //! The events of a node in words, for its console and for `partisan ctl monitor`.
 
-use partisan_tokio::{Node, NodeEvent, NodeId, NodeName, Notification};
+use crate::{Node, NodeEvent, NodeId, NodeName, Notification};
 
 /// An event in words.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Described {
+pub struct Described {
     /// A sign for the kind of event, before the text on the console.
-    pub(crate) mark: char,
+    pub mark: char,
     /// The kind of event, for scripts.
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// The node that the event is about.
-    pub(crate) node: Option<NodeId>,
-    pub(crate) text: String,
+    pub node: Option<NodeId>,
+    pub text: String,
 }
 
 /// Describes an event. Channels and lanes are left to the command `connections`.
-pub(crate) fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
+pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
     let warning = |kind, text| Described { mark: '!', kind, node: None, text };
     Some(match event {
         NodeEvent::Notification(notification) if notification.is_repetition() => return None,
@@ -51,7 +51,6 @@ pub(crate) fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
         NodeEvent::Missed(count) => {
             warning("events-missed", format!("{count} events were missed: the reader was too slow"))
         }
-        _ => return None,
     })
 }
 

@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use partisan_proto::config::duration_text;
-use partisan_tokio::{Node, PartitionId};
 
 use super::overlay::names;
-use crate::requests::PartitionRow;
+use super::requests::PartitionRow;
+use crate::{Node, PartitionId};
 
-/// How often the console reminds of partitions that last.
-pub(super) const REMINDER: Duration = Duration::from_secs(30);
+/// How often the node reminds of partitions that last.
+pub(crate) const REMINDER: Duration = Duration::from_secs(30);
 
-/// The end times of partitions that were injected through this program with a time limit.
+/// The end times of partitions that were injected by a request with a time limit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ends(Arc<Mutex<BTreeMap<PartitionId, Instant>>>);
 
@@ -23,7 +23,7 @@ impl Ends {
     }
 
     /// Ends all these partitions now. Once this node has stopped, no other node would end them.
-    pub(super) async fn end_all(&self, node: &Node) {
+    pub(crate) async fn end_all(&self, node: &Node) {
         let ids = std::mem::take(&mut *self.lock());
         for id in ids.into_keys() {
             // The node may have stopped already.
@@ -88,8 +88,8 @@ pub(super) async fn resolve(node: &Node, ends: &Ends, id: &str) -> Result<String
     Ok(format!("resolved {id}"))
 }
 
-/// Prints the partitions that last, once in each interval, until the node has stopped.
-pub(super) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl Fn(&str)) {
+/// Tells the partitions that last, once in each interval, until the node has stopped.
+pub(crate) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl Fn(&str)) {
     loop {
         tokio::select! {
             biased;
@@ -113,7 +113,7 @@ pub(super) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl F
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_tokio::LocalCluster;
+    use crate::LocalCluster;
 
     const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -133,7 +133,7 @@ mod tests {
         resolve(node, &ends, &id).await.unwrap();
 
         inject(node, &ends, 0, Some(Duration::from_millis(200))).await.unwrap();
-        let none = |view: &partisan_tokio::View| view.partitions.is_empty();
+        let none = |view: &crate::View| view.partitions.is_empty();
         node.wait_until(DEADLINE, |view| !none(view)).await.unwrap();
         node.wait_until(DEADLINE, none).await.unwrap();
         assert!(ends.lock().is_empty());

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use partisan_tokio::{Node, NodeId, NodeName};
-
-use crate::requests::{TreeRow, ViewRow};
+use super::requests::{TreeRow, ViewRow};
+use crate::{Node, NodeId, NodeName};
 
 /// The broadcast handler for texts.
-pub(super) const HANDLER: &str = "default";
+pub const HANDLER: &str = "default";
 
 /// How long a broadcast waits for room.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -18,7 +17,7 @@ pub(super) fn knows_all(node: &Node) -> bool {
 }
 
 /// The name of a node, or its identifier if this node has never met it.
-pub(super) fn name(node: &Node, id: NodeId) -> String {
+pub fn name(node: &Node, id: NodeId) -> String {
     node.name_of(id).map_or_else(|| format!("node {id}"), |name| name.to_string())
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// A path to a socket that fits into a socket address, which holds about 100 bytes.
 #[derive(Debug)]
-pub(crate) struct SocketPath {
+pub struct SocketPath {
     path: PathBuf,
     /// Kept open, because the path leads through this directory.
     _directory: Option<File>,
@@ -16,7 +16,7 @@ pub(crate) struct SocketPath {
 impl SocketPath {
     /// The given path, if it is short enough. Otherwise a short path through its open directory,
     /// which works only on Linux.
-    pub(crate) fn new(path: &Path) -> io::Result<Self> {
+    pub fn new(path: &Path) -> io::Result<Self> {
         let Err(error) = SocketAddr::from_pathname(path) else {
             return Ok(Self { path: path.to_owned(), _directory: None });
         };
@@ -34,7 +34,7 @@ impl SocketPath {
     }
 
     /// The path. It is valid as long as this value exists.
-    pub(crate) fn get(&self) -> &Path {
+    pub fn get(&self) -> &Path {
         &self.path
     }
 }

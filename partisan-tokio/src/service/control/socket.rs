@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::Host;
-use crate::failure::Failure;
+use crate::service::ServiceError;
 
 #[cfg(unix)]
 pub(crate) use unix::Control;
@@ -23,11 +23,11 @@ mod unix {
     use tokio::sync::Semaphore;
     use tokio::task::JoinHandle;
 
-    use super::{Failure, Host};
-    use crate::node::monitor::monitor;
-    use crate::node::perform::perform;
-    use crate::requests::{LONGEST_REQUEST, Reply, Request};
-    use crate::socket_path::SocketPath;
+    use super::{Host, ServiceError};
+    use crate::service::control::monitor::monitor;
+    use crate::service::control::perform::perform;
+    use crate::service::control::requests::{LONGEST_REQUEST, Reply, Request};
+    use crate::service::control::socket_path::SocketPath;
 
     /// How many clients are served at a time. Others wait.
     const MAX_CLIENTS: usize = 16;
@@ -49,15 +49,9 @@ mod unix {
 
     impl Control {
         /// Creates the socket and serves clients there.
-        pub(crate) fn open(path: &Path, host: Host) -> Result<Self, Failure> {
+        pub(crate) fn open(path: &Path, host: Host) -> Result<Self, ServiceError> {
             make_room(path)?;
-            let failed = |error: io::Error| {
-                Failure::failed(format!(
-                    "no control socket can be made at {}: {error}; choose a path in a directory \
-                     of yours that exists, on a local disk",
-                    path.display()
-                ))
-            };
+            let failed = |error| ServiceError::Control { path: path.into(), error };
             let listener = bind(path).map_err(failed)?;
             let identity = identity(path).map_err(failed)?;
             let task = tokio::spawn(serve(listener, host));
@@ -87,28 +81,23 @@ mod unix {
     }
 
     /// Checks that the path is free, or holds only a socket without a listener.
-    fn make_room(path: &Path) -> Result<(), Failure> {
-        let shown = path.display();
+    fn make_room(path: &Path) -> Result<(), ServiceError> {
         let Ok(found) = fs::symlink_metadata(path) else {
             return Ok(());
         };
         if !found.file_type().is_socket() {
-            return Err(Failure::usage(format!(
-                "{shown} exists and is no socket; choose another path for --control"
-            )));
+            let advice = "choose another path for the control socket";
+            let text = format!("{} exists and is no socket; {advice}", path.display());
+            return Err(ServiceError::Settings(text));
         }
         match connect(path) {
-            Ok(()) => Err(Failure::failed(format!(
-                "another node answers at {shown}; stop it, or choose another path for --control"
-            ))),
+            Ok(()) => Err(ServiceError::ControlInUse { path: path.into() }),
             Err(error)
                 if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) =>
             {
                 Ok(())
             }
-            Err(error) => Err(Failure::failed(format!(
-                "{shown} exists and cannot be used: {error}; remove it or choose another path"
-            ))),
+            Err(error) => Err(ServiceError::Control { path: path.into(), error }),
         }
     }
 
@@ -184,7 +173,7 @@ mod unix {
             tokio::time::timeout(PATIENCE, writer.write_all(&answer)).await??;
             if stop {
                 // Stop only after the answer has been sent.
-                host.stop.notify_one();
+                host.stop.cancel();
             }
             if !whole {
                 return Ok(());
@@ -200,7 +189,9 @@ pub(crate) struct Control;
 
 #[cfg(not(unix))]
 impl Control {
-    pub(crate) fn open(_: &Path, _: Host) -> Result<Self, Failure> {
-        Err(Failure::usage("control sockets need a Unix system; leave --control out"))
+    pub(crate) fn open(_: &Path, _: Host) -> Result<Self, ServiceError> {
+        Err(ServiceError::Settings(
+            "control sockets need a Unix system; leave `control` out".into(),
+        ))
     }
 }

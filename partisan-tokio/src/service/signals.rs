@@ -1,6 +1,6 @@
 //! The operating system's signals to a node.
 
-use crate::failure::Failure;
+use super::ServiceError;
 
 /// What a signal asks the node to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub(crate) enum SignalAction {
 
 /// Waits for SIGINT, SIGTERM and SIGHUP.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub struct Signals {
     #[cfg(unix)]
     interrupt: tokio::signal::unix::Signal,
     #[cfg(unix)]
@@ -23,19 +23,20 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
+    /// Begins to watch. From then on, these signals no longer end the process.
     #[cfg(unix)]
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, ServiceError> {
         use tokio::signal::unix::{SignalKind, signal};
-        let failed = |error| Failure::failed(format!("cannot watch for signals: {error}"));
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
-            terminate: signal(SignalKind::terminate()).map_err(failed)?,
-            hang_up: signal(SignalKind::hangup()).map_err(failed)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(ServiceError::Signals)?,
+            terminate: signal(SignalKind::terminate()).map_err(ServiceError::Signals)?,
+            hang_up: signal(SignalKind::hangup()).map_err(ServiceError::Signals)?,
         })
     }
 
+    /// Watches for Ctrl-C alone.
     #[cfg(not(unix))]
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, ServiceError> {
         Ok(Self {})
     }
 
@@ -60,7 +61,7 @@ impl Signals {
     }
 
     /// Waits for a signal that stops the node, and ignores others.
-    pub(crate) async fn stop(&mut self) {
+    pub async fn stop(&mut self) {
         while self.next().await != SignalAction::Stop {}
     }
 }

@@ -1,18 +1,18 @@
 //! Requests about processes and calls.
 
-use partisan_proto::processes::call::{CallCounters, ServerKind};
 use std::time::Duration;
 
-use partisan_tokio::{Node, NodeName, ProcessName, Reference};
+use partisan_proto::processes::call::{CallCounters, ServerKind};
 
-use crate::requests::{CallRow, ProcessRow};
+use super::requests::{CallRow, ProcessRow};
+use crate::{Node, NodeName, ProcessName, Reference};
 
 /// How long another node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The processes of a node. A process that ends during the request is omitted.
 pub(super) async fn processes(node: &Node, of: &NodeName) -> Result<Vec<ProcessRow>, String> {
-    let told = |error: partisan_tokio::RequestError| error.to_string();
+    let told = |error: crate::RequestError| error.to_string();
     let mut rows = Vec::new();
     for process in node.processes_on(of.id(), PATIENCE).await.map_err(told)? {
         let Some(info) = node.process_info(process).await.map_err(told)? else { continue };

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
-use partisan_tokio::overview::{KeyedDetails, Overview, Role};
 use serde::{Deserialize, Serialize};
 
+use crate::overview::{KeyedDetails, Overview, Role};
+
 /// The longest request in bytes, without its newline.
-pub(crate) const LONGEST_REQUEST: usize = 64 << 10;
+pub(super) const LONGEST_REQUEST: usize = 64 << 10;
 
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum Request {
+pub enum Request {
     Members,
     Connections,
     Peers,
@@ -103,9 +103,10 @@ pub(crate) enum Request {
 }
 
 /// What the log contains: everything at this level and above.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum LogLevel {
+pub enum LogLevel {
     Off,
     Error,
     Warn,
@@ -115,7 +116,7 @@ pub(crate) enum LogLevel {
 }
 
 impl LogLevel {
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
             Self::Error => "error",
@@ -130,7 +131,7 @@ impl LogLevel {
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Reply {
+pub enum Reply {
     Members(Vec<MemberRow>),
     Connections(Vec<ConnectionRow>),
     Peers(Vec<PeerRow>),
@@ -152,31 +153,32 @@ pub(crate) enum Reply {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemberRow {
-    pub(crate) name: String,
-    pub(crate) addresses: Vec<String>,
-    pub(crate) incarnation: u64,
-    pub(crate) state: State,
+pub struct MemberRow {
+    pub name: String,
+    pub addresses: Vec<String>,
+    pub incarnation: u64,
+    pub state: State,
     /// The injected partitions because of which the asked node sends nothing to this member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) partitions: Vec<String>,
+    pub partitions: Vec<String>,
     #[serde(default)]
-    pub(crate) tags: Vec<String>,
+    pub tags: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum State {
+pub enum State {
     /// The asked node itself.
     #[serde(rename = "self")]
-    #[value(name = "self")]
+    #[cfg_attr(feature = "cli", value(name = "self"))]
     Me,
     Connected,
     Disconnected,
 }
 
 impl State {
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Me => "self",
             Self::Connected => "connected",
@@ -186,166 +188,166 @@ impl State {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ConnectionRow {
-    pub(crate) peer: String,
-    pub(crate) channel: String,
-    pub(crate) lane: u8,
+pub struct ConnectionRow {
+    pub peer: String,
+    pub channel: String,
+    pub lane: u8,
     /// Whether the asked node opened the connection.
-    pub(crate) dialled: bool,
+    pub dialled: bool,
     /// `None` from a node that does not tell.
     #[serde(default)]
-    pub(crate) encrypted: Option<bool>,
+    pub encrypted: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PeerRow {
-    pub(crate) name: String,
-    pub(crate) connected: bool,
+pub struct PeerRow {
+    pub name: String,
+    pub connected: bool,
     /// Measured by the last keep-alive.
-    pub(crate) round_trip_us: Option<u64>,
+    pub round_trip_us: Option<u64>,
     /// Dials that have failed since the last session.
-    pub(crate) failures: u32,
-    pub(crate) last_failure: Option<String>,
+    pub failures: u32,
+    pub last_failure: Option<String>,
     /// `None` if the peer is not connected.
     #[serde(default)]
-    pub(crate) encrypted: Option<bool>,
+    pub encrypted: Option<bool>,
 }
 
 /// A join in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JoinRow {
-    pub(crate) contact: String,
+pub struct JoinRow {
+    pub contact: String,
     /// The number of attempts, including the current one.
-    pub(crate) attempts: u32,
-    pub(crate) last_failure: Option<String>,
+    pub attempts: u32,
+    pub last_failure: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ViewRow {
+pub struct ViewRow {
     /// The neighbors to which the membership manager keeps connections.
-    pub(crate) active: Vec<String>,
+    pub active: Vec<String>,
     /// The other nodes that the manager knows.
-    pub(crate) passive: Vec<String>,
+    pub passive: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TreeRow {
+pub struct TreeRow {
     /// `true` for the sender's own tree, `false` for the tree that all senders share.
-    pub(crate) own: bool,
+    pub own: bool,
     /// The node whose heartbeats shape the shared tree.
-    pub(crate) root: Option<String>,
+    pub root: Option<String>,
     /// The neighbor from which the broadcasts arrive.
-    pub(crate) parent: Option<String>,
-    pub(crate) hops: u8,
+    pub parent: Option<String>,
+    pub hops: u8,
     /// The neighbors to which messages are sent.
-    pub(crate) eager: Vec<String>,
+    pub eager: Vec<String>,
     /// The neighbors to which messages are only announced.
-    pub(crate) lazy: Vec<String>,
+    pub lazy: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartitionRow {
-    pub(crate) id: String,
+pub struct PartitionRow {
+    pub id: String,
     /// The nodes to which this one sends nothing because of the partition.
-    pub(crate) nothing_to: Vec<String>,
+    pub nothing_to: Vec<String>,
     /// The remaining time, if the partition was injected at this node with a time limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ends_in_ms: Option<u64>,
+    pub ends_in_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProcessRow {
+pub struct ProcessRow {
     /// The text by which the process can be reached.
-    pub(crate) reference: String,
-    pub(crate) names: Vec<String>,
+    pub reference: String,
+    pub names: Vec<String>,
     /// Messages and requests that wait in its mailbox.
-    pub(crate) waiting: u64,
+    pub waiting: u64,
     /// How many processes it is linked to.
-    pub(crate) links: usize,
+    pub links: usize,
     /// How many monitors it has set.
-    pub(crate) monitors: usize,
+    pub monitors: usize,
     /// How many monitors watch it.
-    pub(crate) watched_by: u64,
-    pub(crate) timers: u64,
+    pub watched_by: u64,
+    pub timers: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OverviewRow {
-    pub(crate) node: String,
-    pub(crate) concerns: Vec<String>,
+pub struct OverviewRow {
+    pub node: String,
+    pub concerns: Vec<String>,
     #[serde(flatten)]
-    pub(crate) overview: Overview<String>,
+    pub overview: Overview<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShardsRow {
+pub struct ShardsRow {
     /// The shard of the key, if the request named one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) shard: Option<u8>,
-    pub(crate) nodes: Vec<ShardRow>,
+    pub shard: Option<u8>,
+    pub nodes: Vec<ShardRow>,
     /// Which nodes did not answer, and why.
-    pub(crate) missing: Vec<String>,
+    pub missing: Vec<String>,
 }
 
 /// What one node has of one kind of keyed servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShardRow {
-    pub(crate) kind: String,
-    pub(crate) node: String,
-    pub(crate) role: Role,
+pub struct ShardRow {
+    pub kind: String,
+    pub node: String,
+    pub role: Role,
     /// The number of shards for which the node takes itself for the proposed owner.
-    pub(crate) proposed: usize,
-    pub(crate) shards: Vec<u8>,
-    pub(crate) servers: usize,
-    pub(crate) waiting: usize,
-    pub(crate) failed: u64,
+    pub proposed: usize,
+    pub shards: Vec<u8>,
+    pub servers: usize,
+    pub waiting: usize,
+    pub failed: u64,
     #[serde(default)]
-    pub(crate) details: Option<KeyedDetails>,
+    pub details: Option<KeyedDetails>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CallRow {
+pub struct CallRow {
     /// Calls from this node that wait for answers.
-    pub(crate) waiting: usize,
+    pub waiting: usize,
     /// Requests that this node has not answered yet.
-    pub(crate) answering: usize,
-    pub(crate) asked: u64,
-    pub(crate) served: u64,
-    pub(crate) overloaded: u64,
-    pub(crate) timeouts: u64,
-    pub(crate) late: u64,
-    pub(crate) unsent: u64,
+    pub answering: usize,
+    pub asked: u64,
+    pub served: u64,
+    pub overloaded: u64,
+    pub timeouts: u64,
+    pub late: u64,
+    pub unsent: u64,
     /// For each kind of server, the requests that it did not begin because their callers had gone.
     #[serde(default)]
-    pub(crate) expired: BTreeMap<String, u64>,
+    pub expired: BTreeMap<String, u64>,
     /// For each kind of server, the requests that it refused because it could not answer in time.
     #[serde(default)]
-    pub(crate) refused: BTreeMap<String, u64>,
+    pub refused: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HealthRow {
-    pub(crate) healthy: bool,
-    pub(crate) ready: bool,
+pub struct HealthRow {
+    pub healthy: bool,
+    pub ready: bool,
     /// Why the node is not healthy or not ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// When the node's certificate expires: the time in UTC, as in RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) certificate_expires: Option<String>,
+    pub certificate_expires: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) certificate_warnings: Vec<String>,
+    pub certificate_warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EventRow {
+pub struct EventRow {
     /// The time in UTC, as in RFC 3339.
-    pub(crate) at: String,
+    pub at: String,
     /// What happened, for scripts: `member-joined`, `node-down` and so on.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The name of the node that the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// What happened, in words.
-    pub(crate) text: String,
+    pub text: String,
 }

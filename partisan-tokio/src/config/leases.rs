@@ -1,0 +1,119 @@
+//! The table `[leases]`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use partisan_proto::NodeName;
+use partisan_proto::config::duration_text;
+use partisan_proto::processes::leases::LeaseOptions;
+use serde::{Deserialize, Deserializer};
+
+use crate::config::file::mistake;
+use crate::types::error::StartError;
+
+/// [`LeaseOptions`] as they are written.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LeaseKeys {
+    #[serde(default)]
+    voters: Vec<NodeName>,
+    #[serde(default)]
+    single_node: bool,
+    #[serde(default, deserialize_with = "span")]
+    length: Option<Duration>,
+    #[serde(default)]
+    previous_voters: Vec<NodeName>,
+    #[serde(default, deserialize_with = "span")]
+    previous_length: Option<Duration>,
+}
+
+impl LeaseKeys {
+    /// The options of the node with this name. Values that [`LeaseOptions`] would correct are errors.
+    pub(super) fn into_options(self, node: &NodeName) -> Result<LeaseOptions, StartError> {
+        self.check().map_err(|text| mistake(text.into()))?;
+        let with = |options: LeaseOptions, length| match length {
+            Some(length) => options.length(length),
+            None => options,
+        };
+        if self.single_node {
+            return Ok(with(LeaseOptions::single_node(node), self.length));
+        }
+        let options = with(LeaseOptions::new(&self.voters), self.length);
+        if !self.is_changing() {
+            return Ok(options);
+        }
+        let voters =
+            if self.previous_voters.is_empty() { self.voters } else { self.previous_voters };
+        Ok(options.previous(with(LeaseOptions::new(&voters), self.previous_length.or(self.length))))
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let has_twins = |names: &Vec<NodeName>| {
+            names.iter().map(NodeName::id).collect::<BTreeSet<_>>().len() < names.len()
+        };
+        let mut lengths = self.length.iter().chain(&self.previous_length);
+        if self.single_node && (self.is_changing() || !self.voters.is_empty()) {
+            Err(
+                "`leases.single_node` goes with no other key than `length`; remove it or the others",
+            )
+        } else if !self.single_node && self.voters.is_empty() {
+            Err("`leases.voters` is missing; name three or five nodes, or set `leases.single_node`")
+        } else if has_twins(&self.voters) || has_twins(&self.previous_voters) {
+            Err("`leases` names a voter twice; remove one")
+        } else if lengths.any(|length| *length < Duration::from_secs(1)) {
+            Err("`leases` has a length of less than a second; write at least \"1s\"")
+        } else {
+            Ok(())
+        }
+    }
+
+    const fn is_changing(&self) -> bool {
+        !self.previous_voters.is_empty() || self.previous_length.is_some()
+    }
+}
+
+/// Reads a duration that may be missing.
+pub(super) fn span<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    duration_text::deserialize(from).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(table: &str) -> Result<LeaseOptions, String> {
+        let keys: LeaseKeys = toml::from_str(table).unwrap();
+        keys.into_options(&"a".parse().unwrap()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_table_can_say_all_that_the_options_can() {
+        let names = ["a", "b", "c"].map(|name| NodeName::new(name).unwrap());
+        let (one, three) = (LeaseOptions::new(&names[..1]), LeaseOptions::new(&names));
+        let short = |options: &LeaseOptions| options.clone().length(Duration::from_secs(3));
+        for (table, expected) in [
+            ("voters = ['c', 'a', 'b']", three.clone()),
+            ("single_node = true\nlength = '3s'", short(&LeaseOptions::single_node(&names[0]))),
+            (
+                "voters = ['a', 'b', 'c']\nlength = '3s'\nprevious_voters = ['a']",
+                short(&three).previous(short(&one)),
+            ),
+            ("voters = ['a']\nprevious_length = '3s'", one.clone().previous(short(&one))),
+        ] {
+            assert_eq!(read(table), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn a_value_that_would_not_count_is_an_error() {
+        for (table, expected) in [
+            ("length = '3s'", "`leases.voters` is missing"),
+            ("single_node = true\nvoters = ['a']", "no other key"),
+            ("single_node = true\nprevious_length = '3s'", "no other key"),
+            ("voters = ['a', 'b', 'a']", "twice"),
+            ("voters = ['a']\nlength = '500ms'", "less than a second"),
+        ] {
+            assert!(read(table).unwrap_err().contains(expected), "{table}");
+        }
+    }
+}

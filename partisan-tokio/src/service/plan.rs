@@ -1,0 +1,146 @@
+//! All settings of a service, read and checked.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use partisan_proto::config::ManagerConfig;
+use partisan_proto::processes::leases::LeaseOptions;
+use partisan_proto::{Address, NodeName};
+use serde::de::DeserializeOwned;
+use toml::Table;
+
+use super::flags::{Flags, OF_FLAG};
+use super::{ServiceError, ServiceOptions};
+use crate::config::file::SettingsFile;
+use crate::config::layers::{Environment, Layers};
+use crate::config::settings::Settings;
+use crate::config::unapplied::{Unapplied, stray};
+use crate::telemetry::http::HttpOptions;
+use crate::types::error::StartError;
+
+/// The settings of the program, the file, the environment and the flags, combined.
+pub struct Plan {
+    /// Where the settings came from.
+    pub(super) options: ServiceOptions,
+    /// The files that were read.
+    pub(super) files: Vec<PathBuf>,
+    pub(super) settings: Settings,
+    pub(super) join: Vec<Address>,
+    pub(super) control: Option<PathBuf>,
+    pub(super) http: Option<HttpOptions>,
+    pub(super) leases: Option<LeaseOptions>,
+    pub(super) stop_grace: Duration,
+    /// The table `[app]`, so that a reload can name its changes.
+    pub(super) app: Table,
+    /// What the operator should know before the node serves others.
+    pub(super) warnings: Vec<String>,
+    /// How many of the warnings, from the first on, nothing else has logged.
+    pub(super) unlogged: usize,
+    /// Reads the settings again, with the application's type for `[app]`.
+    read: fn(ServiceOptions) -> Result<Self, ServiceError>,
+}
+
+impl Plan {
+    /// Reads the settings of a service that has no table `[app]`.
+    ///
+    /// # Errors
+    /// [`ServiceError`] for wrong settings.
+    pub fn read(options: ServiceOptions) -> Result<Self, ServiceError> {
+        let (flags, layers) = options.layers()?;
+        layers.refuse_app()?;
+        Self::of(options, flags, layers)
+    }
+
+    pub(super) fn read_with_app<A: DeserializeOwned>(
+        options: ServiceOptions,
+    ) -> Result<(Self, A), ServiceError> {
+        let (flags, mut layers) = options.layers()?;
+        let (app, table) = layers.take_app()?;
+        let read = |options| Ok(Self::read_with_app::<A>(options)?.0);
+        Ok((Self { app: table, read, ..Self::of(options, flags, layers)? }, app))
+    }
+
+    pub(super) fn read_again(&self) -> Result<Self, ServiceError> {
+        (self.read)(self.options.clone())
+    }
+
+    /// The name of the node.
+    #[must_use]
+    pub const fn name(&self) -> &NodeName {
+        &self.settings.name
+    }
+
+    fn of(options: ServiceOptions, flags: Flags, layers: Layers) -> Result<Self, ServiceError> {
+        let (file, written) = layers.read(flags.name.clone()).map_err(ServiceError::of_secret)?;
+        let mut file = flags.apply(file)?;
+        options.complete(&mut file, &written);
+        let mut settings = file.settings;
+        settings.driver.unapplied = Unapplied::default();
+        settings.validate().map_err(|error| out_of_range(&error, &layers.variables))?;
+        check_role(&settings)?;
+
+        let mut warnings: Vec<_> = file.unknown_variables.iter().map(|name| stray(name)).collect();
+        warnings.extend(layers.base.iter().flat_map(|base| base.driver.unapplied.warnings()));
+        if file.http.is_none() && !file.http_hosts.is_empty() {
+            warnings.push("`http_hosts` is not used without `http`".into());
+        }
+        if !settings.machine().can_serve() {
+            let keys = [file.http.take().map(|_| "http"), file.control.take().map(|_| "control")];
+            let told = |key| format!("`{key}` is not used on a simulated machine");
+            warnings.extend(keys.into_iter().flatten().map(told));
+        }
+        let unlogged = warnings.len();
+        let secrets = Vec::from_iter(file.secret_file.into_iter().chain(file.previous_secret_file));
+        warnings.extend(secrets.iter().filter_map(|path| SettingsFile::secret_warning(path)));
+        warnings.extend(settings.warnings());
+        Ok(Self {
+            options,
+            files: layers.file.into_iter().chain(secrets).collect(),
+            settings,
+            join: file.join,
+            control: file.control,
+            http: file.http.map(|address| HttpOptions::new(address).hosts(file.http_hosts)),
+            leases: file.leases,
+            stop_grace: file.stop_grace,
+            app: Table::new(),
+            warnings,
+            unlogged,
+            read: Self::read,
+        })
+    }
+}
+
+/// The table `[app]` may hold secrets.
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+/// Names the environment variable that a setting comes from: its name follows from the key, with which
+/// the error begins.
+fn out_of_range(error: &StartError, variables: &Environment) -> ServiceError {
+    let error = error.to_string();
+    let key = error.split_whitespace().next().unwrap_or("").trim_matches('`');
+    let variable = format!("PARTISAN_{}", key.replace(['.', '-'], "_").to_uppercase());
+    ServiceError::Settings(
+        match variables.iter().any(|(name, value)| *name == *variable && value != OF_FLAG) {
+            true => format!("wrong settings: {error} (set by {variable})"),
+            false => format!("wrong settings: {error}"),
+        },
+    )
+}
+
+/// Checks that a node of a client-server cluster is either a server or a client. Without a role the
+/// other nodes would refuse it.
+fn check_role(settings: &Settings) -> Result<(), ServiceError> {
+    let ManagerConfig::ClientServer(star) = &settings.config.manager else {
+        return Ok(());
+    };
+    let (server, client) = (star.server_tag.clone(), star.client_tag.clone());
+    if settings.tags.contains(&server) == settings.tags.contains(&client) {
+        return Err(ServiceError::NoRole { server, client });
+    }
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! What the program `partisan` needs beside [`Service`]. Nothing here is stable.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+
+pub use super::control::overlay::{HANDLER, name};
+pub use super::control::perform::perform;
+#[cfg(unix)]
+pub use super::control::socket_path::SocketPath;
+pub use super::control::{Host, events, requests};
+pub use super::flags::{Flags, ManagerName, Provider, take_variable};
+pub use super::operator::Operator;
+pub use super::plan::Plan;
+pub use super::signals::Signals;
+pub use super::text::{harmless, time};
+use super::{Service, ServiceError, ServiceOptions};
+use crate::api::Node;
+use crate::driver::events::EventStream;
+
+pub fn options(variables: Vec<(OsString, OsString)>, flags: Flags) -> ServiceOptions {
+    ServiceOptions::of_program(variables, flags)
+}
+
+/// Starts a service. `on_start` gets its node before that joins others.
+pub async fn start<T>(
+    plan: Plan,
+    operator: Arc<dyn Operator>,
+    on_start: impl FnOnce(&Node, EventStream) -> T,
+) -> Result<(Service, Host, T), ServiceError> {
+    let (service, started) = Service::launch(plan, operator, on_start).await?;
+    let host = service.host.clone();
+    Ok((service, host, started))
+}

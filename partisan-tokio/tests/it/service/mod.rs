@@ -1,0 +1,177 @@
+//! `Service`: its settings, and the order of its stop in virtual time.
+#![cfg(feature = "service")]
+
+#[cfg(all(unix, feature = "cli"))]
+mod processes;
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use partisan_tokio::service::ServiceError;
+use partisan_tokio::{
+    HealthError, LeaseOptions, Service, ServiceOptions, Settings, SettingsFile, SimulatedNetwork,
+};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct App {
+    web: SocketAddr,
+    #[serde(default)]
+    database: Database,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+struct Database {
+    url: String,
+    connections: u8,
+}
+
+fn simulated(network: &SimulatedNetwork, name: &str) -> ServiceOptions {
+    let mut settings =
+        Settings::new(name.parse().unwrap()).listen(["0.0.0.0:9000".parse().unwrap()]);
+    settings.driver.network = Some(network.clone());
+    settings.into()
+}
+
+fn alone() -> ServiceOptions {
+    simulated(&SimulatedNetwork::new(1), "a@one")
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_settings_form_a_cluster_with_leases_that_is_ready_when_it_runs() {
+    let network = SimulatedNetwork::new(1);
+    let cluster = "join = ['one:9000']\n[leases]\nvoters = ['a@one', 'b@two']\nlength = '2s'";
+    let a = Service::start(simulated(&network, "a@one").toml(cluster)).await.unwrap();
+    let b = Service::start(simulated(&network, "b@two").toml(cluster)).await.unwrap();
+    let (node, leases) = (b.node().clone(), b.leases().unwrap().clone());
+    node.wait_until(DEADLINE, |view| view.is_connected(a.node().id())).await.unwrap();
+    let voters = [a.node().name(), node.name()];
+    node.leases(LeaseOptions::new(&voters).length(Duration::from_secs(2))).await.unwrap();
+    let _ = node.wait_until(Duration::from_secs(3), |_| false).await;
+    assert_eq!(node.ready().await, Err(HealthError::Starting));
+    let work = async {
+        assert_eq!(node.ready().await, Ok(()));
+        let holder = node.spawn(|mut process| async move { _ = process.receive().await });
+        leases.hold("writer", holder.await.unwrap()).await.map(drop)
+    };
+    b.run_with(work).await.unwrap();
+    assert_eq!(node.live().await, Err(HealthError::Stopped));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_work_ends_while_the_node_still_serves_and_is_no_longer_ready() {
+    let network = SimulatedNetwork::new(1);
+    let service = Service::start(simulated(&network, "a@one")).await.unwrap();
+    let (node, stopping, began) = (service.node().clone(), service.stopping(), Instant::now());
+    let work = async {
+        stopping.await;
+        let _ = node.wait_until(Duration::from_secs(1), |_| false).await;
+        Err((node.live().await, node.ready().await))
+    };
+    let (outcome, ()) = tokio::join!(service.run_with(work), network.terminate(node.id()));
+    assert_eq!(outcome, Err((Ok(()), Err(HealthError::Stopped))));
+    assert_eq!(began.elapsed().as_secs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_does_not_end_has_only_its_grace() {
+    let network = SimulatedNetwork::new(1);
+    let options = simulated(&network, "a@one").toml("stop_grace = '7s'");
+    let service = Service::start(options).await.unwrap();
+    let (id, began) = (service.node().id(), Instant::now());
+    let running = service.run_with(pending::<Result<(), ()>>());
+    assert_eq!(tokio::join!(running, network.terminate(id)).0, Ok(()));
+    assert_eq!(began.elapsed().as_secs(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_and_its_node_end_together() {
+    let service = Service::start(alone()).await.unwrap();
+    let node = service.node().clone();
+    let running = tokio::spawn(service.run());
+    node.abort().await;
+    tokio::time::timeout(DEADLINE, running).await.unwrap().unwrap();
+    let node = Service::start(alone()).await.unwrap().node().clone();
+    tokio::time::timeout(DEADLINE, node.stopped()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_place_of_the_settings_takes_precedence_and_keeps_the_other_keys() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "name = 'other'\n[config.manager.hyparview]\n[app.database]\nconnections = 4";
+    std::fs::write(&file, text).unwrap();
+    let options = alone()
+        .toml("config.cluster = 'first'\napp.web = '127.0.0.1:1'\napp.database.connections = 1")
+        .toml("config.cluster = 'second'\napp.database.url = 'db'\n[config.manager.static]");
+    let (service, app) = Service::start_with_app::<App>(options.file(file.path())).await.unwrap();
+    let database = Database { url: "db".into(), connections: 4 };
+    assert_eq!(app, App { web: "127.0.0.1:1".parse().unwrap(), database });
+    let node = service.node();
+    assert_eq!((node.name().as_str(), node.config().cluster.as_str()), ("a@one", "second"));
+    assert!(node.config().manager.has_partial_view());
+    assert_eq!(node.spec().addresses()[0].port, 9000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mistake_is_an_error_of_the_settings_that_repeats_no_value_of_the_application() {
+    let web = "app.web = '127.0.0.1:1'\n";
+    for (text, expected) in [
+        (String::new(), "missing field `web`"),
+        (format!("{web}app.wbe = 'hush'"), "no key `wbe` in [app]; write one of `web`, `database`"),
+        (format!("{web}app.database.uri = 'hush'"), "no key `uri` in [app.database]"),
+        (format!("{web}app.database.connections = 'hush'"), "line 2, `app.database.connections`"),
+        (format!("{web}app.database.url = hush"), "a text needs quotes"),
+        (format!("{web}jion = []"), "line 2, `jion`: there is no key"),
+        (format!("{web}leases.length = '3s'"), "`leases.voters` is missing"),
+        (format!("{web}[config.manager.client-server]"), "into `tags`"),
+    ] {
+        let error = Service::start_with_app::<App>(alone().toml(text)).await.unwrap_err();
+        let told = format!("{error:?}");
+        assert!(told.contains(expected) && !told.contains("hush"), "{told}");
+        assert_eq!(error.exit_code(), 2);
+    }
+    let error = Service::start(alone().toml(web)).await.unwrap_err().to_string();
+    assert!(error.contains("reads no table [app]"), "{error}");
+    let service = Service::start(alone()).await.unwrap();
+    assert!(matches!(service.leases(), Err(ServiceError::NoVoters)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_a_start_does_not_apply_is_told() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text =
+        "join = ['two:9000']\ncontrol = 'a.sock'\nhttp = '127.0.0.1:0'\nleases.single_node = true";
+    std::fs::write(&file, text).unwrap();
+    let variables = [("PARTISAN_NAME", "a"), ("PARTISAN_APP_URL", "postgres://db")];
+    let variables = variables.map(|(name, value)| (name.into(), value.into()));
+    let read = SettingsFile::read_with_variables(Some(file.path()), None, variables).unwrap();
+    let settings = read.settings.driver(Default::default());
+    let told = settings.warnings();
+    assert!(told[0].contains("does not apply `join`, `control`, `http`, `leases`"), "{told:?}");
+    assert!(told[1].contains("PARTISAN_APP_URL is no setting"), "{told:?}");
+    assert_eq!(Service::start(settings).await.unwrap().warnings(), told);
+
+    let service = Service::start(alone().file(file.path())).await.unwrap();
+    let told = service.warnings().join("\n");
+    for key in ["http", "control"] {
+        assert!(told.contains(&format!("`{key}` is not used on a simulated machine")), "{told}");
+    }
+    assert!(!told.contains("does not apply"), "{told}");
+}
+
+#[tokio::test]
+async fn a_failed_start_leaves_nothing_running() {
+    let directory = tempfile::tempdir().unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = Settings::new("a".parse().unwrap()).state_dir(directory.path());
+    let text = format!("leases.single_node = true\nhttp = '{}'", taken.local_addr().unwrap());
+    let error =
+        Service::start(ServiceOptions::from(settings.clone()).toml(text)).await.unwrap_err();
+    assert!(matches!(error, ServiceError::Http(_)) && error.exit_code() == 1, "{error}");
+    // The first node would still hold the state directory.
+    Service::start(settings).await.unwrap().run_with(async { Ok::<_, ()>(()) }).await.unwrap();
+}

@@ -1,0 +1,132 @@
+//! Services in processes of their own, with variables, signals and `partisan ctl`.
+
+use std::fs;
+use std::future::pending;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use partisan_tokio::{Service, ServiceOptions};
+use serde::Deserialize;
+
+use crate::support::program::{Process, errors};
+
+/// Tells this program of tests to be a service instead.
+const IS_CHILD: &str = "IS_A_SERVICE";
+
+#[derive(Deserialize)]
+struct App {
+    word: String,
+    times: usize,
+    #[serde(default)]
+    hangs_in: String,
+}
+
+/// Runs the test `test` of this module in a new process, where it is the service `name`.
+fn child(test: &str, directory: &Path, name: &str, variables: &[(&str, &str)]) -> Process {
+    let socket = directory.join(format!("{name}.sock"));
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", &format!("service::processes::{test}"), "--nocapture"]);
+    command.env(IS_CHILD, "1").env("PARTISAN_NAME", name).env("PARTISAN_CONTROL", &socket);
+    let errors = fs::File::create(directory.join(format!("{name}.errors"))).unwrap();
+    command.envs(variables.iter().copied()).stderr(Stdio::from(errors));
+    Process::run(command, socket)
+}
+
+/// In a child, runs the service and returns `true`.
+fn has_served() -> bool {
+    let serve = async {
+        let options = ServiceOptions::from_env().toml("app.times = 1");
+        let (service, app) = Service::start_with_app::<App>(options).await.unwrap();
+        println!("listens and says {}", app.word.repeat(app.times));
+        if app.hangs_in == "start" {
+            pending::<()>().await;
+        }
+        let stopping = service.stopping();
+        let work = async {
+            stopping.await;
+            println!("the work is told");
+            if app.hangs_in == "work" { pending().await } else { Ok::<_, ()>(()) }
+        };
+        service.run_with(work).await.unwrap();
+        println!("has stopped");
+    };
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::env::var_os(IS_CHILD).map(|_| runtime().block_on(serve)).is_some()
+}
+
+#[test]
+fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
+    const TEST: &str = "a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals";
+    if has_served() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
+    fs::write(at("secret"), "0123456789abcdef").unwrap();
+    let write = |tag: &str, length: &str, word: &str| {
+        let text = format!(
+            "secret_file = '{}'\ntags = ['{tag}']\n[leases]\nvoters = ['a', 'b']\n\
+             length = '{length}'\n[app]\nword = '{word}'",
+            at("secret")
+        );
+        fs::write(at("shop.toml"), text).unwrap();
+    };
+    write("old", "1s", "ho");
+    let mut a = child(TEST, directory.path(), "a", &[("PARTISAN_CONFIG", &at("shop.toml"))]);
+    a.await_line("says ho");
+    let variables = [
+        ("PARTISAN_JOIN", &*a.address()),
+        ("PARTISAN_SECRET", "0123456789abcdef"),
+        ("PARTISAN_LEASES_VOTERS", "a, b"),
+        ("PARTISAN_LEASES_LENGTH", "1s"),
+        ("PARTISAN_APP_WORD", "12"),
+        ("PARTISAN_APP_TIMES", "2"),
+        ("PARTISAN_APP_WROD", "x"),
+    ];
+    let mut b = child(TEST, directory.path(), "b", &variables);
+    b.await_line("says 1212");
+    let told = fs::read_to_string(at("b.errors")).unwrap();
+    assert!(told.contains("PARTISAN_APP_WROD is no setting") && !told.contains("_WORD"), "{told}");
+    b.await_answer(&["health", "--ready", "--json"], r#""healthy":true,"ready":true"#);
+    a.await_answer(&["peers", "--json"], r#""encrypted":true"#);
+    assert!(errors(&a.ctl(&["log", "debug"])).contains("a log of its own"));
+
+    write("new", "2s", "hi");
+    a.signal("HUP");
+    b.await_answer(&["members", "--name", "a"], "new");
+    assert!(b.ctl(&["retire"]).status.success());
+    assert_eq!(b.await_exit(), Some(0));
+    a.await_members(&[("a", "self")]);
+    a.signal("INT");
+    a.await_line("has stopped");
+    assert_eq!(a.await_exit(), Some(0));
+    assert!(!a.socket.exists());
+    let told = fs::read_to_string(at("a.errors")).unwrap();
+    assert!(told.contains("a restart is needed for leases, app.word"), "{told}");
+}
+
+#[test]
+fn signals_end_a_service_whose_application_hangs() {
+    const TEST: &str = "signals_end_a_service_whose_application_hangs";
+    if has_served() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let start = |step, grace| {
+        let word = ("PARTISAN_APP_WORD", "x");
+        let variables = [word, ("PARTISAN_APP_HANGS_IN", step), ("PARTISAN_STOP_GRACE", grace)];
+        child(TEST, directory.path(), step, &variables)
+    };
+    let mut service = start("work", "1h");
+    service.signal("TERM");
+    service.await_line("the work is told");
+    service.await_answer(&["health", "--json"], r#""healthy":true,"ready":false"#);
+    service.signal("TERM");
+    service.await_line("has stopped");
+    assert_eq!(service.await_exit(), Some(0));
+
+    let mut service = start("start", "10ms");
+    service.signal("TERM");
+    assert_eq!(service.await_exit(), Some(1));
+    assert!(!service.socket.exists());
+}
