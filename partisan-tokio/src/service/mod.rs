@@ -38,6 +38,9 @@
 //! `docs/configuration.md` lists all keys. An unknown key is an error. An unknown variable, and a key that has
 //! no effect, is a [warning](Service::warnings).
 //!
+//! Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it reaches every node as
+//! in a full mesh. `config.on_demand.enabled = false` in a text, the file or a variable turns that off.
+//!
 //! # The stop
 //!
 //! SIGTERM, Ctrl-C, `partisan ctl shutdown` and a stop in the service simulator begin these steps:

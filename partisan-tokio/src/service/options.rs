@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use partisan_proto::config::ManagerConfig;
 use toml::Table;
 
 use super::ServiceError;
@@ -85,10 +86,16 @@ impl ServiceOptions {
         Ok((flags, layers))
     }
 
-    /// Sets the defaults in which a service differs from [`Node::start`](crate::Node::start), unless their
-    /// keys are `written`.
+    /// Turns on sessions on demand where the overlay does not connect all nodes, unless that key is `written`.
+    /// The program does so only for leases, whose voters it must reach: its other uses stay as they were.
     pub(super) fn complete(&self, file: &mut SettingsFile, written: &Table) {
-        let _ = (file, written);
+        let choice = || written.get("config")?.get("on_demand")?.get("enabled");
+        let is_wanted = file.leases.is_some() || !matches!(self.origin, Origin::Program(..));
+        let config = &mut file.settings.config;
+        let is_star = matches!(config.manager, ManagerConfig::ClientServer(_));
+        if is_wanted && choice().is_none() && (is_star || config.manager.has_partial_view()) {
+            config.on_demand.enabled = true;
+        }
     }
 }
 
@@ -102,5 +109,26 @@ impl From<Settings> for ServiceOptions {
 impl fmt::Debug for ServiceOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceOptions").field("file", &self.file).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::plan::Plan;
+
+    #[test]
+    fn the_program_opens_sessions_on_demand_only_for_leases_or_when_it_is_told_to() {
+        let is_on = |more: &[(&str, &str)]| {
+            let always = [("PARTISAN_NAME", "a"), ("PARTISAN_MANAGER", "scamp-v1")];
+            let all = always.iter().chain(more).map(|(name, value)| (name.into(), value.into()));
+            let plan = Plan::read(ServiceOptions::of_program(all.collect(), Flags::default()));
+            plan.unwrap().settings.config.on_demand.enabled
+        };
+        let voters = ("PARTISAN_LEASES_VOTERS", "a");
+        assert!(!is_on(&[]));
+        assert!(is_on(&[voters]));
+        assert!(is_on(&[("PARTISAN_ON_DEMAND_ENABLED", "true")]));
+        assert!(!is_on(&[voters, ("PARTISAN_ON_DEMAND_ENABLED", "false")]));
     }
 }

@@ -107,7 +107,8 @@ async fn each_place_of_the_settings_takes_precedence_and_keeps_the_other_keys() 
     let options = alone()
         .toml("config.cluster = 'first'\napp.web = '127.0.0.1:1'\napp.database.connections = 1")
         .toml("config.cluster = 'second'\napp.database.url = 'db'\n[config.manager.static]");
-    let (service, app) = Service::start_with_app::<App>(options.file(file.path())).await.unwrap();
+    let starting = tokio::spawn(Service::start_with_app::<App>(options.file(file.path())));
+    let (service, app) = starting.await.unwrap().unwrap();
     let database = Database { url: "db".into(), connections: 4 };
     assert_eq!(app, App { web: "127.0.0.1:1".parse().unwrap(), database });
     let node = service.node();
@@ -161,6 +162,25 @@ async fn a_key_that_a_start_does_not_apply_is_told() {
         assert!(told.contains(&format!("`{key}` is not used on a simulated machine")), "{told}");
     }
     assert!(!told.contains("does not apply"), "{told}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_on_demand_are_on_where_the_overlay_needs_them_unless_the_settings_say_otherwise()
+{
+    let hyparview = "[config.manager.hyparview]\n";
+    for (text, expected) in [
+        (String::new(), false),
+        ("[config.manager.static]".into(), false),
+        ("config.on_demand.enabled = true".into(), true),
+        (hyparview.into(), true),
+        ("[config.manager.pluggable.strategy.scamp-v2]".into(), true),
+        ("tags = ['client']\n[config.manager.client-server]".into(), true),
+        (format!("{hyparview}[config.on_demand]\nidle = '1h'"), true),
+        (format!("{hyparview}[config.on_demand]\nenabled = false"), false),
+    ] {
+        let service = tokio::spawn(Service::start(alone().toml(&text))).await.unwrap().unwrap();
+        assert_eq!(service.node().config().on_demand.enabled, expected, "{text}");
+    }
 }
 
 #[tokio::test]
