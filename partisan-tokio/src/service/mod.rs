@@ -1,56 +1,7 @@
-//! A node as a whole service: one call starts it from a file and the environment, and one more stops it in
-//! order. The program `partisan` runs on the same code. Needs the feature `service`.
+//! A node as a whole service. The program `partisan` runs on the same code.
 //!
-//! ```no_run
-//! use partisan_tokio::{Service, ServiceOptions};
-//!
-//! /// The table `[app]`. `PARTISAN_APP_GREETING` sets its key, too.
-//! #[derive(serde::Deserialize)]
-//! struct App {
-//!     greeting: String,
-//! }
-//!
-//! #[tokio::main]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let options = ServiceOptions::from_env().file("shop.toml");
-//!     let (service, app) = Service::start_with_app::<App>(options).await?;
-//!     println!("{} from {}", app.greeting, service.node().name());
-//!     service.run().await;
-//!     Ok(())
-//! }
-//! ```
-//!
-//! ```toml
-//! name = "shop-1"
-//! listen = ["10.0.0.1:9000"]
-//! join = ["10.0.0.2:9000", "10.0.0.3:9000"]
-//! secret_file = "/etc/shop/secret"
-//! control = "/run/shop/control.sock"   # for `partisan ctl`
-//! http = "127.0.0.1:9464"              # metrics, health and the live page
-//!
-//! [leases]
-//! voters = ["shop-1", "shop-2", "shop-3"]
-//!
-//! [app]
-//! greeting = "hello"
-//! ```
-//!
-//! `docs/configuration.md` lists all keys. An unknown key is an error. An unknown variable, and a key that has
-//! no effect, is a [warning](Service::warnings).
-//!
-//! Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it reaches every node as
-//! in a full mesh. `config.on_demand.enabled = false` in a text, the file or a variable turns that off.
-//!
-//! # The stop
-//!
-//! SIGTERM, Ctrl-C, `partisan ctl shutdown` and a stop in the service simulator begin these steps:
-//!
-//! 1. The node is no longer [ready](Node::ready), and [`Service::stopping`] ends.
-//! 2. The work of [`Service::run_with`] has the time in `stop_grace` to end. The node still serves it.
-//! 3. The node hands over its keyed servers and stops, as by [`Node::shutdown`].
-//!
-//! A second signal stops the node at once. If the application has not begun to run the service by the end of
-//! these steps, a signal ends the process. SIGHUP reads the settings again.
+//! A `Plan` holds the settings. The start makes the node and its `Parts` from it, and hands them to a `Task`
+//! that obeys signals and stops them. The application keeps only handles.
 
 mod control;
 mod error;
@@ -93,10 +44,62 @@ use service_manager::ServiceManager;
 use signals::Signals;
 use task::{Task, Work, stop_signal};
 
-/// A running node with all that its settings name: the [module](self) has an example.
+/// A node as a whole service: one call starts it from a file and the environment, and one more stops it in
+/// order. Needs the feature `service`.
 ///
 /// The node is not [ready](Node::ready) before [`Service::run`] or [`Service::run_with`], so start your
 /// servers before that. When this value is dropped, the node stops in the background.
+///
+/// ```no_run
+/// use partisan_tokio::{Service, ServiceOptions};
+///
+/// /// The table `[app]`. `PARTISAN_APP_GREETING` sets its key, too.
+/// #[derive(serde::Deserialize)]
+/// struct App {
+///     greeting: String,
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let options = ServiceOptions::from_env().file("shop.toml");
+///     let (service, app) = Service::start_with_app::<App>(options).await?;
+///     println!("{} from {}", app.greeting, service.node().name());
+///     service.run().await;
+///     Ok(())
+/// }
+/// ```
+///
+/// ```toml
+/// name = "shop-1"
+/// listen = ["10.0.0.1:9000"]
+/// join = ["10.0.0.2:9000", "10.0.0.3:9000"]
+/// secret_file = "/etc/shop/secret"
+/// control = "/run/shop/control.sock"   # for `partisan ctl`
+/// http = "127.0.0.1:9464"              # metrics, health and the live page
+///
+/// [leases]
+/// voters = ["shop-1", "shop-2", "shop-3"]
+///
+/// [app]
+/// greeting = "hello"
+/// ```
+///
+/// `docs/configuration.md` lists all keys. An unknown key is an error. An unknown variable, and a key that has
+/// no effect, is a [warning](Service::warnings).
+///
+/// Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it reaches every node as
+/// in a full mesh. `config.on_demand.enabled = false` in a text, the file or a variable turns that off.
+///
+/// # The stop
+///
+/// SIGTERM, Ctrl-C, `partisan ctl shutdown` and a stop in the service simulator begin these steps:
+///
+/// 1. The node is no longer [ready](Node::ready), and [`Service::stopping`] ends.
+/// 2. The work of [`Service::run_with`] has the time in `stop_grace` to end. The node still serves it.
+/// 3. The node hands over its keyed servers and stops, as by [`Node::shutdown`].
+///
+/// A second signal stops the node at once. If the application has not begun to run the service by the end of
+/// these steps, a signal ends the process. SIGHUP reads the settings again.
 #[derive(Debug)]
 #[must_use = "the node stops when this is dropped"]
 pub struct Service {
@@ -159,13 +162,13 @@ impl Service {
         &self.http_addresses
     }
 
-    /// Returns a future that ends when the [stop](self#the-stop) begins. Give it to your web server, so that
+    /// Returns a future that ends when the [stop](Service#the-stop) begins. Give it to your web server, so that
     /// it takes no new requests.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         self.host.stop.clone().cancelled_owned()
     }
 
-    /// Lets the node be ready, and returns when it has [stopped](self#the-stop).
+    /// Lets the node be ready, and returns when it has [stopped](Service#the-stop).
     pub async fn run(self) {
         let stopping = self.stopping();
         let work = async {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use partisan_proto::config::duration_text;
-use partisan_tokio::service::program::requests::{LogLevel, State};
-use partisan_tokio::service::program::{ManagerName, Provider};
+use partisan_tokio::program::requests::{LogLevel, State};
+use partisan_tokio::program::{ManagerName, Provider};
 use partisan_tokio::{Address, ClusterName, NodeName, Tag};
 
 const EXIT_CODES: &str = "\

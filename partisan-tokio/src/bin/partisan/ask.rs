@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use partisan_tokio::SettingsFile;
-use partisan_tokio::service::program::requests::{Reply, Request};
+use partisan_tokio::program::requests::{Reply, Request};
 
 use crate::arguments::{Ask, CtlArguments};
 use crate::failure::Failure;
@@ -174,7 +174,7 @@ impl Connection {
                 socket.display()
             ))
         };
-        let path = partisan_tokio::service::program::SocketPath::new(socket).map_err(silent)?;
+        let path = partisan_tokio::program::SocketPath::new(socket).map_err(silent)?;
         let mut stream = tokio::net::UnixStream::connect(path.get()).await.map_err(silent)?;
         let mut line = serde_json::to_string(request)
             .map_err(|error| Failure::failed(format!("cannot write the request: {error}")))?;

@@ -9,8 +9,8 @@ use partisan_tokio::erlang::{
     Authentication, Content, Mailbox, Manager, Node, NodeError, NodeEvent, Notification, RemoteRef,
     Settings, StartError, Term, TlsFiles,
 };
-use partisan_tokio::service::program::Signals;
-use partisan_tokio::service::program::harmless;
+use partisan_tokio::program::Signals;
+use partisan_tokio::program::harmless;
 
 use crate::arguments::{ErlangArguments, ErlangManager, LogFormat};
 use crate::failure::Failure;

@@ -1,7 +1,6 @@
 //! Failures of the program.
 
-use partisan_tokio::StartError;
-use partisan_tokio::service::ServiceError;
+use partisan_tokio::{ServiceError, StartError};
 
 /// The message to print, and the exit code.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Chooses the members that `partisan ctl members` lists.
 
-use partisan_tokio::service::program::requests::{MemberRow, Reply};
+use partisan_tokio::program::requests::{MemberRow, Reply};
 
 use crate::arguments::{Ask, MemberFilter};
 

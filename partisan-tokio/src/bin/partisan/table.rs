@@ -4,8 +4,8 @@ mod application;
 
 use std::fmt::Write;
 
-use partisan_tokio::service::program::harmless;
-use partisan_tokio::service::program::requests::{
+use partisan_tokio::program::harmless;
+use partisan_tokio::program::requests::{
     CallRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
 };
 

@@ -8,9 +8,9 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use partisan_tokio::service::ServiceError;
 use partisan_tokio::{
-    HealthError, LeaseOptions, Service, ServiceOptions, Settings, SettingsFile, SimulatedNetwork,
+    HealthError, LeaseOptions, Service, ServiceError, ServiceOptions, Settings, SettingsFile,
+    SimulatedNetwork,
 };
 use serde::Deserialize;
 use tokio::time::Instant;

@@ -10,9 +10,9 @@ use std::time::{Instant, SystemTime};
 
 use clap::ValueEnum;
 use partisan_tokio::NodeName;
-use partisan_tokio::service::program::harmless;
-use partisan_tokio::service::program::requests::LogLevel;
-use partisan_tokio::service::program::time;
+use partisan_tokio::program::harmless;
+use partisan_tokio::program::requests::LogLevel;
+use partisan_tokio::program::time;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};

@@ -9,8 +9,8 @@ mod tell;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use partisan_tokio::service::program::requests::{LogLevel, Reply};
-use partisan_tokio::service::program::{self, HANDLER, Host, Operator, harmless, name, perform};
+use partisan_tokio::program::requests::{LogLevel, Reply};
+use partisan_tokio::program::{self, HANDLER, Host, Operator, harmless, name, perform};
 use partisan_tokio::{Broadcast, Broadcasts, Mailbox, Node, Overflow, Service};
 use tokio::sync::mpsc;
 

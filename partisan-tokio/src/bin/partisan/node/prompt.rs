@@ -106,7 +106,7 @@ fn help() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_tokio::service::program::requests::Request;
+    use partisan_tokio::program::requests::Request;
 
     fn request(line: &str) -> Request {
         let Ok(Entered::Ask(ask)) = parse(line) else { panic!("{line}: {:?}", parse(line)) };

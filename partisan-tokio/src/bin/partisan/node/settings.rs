@@ -1,7 +1,7 @@
 //! Gives the flags to the service, and starts the log that they ask for.
 
 use clap::ValueEnum;
-use partisan_tokio::service::program::{Flags, Plan, options, take_variable};
+use partisan_tokio::program::{Flags, Plan, options, take_variable};
 
 use super::log::Log;
 use crate::arguments::NodeArguments;

@@ -1,6 +1,6 @@
 //! Prints the events of a node in plain words.
 
-use partisan_tokio::service::program::events::describe;
+use partisan_tokio::program::events::describe;
 use partisan_tokio::{Address, EventStream, Node, NodeEvent, NodeSpec, Notification};
 use tokio::sync::mpsc;
 

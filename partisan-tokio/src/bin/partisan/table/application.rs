@@ -1,8 +1,8 @@
 //! Formats overviews and shards for people.
 
 use partisan_tokio::overview::{Groups, Keyed, KeyedDetails, Leases, Mailboxes, Overview, Topics};
-use partisan_tokio::service::program::harmless;
-use partisan_tokio::service::program::requests::{OverviewRow, ShardsRow};
+use partisan_tokio::program::harmless;
+use partisan_tokio::program::requests::{OverviewRow, ShardsRow};
 
 use super::{or_dash, table, yes_or_no};
 
