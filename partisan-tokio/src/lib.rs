@@ -2,7 +2,6 @@
 //! the node that runs it. Publish to a topic, and subscribers on every node receive it.
 //!
 //! ```
-//! use partisan_tokio::behaviour::AsyncServerProcess;
 //! use partisan_tokio::leases::LeaseOptions;
 //! use partisan_tokio::prelude::*;
 //!
@@ -33,7 +32,7 @@
 //!     let leases = node.leases(LeaseOptions::single_node(&node.name())).await?;
 //!     let news = node.topic("news").await?;
 //!     let mut subscriber = news.subscribe().await?;
-//!     let create = move |_| AsyncServerProcess::of_async(Room { news: news.clone(), lines: 0 });
+//!     let create = move |_| Room { news: news.clone(), lines: 0 };
 //!     let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
 //!
 //!     assert_eq!(rooms.call("lobby", &"hello".into()).await?, 1);
@@ -55,7 +54,7 @@
 //! | publish to subscribers anywhere | [`Topic`] |
 //! | know who is present | [`Group`] |
 //! | keep any other work from running twice | [`leases`] |
-//! | change messages between versions | [`SelfDescribing`] |
+//! | change messages between versions | [`self_describing!`] |
 //! | send or call in another way | [ways to send](Node#choose-a-way-to-send), [ways to call](Node#choose-a-way-to-call); [`messaging`], [`calls`] |
 //! | write other servers, supervisors and processes | [`behaviour`], [`process`] |
 //! | find the other nodes, and follow who is there | [`discovery`], [`membership`] |
@@ -123,6 +122,7 @@ pub use partisan_proto::interface::Contact;
 pub use partisan_proto::processes::groups::MemberChange;
 pub use partisan_proto::processes::keyed::{Activation, KeyedError, KeyedOptions, StopCause};
 pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};
+pub use partisan_proto::self_describing;
 pub use partisan_proto::types::{
     CallError, ExitReason, NodeId, NodeName, ProcessId, ProcessName, SelfDescribing,
 };

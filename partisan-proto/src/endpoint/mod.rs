@@ -212,12 +212,13 @@ impl Endpoint {
         let (readiness, mut out) = (Readiness::new(&start), Outbox::default());
         let mut node = Node::start(now, start, Arc::new(config), &mut out)?;
         node.set_process_grace(limits.process_grace);
+        let time_of_day = options::time_of_day(options.clocks.as_ref(), now, options.since_1970);
         let mut endpoint = Self {
             now,
             catch: options.host.catch,
             suspends: options.clocks.as_ref().map(|clocks| Clocks::new(clocks.read(), now)),
             clocks: options.clocks,
-            host: ProcessHost::new(now, &node, options.host),
+            host: ProcessHost::new(now, &node, options.host).with_time_of_day(time_of_day),
             node,
             out,
             feedback: VecDeque::new(),

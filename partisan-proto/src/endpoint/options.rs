@@ -13,6 +13,7 @@ use crate::connections::{FLUSH_DEADLINE, QueueLimits};
 use crate::interface::Snapshot;
 use crate::messaging::interposition::DELAYED_MESSAGES;
 use crate::node::process_host::HostOptions;
+use crate::processes::behaviour::TimeOfDay;
 use crate::processes::host::PROCESS_GRACE;
 use crate::processes::leases::Clocks;
 use crate::types::{Address, ConfigError, Duration, Instant, NodeName, Seed, SpecError, Tag};
@@ -205,5 +206,17 @@ pub(super) struct Entropy(pub(super) Box<dyn FnMut() -> Seed + Send>);
 impl fmt::Debug for Entropy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Entropy")
+    }
+}
+
+/// The time of day for actors: that of the driver's clocks, or else counted from the start.
+pub(super) fn time_of_day(
+    clocks: Option<&DriverClocks>,
+    now: Instant,
+    since_1970: Duration,
+) -> TimeOfDay {
+    match clocks.map(|clocks| Arc::clone(&clocks.since_1970)) {
+        Some(read) => TimeOfDay::new(move || read()),
+        None => TimeOfDay::counted_from(now, since_1970),
     }
 }

@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 
 use super::Endpoint;
 use crate::interface::{Server, SpawnOptions};
-use crate::processes::behaviour::{Behaviour, Engine, Protocol, ServerProcess};
+use crate::processes::behaviour::{Engine, Protocol, ServerProcess};
 use crate::processes::client::{Keyed, Lease, Leases, ServiceError};
 use crate::processes::host::Service;
-use crate::processes::keyed::{Activation, KeyRouter, KeyedOptions};
+use crate::processes::keyed::{CreateServer, KeyRouter, KeyedOptions};
 use crate::processes::leases::{FENCE_STORE, LeaseOptions, LeaseServer};
 use crate::types::{CommandError, Duration, Instant, ProcessId, ProcessName};
 
@@ -83,7 +83,7 @@ impl Endpoint {
         &mut self,
         now: Instant,
         mut options: KeyedOptions,
-        create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
+        create: impl CreateServer<E>,
     ) -> Result<Keyed<E::Protocol>, CommandError> {
         if let Some(clocks) = self.clocks.clone() {
             options = options.clocks(move || clocks.read());

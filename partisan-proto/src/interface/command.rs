@@ -4,11 +4,12 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use crate::interface::{ExchangeId, SpawnOptions};
 use crate::types::{
     Address, ChannelId, Duration, HandlerId, LabelId, NodeId, NodeName, NodeSpec, ProcessName,
-    Serial, TimerId,
+    Serial, TimerId, write_whole,
 };
 use crate::wire::{Destination, PartitionId};
 
@@ -244,7 +245,16 @@ pub struct SendReliable {
 }
 
 impl SendReliable {
-    /// A message to the inbox of a node, on the default channel. All options are off.
+    /// A value for the inbox of a node, on the default channel. All options are off. It is encoded as a
+    /// plain message is, so the receiver decodes both in the same way.
+    ///
+    /// # Errors
+    /// If the value does not serialize.
+    pub fn of(to: NodeId, value: &(impl Serialize + ?Sized)) -> Result<Self, postcard::Error> {
+        Ok(Self::new(to, write_whole(value)?))
+    }
+
+    /// As [`SendReliable::of`], for bytes that are sent as they are.
     pub fn new(to: NodeId, payload: impl Into<Bytes>) -> Self {
         Self {
             to,

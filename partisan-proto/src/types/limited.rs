@@ -13,6 +13,9 @@ use serde::de::{
 
 use super::depth::{Depth, TOO_DEEP};
 
+/// The name of the newtype struct around a type of `self_describing!`.
+pub(super) const DECLARED: &str = "partisan::SelfDescribing";
+
 /// Wraps a deserializer, and in turn each visitor, access and seed that can reach a nested value.
 pub(crate) struct Limited<T> {
     inner: T,
@@ -96,10 +99,22 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
         deserialize_map()
         deserialize_tuple(len: usize)
         deserialize_unit_struct(name: &'static str)
-        deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, len: usize)
         deserialize_struct(name: &'static str, fields: &'static [&'static str])
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
+    }
+
+    #[inline]
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        if self.format != Format::Unchanged && name == DECLARED {
+            return visitor.visit_some(self);
+        }
+        let visitor = self.beside(Visit::<V, false>(visitor));
+        self.inner.deserialize_newtype_struct(name, visitor)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {

@@ -42,6 +42,9 @@ pub use random::{Nonces, Random, Seed};
 pub use reference::{ParseReferenceError, Reference, ReferenceError};
 #[cfg(feature = "cbor")]
 pub use self_describing::{SelfDescribing, SelfDescribingError};
+#[cfg(feature = "cbor")]
+#[doc(hidden)]
+pub use self_describing::{read_declared, write_declared};
 pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
 pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,

@@ -25,6 +25,8 @@
 //! # }
 //! ```
 //!
+//! [`TestServer`] runs a single server in a unit test, without a node.
+//!
 //! All machines share one tokio runtime, whose paused clock jumps from timer to timer. Several
 //! runtimes would have to go through every millisecond together, since none tells when its next
 //! timer is due. The price: tasks that a program spawned outlive its crash. They are cut off from
@@ -39,12 +41,14 @@ mod report;
 mod rush;
 mod service_faults;
 mod sweep;
+mod test_server;
 mod trouble;
 
 pub use report::{Failure, FailureKind};
 pub use rush::{Rush, RushReport};
 pub use service_faults::ServiceFault;
 pub use sweep::Sweep;
+pub use test_server::TestServer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -25,6 +25,47 @@ type Request = dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + S
 
 /// One kind of request to a service, for [`Simulation::rush`] and
 /// [`ServiceFault::Rush`](super::ServiceFault::Rush).
+///
+/// ```
+/// use std::error::Error;
+/// use std::time::Duration;
+///
+/// use partisan_sim::services::{Rush, Simulation, Sweep};
+/// use partisan_tokio::LocalCluster;
+/// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+///
+/// #[derive(Debug)]
+/// struct Clerk;
+///
+/// impl Protocol for Clerk {
+///     type Call = ();
+///     type Reply = ();
+///     type Cast = ();
+/// }
+///
+/// impl AsyncServer for Clerk {
+///     async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+///         cx.sleep(Duration::from_millis(50)).await;
+///     }
+/// }
+///
+/// async fn the_clerk_keeps_working(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+///     const SECOND: Duration = Duration::from_secs(1);
+///     let cluster = LocalCluster::builder(1).driver(simulation.driver()).start().await?;
+///     let clerk = cluster.node(0).start_async_server(Clerk).await?;
+///     let rush = Rush::new("the clerk", 20, move || {
+///         let clerk = clerk.clone();
+///         async move { clerk.call_with(&(), SECOND).await }
+///     });
+///     let report = simulation.rush(&rush, 3, 10 * SECOND).await;
+///     assert!(report.useful > 0.8 && report.recovery.is_some_and(|it| it < SECOND), "{report}");
+///     Ok(())
+/// }
+///
+/// fn main() {
+///     Sweep::new(0..2).run(the_clerk_keeps_working);
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Rush {
     name: Arc<str>,

@@ -102,6 +102,24 @@ impl Simulation {
     /// Networks are partitioned, connections break, messages in one direction are held up, links
     /// are slow, and the machines of [`Simulation::start`] crash and start again. Other classes
     /// than those of [`Simulation::FAULTS`] are ignored.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use partisan_sim::services::{Simulation, Sweep};
+    /// use partisan_tokio::{LocalCluster, NodeError};
+    ///
+    /// async fn the_cluster_recovers(simulation: Simulation) -> Result<(), NodeError> {
+    ///     let cluster = LocalCluster::builder(3).driver(simulation.driver()).start();
+    ///     let cluster = cluster.await.expect("the simulated network has room for three nodes");
+    ///     cluster.join_all(Duration::from_secs(60)).await?;
+    ///     simulation.trouble(Duration::from_secs(60), &Simulation::FAULTS).await;
+    ///     cluster.await_members(&[0, 1, 2], Duration::from_secs(300)).await
+    /// }
+    ///
+    /// fn main() {
+    ///     Sweep::new(0..5).run(the_cluster_recovers);
+    /// }
+    /// ```
     pub async fn trouble(&self, span: Duration, classes: &[FaultClass]) {
         self.trouble_with(span, classes, &[]).await;
     }

@@ -1,16 +1,19 @@
 //! One server for each key, somewhere in the cluster.
 
+use std::any::Any;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::processes::behaviour::{Behaviour, Engine, Protocol};
+use partisan_proto::processes::behaviour::{Engine, Messages, Protocol};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
-    Activation, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations, SharedLocations,
+    CreateServer, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations, MAX_KEY,
+    SharedLocations,
 };
 use partisan_proto::types::{CallError, Failure};
+use tokio::task::coop::consume_budget;
 
 use crate::api::Node;
 use crate::api::leases::Leases;
@@ -25,7 +28,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 ///
 /// ```
 /// use std::time::Duration;
-/// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+/// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 /// use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, LocalCluster};
 ///
 /// #[derive(Debug, Default)]
@@ -49,18 +52,27 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// let cluster = LocalCluster::builder(1).start().await?;
 /// let node = cluster.node(0);
 /// let leases = node.leases(LeaseOptions::new(&[node.name()]).length(Duration::from_secs(1))).await?;
-/// let create = |_| AsyncServerProcess::of_async(Room::default());
-/// let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
+/// let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, |_| Room::default()).await?;
 /// assert_eq!(rooms.call("lobby", &"ada".into()).await?, 1);
 /// # Ok(())
 /// # }
 /// ```
 pub struct Keyed<P> {
-    node: Node,
-    router: client::Keyed<P>,
-    locations: LockedLocations,
+    servers: Servers<P>,
     counts: KeyedCounts,
 }
+
+enum Servers<P> {
+    InCluster {
+        node: Node,
+        router: client::Keyed<P>,
+        locations: LockedLocations,
+    },
+    /// Holds a [`Fake`]. To name its type would need a bound on the `P` of [`Keyed`].
+    Fake(Arc<Mutex<Box<dyn Any + Send>>>),
+}
+
+type Fake<Call, Reply> = Box<dyn FnMut(&str, &Call) -> Result<Reply, KeyedError> + Send>;
 
 /// Each part has its own lock, so that callers of different keys seldom wait for each other.
 #[derive(Clone, Debug)]
@@ -68,7 +80,7 @@ struct LockedLocations(Arc<[Mutex<Locations>]>);
 
 impl<P: Protocol> Keyed<P> {
     /// Lets the node of `leases` run its share of the servers of this kind, and call all of them. `create`
-    /// makes the server of a key, with `ServerProcess::new` or `AsyncServerProcess::of_async`.
+    /// makes the server of a key, such as `|activation| Room::new(activation)`.
     ///
     /// Await this to its end. If the future is dropped, the node may host the kind without a handle of it.
     ///
@@ -77,18 +89,56 @@ impl<P: Protocol> Keyed<P> {
     pub async fn start<E: Engine<Protocol = P> + 'static>(
         leases: &Leases,
         options: KeyedOptions,
-        create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
+        create: impl CreateServer<E>,
     ) -> Result<Self, NodeError> {
         let options = with_clocks(leases.node(), options);
         Self::spawn(leases.node(), KeyRouter::new(options.clone(), create), &options).await
     }
 
-    /// Lets a node call the servers of this kind, without running any.
+    /// Lets a node call the servers of this kind, without running any. Its program needs only their
+    /// messages: `Keyed::<Messages<Call, Reply>>::client`.
     ///
     /// # Errors
     /// As [`Keyed::start`].
     pub async fn client(node: &Node, options: KeyedOptions) -> Result<Self, NodeError> {
         Self::spawn(node, KeyRouter::client(options.clone()), &options).await
+    }
+
+    /// Makes a handle for a unit test, without a node. `answer` gets the key and the request of each call, also
+    /// of the clones of the handle.
+    ///
+    /// ```
+    /// use partisan_tokio::behaviour::Messages;
+    /// use partisan_tokio::{Keyed, KeyedError};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() {
+    /// let wallets = Keyed::<Messages<u64, bool>>::fake(|user, amount| match user {
+    ///     "ada" => Ok(*amount <= 100),
+    ///     _ => Err(KeyedError::Timeout),
+    /// });
+    /// assert_eq!(wallets.call("ada", &30).await, Ok(true));
+    /// # }
+    /// ```
+    pub fn fake(
+        answer: impl FnMut(&str, &P::Call) -> Result<P::Reply, KeyedError> + Send + 'static,
+    ) -> Self {
+        let answer: Fake<P::Call, P::Reply> = Box::new(answer);
+        let servers = Servers::Fake(Arc::new(Mutex::new(Box::new(answer))));
+        Self { servers, counts: KeyedCounts::default() }
+    }
+
+    /// Returns the same handle, with a type that names only the messages of the servers. So the code that calls
+    /// them does not depend on the type of the server, and takes the handle of [`Keyed::client`] too.
+    #[must_use]
+    pub fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
+        let servers = match self.servers {
+            Servers::InCluster { node, router, locations } => {
+                Servers::InCluster { node, router: router.by_messages(), locations }
+            }
+            Servers::Fake(fake) => Servers::Fake(fake),
+        };
+        Keyed { servers, counts: self.counts }
     }
 
     /// Calls the server of a key, and waits for the answer for at most five seconds. If the future is
@@ -111,22 +161,29 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         mut timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
-        if self.node.driver.has_stopped() {
-            self.node.budget.spend().await;
+        let (node, router, locations) = match &self.servers {
+            Servers::InCluster { node, router, locations } => (node, router, locations),
+            Servers::Fake(fake) => {
+                consume_budget().await;
+                return Self::call_fake(&mut **fake.lock(), key, call);
+            }
+        };
+        if node.driver.has_stopped() {
+            node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
-        let locations = &self.locations.0[Locations::part_of(key)];
-        let found = locations.lock().handle(key, |server| self.node.server::<P>(server));
+        let locations = &locations.0[Locations::part_of(key)];
+        let found = locations.lock().handle(key, |server| node.server::<P>(server));
         if let Some((server, handle)) = found {
-            let began = self.node.driver.clock();
+            let began = node.driver.clock();
             match handle.call_with(call, timeout).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => locations.lock().on_failure(key, server, of_call(error)?)?,
             }
-            timeout = timeout.saturating_sub(self.node.driver.clock().since(began));
+            timeout = timeout.saturating_sub(node.driver.clock().since(began));
         }
         // On the heap, so that direct calls do not copy it with their futures.
-        Box::pin(self.call_router(key, call, timeout)).await
+        Box::pin(Self::call_router(node, router, key, call, timeout)).await
     }
 
     /// Returns the counts of this node: shards, servers, waiting requests, moves and crashes.
@@ -144,20 +201,30 @@ impl<P: Protocol> Keyed<P> {
         let (locations, counts) = (LockedLocations(parts), router.counts());
         let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
         let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
-        Ok(Self { node: node.clone(), router: client::Keyed::new(router), locations, counts })
+        let (node, router) = (node.clone(), client::Keyed::new(router));
+        Ok(Self { servers: Servers::InCluster { node, router, locations }, counts })
+    }
+
+    fn call_fake(fake: &mut dyn Any, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
+        if key.len() > MAX_KEY {
+            return Err(KeyedError::KeyTooLong);
+        }
+        let answer = fake.downcast_mut::<Fake<P::Call, P::Reply>>();
+        answer.expect("a handle keeps its messages")(key, call)
     }
 
     async fn call_router(
-        &self,
+        node: &Node,
+        router: &client::Keyed<P>,
         key: &str,
         call: &P::Call,
         timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
         let request = match is_in_keyed_server() {
-            true => self.router.call_nested(key, call, timeout),
-            false => self.router.call_with(key, call, timeout),
+            true => router.call_nested(key, call, timeout),
+            false => router.call_with(key, call, timeout),
         };
-        match self.node.ask(request).await {
+        match node.ask(request).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(ServiceError::Keyed(error))) => Err(error),
             Ok(Err(_)) | Err(_) => Err(KeyedError::Stopped),
@@ -173,15 +240,24 @@ impl SharedLocations for LockedLocations {
 
 impl<P> Clone for Keyed<P> {
     fn clone(&self) -> Self {
-        let Self { node, router, locations, counts } = self;
-        let (node, locations, counts) = (node.clone(), locations.clone(), counts.clone());
-        Self { node, router: *router, locations, counts }
+        let servers = match &self.servers {
+            Servers::InCluster { node, router, locations } => Servers::InCluster {
+                node: node.clone(),
+                router: *router,
+                locations: locations.clone(),
+            },
+            Servers::Fake(fake) => Servers::Fake(Arc::clone(fake)),
+        };
+        Self { servers, counts: self.counts.clone() }
     }
 }
 
 impl<P> fmt::Debug for Keyed<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.router.fmt(f)
+        match &self.servers {
+            Servers::InCluster { router, .. } => router.fmt(f),
+            Servers::Fake(_) => f.write_str("Keyed(a fake)"),
+        }
     }
 }
 

@@ -44,6 +44,7 @@ mod faults;
 mod client;
 pub(crate) mod cluster;
 pub(crate) mod events;
+mod receiving;
 pub(crate) mod simulated;
 
 pub use node::Node;

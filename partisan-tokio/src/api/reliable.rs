@@ -23,11 +23,11 @@ impl Node {
     /// # -> Result<(), Box<dyn std::error::Error>> {
     /// use partisan_tokio::SendReliable;
     ///
-    /// // The format that `Message::decode` reads.
-    /// let payload = postcard::to_allocvec("it is your turn")?;
+    /// let message = SendReliable::of(to, "it is your turn")?;
+    /// node.send_reliable(message.clone()).await?;
     /// // One of the labels in `Config::delivery.labels`, which all nodes share.
     /// let label = Some(node.label("room")?);
-    /// node.send_reliable(SendReliable { label, ..SendReliable::new(to, payload) }).await?;
+    /// node.send_reliable(SendReliable { label, ..message }).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -49,8 +49,7 @@ impl Node {
     ///
     /// let mut on_their_way = Vec::new();
     /// for part in ["one", "two", "three"] {
-    ///     let message = SendReliable::new(to, postcard::to_allocvec(part)?);
-    ///     on_their_way.push(node.begin_reliable(message).await?);
+    ///     on_their_way.push(node.begin_reliable(SendReliable::of(to, part)?).await?);
     /// }
     /// for delivery in on_their_way {
     ///     delivery.await?;

@@ -1,11 +1,16 @@
 //! The events of a node, and the streams in which subscribers receive them.
 
-use futures_util::stream::{self, Stream};
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use partisan_proto::Notification;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::io::files::store::Recovered;
+use crate::types::sync::Mutex;
 
 /// An event of a running node, as [`Node::events`](crate::Node::events) reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,13 +55,16 @@ pub enum NodeEvent {
 /// told how many ([`NodeEvent::Missed`]). It never slows the node down.
 #[derive(Debug)]
 pub struct EventStream {
-    receiver: Option<broadcast::Receiver<NodeEvent>>,
+    events: Events<NodeEvent>,
     first: Option<NodeEvent>,
 }
 
+/// The receiver of a channel of events, which can be polled.
+pub(crate) struct Events<T>(Mutex<BoxStream<'static, T>>);
+
 impl EventStream {
-    pub(crate) const fn new(receiver: Option<broadcast::Receiver<NodeEvent>>) -> Self {
-        Self { receiver, first: None }
+    pub(crate) fn new(receiver: Option<broadcast::Receiver<NodeEvent>>) -> Self {
+        Self { events: Events::new(receiver, NodeEvent::Missed), first: None }
     }
 
     pub(crate) fn starting_with(mut self, first: Option<NodeEvent>) -> Self {
@@ -64,23 +72,49 @@ impl EventStream {
         self
     }
 
-    /// The events as a [`Stream`]. It ends when [`EventStream::next`] returns `None`.
+    /// Returns this value, which is a [`Stream`] itself.
     pub fn into_stream(self) -> impl Stream<Item = NodeEvent> + Send {
-        stream::unfold(self, async |mut events| {
-            let event = events.next().await?;
-            Some((event, events))
-        })
+        self
     }
 
     /// The next event, or `None` once the node has stopped. Cancel safe: no event is lost.
     pub async fn next(&mut self) -> Option<NodeEvent> {
-        if let Some(first) = self.first.take() {
-            return Some(first);
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for EventStream {
+    type Item = NodeEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<NodeEvent>> {
+        match self.first.take() {
+            Some(first) => Poll::Ready(Some(first)),
+            None => self.events.poll(cx),
         }
-        match self.receiver.as_mut()?.recv().await {
-            Ok(event) => Some(event),
-            Err(RecvError::Lagged(count)) => Some(NodeEvent::Missed(count)),
-            Err(RecvError::Closed) => None,
-        }
+    }
+}
+
+impl<T: Clone + Send + 'static> Events<T> {
+    /// `missed` makes the event that stands for those that a slow receiver has missed.
+    pub(crate) fn new(receiver: Option<broadcast::Receiver<T>>, missed: fn(u64) -> T) -> Self {
+        let events = stream::unfold(receiver, move |mut receiver| async move {
+            match receiver.as_mut()?.recv().await {
+                Ok(event) => Some((event, receiver)),
+                Err(RecvError::Lagged(count)) => Some((missed(count), receiver)),
+                Err(RecvError::Closed) => None,
+            }
+        });
+        Self(Mutex::new(events.fuse().boxed()))
+    }
+
+    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        // The lock only makes the type `Sync`.
+        self.0.lock().poll_next_unpin(cx)
+    }
+}
+
+impl<T> fmt::Debug for Events<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Events").finish_non_exhaustive()
     }
 }

@@ -1,5 +1,9 @@
 //! The messages for a registered name.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::{Stream, StreamExt};
 use partisan_proto::erlang::term::{Term, from_term, to_term};
 use partisan_proto::erlang::{Command, ReplyTo};
 use partisan_proto::types::NodeName;
@@ -36,7 +40,7 @@ impl Mailbox {
 
     /// The next message, or `None` once the node has stopped. Cancel safe: no message is lost.
     pub async fn recv(&mut self) -> Option<Received> {
-        self.messages.recv().await
+        self.next().await
     }
 
     /// Ends the registration with this reason, which nodes that monitor the name learn.
@@ -46,6 +50,14 @@ impl Mailbox {
     pub async fn end(mut self, reason: Term) -> Result<(), NodeError> {
         let command = Command::Unregister { name: std::mem::take(&mut self.name), reason };
         self.requests.command(command).await.map(|_| ())
+    }
+}
+
+impl Stream for Mailbox {
+    type Item = Received;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Received>> {
+        self.messages.poll_recv(cx)
     }
 }
 

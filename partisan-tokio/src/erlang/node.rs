@@ -1,9 +1,12 @@
 //! The handle of a running node.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt};
 use partisan_proto::erlang::term::{Term, from_term, to_term};
 use partisan_proto::erlang::{
     self, Answer, Command, CommandError, Counters, MonitorId, NodeSpec, Notification, RemoteRef,
@@ -11,12 +14,12 @@ use partisan_proto::erlang::{
 use partisan_proto::types::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
 use super::mailbox::Mailbox;
+use crate::driver::events::Events;
 use crate::types::watch;
 
 /// A running member of an Erlang cluster. This handle is cheap to clone.
@@ -101,7 +104,8 @@ impl Node {
     /// The events of the node from now on.
     #[must_use]
     pub fn events(&self) -> EventStream {
-        EventStream(self.0.events.upgrade().map(|events| events.subscribe()))
+        let receiver = self.0.events.upgrade().map(|events| events.subscribe());
+        EventStream(Events::new(receiver, NodeEvent::Missed))
     }
 
     /// Waits until the published state satisfies a condition.
@@ -350,15 +354,19 @@ pub enum NodeEvent {
 
 /// The events of a node since the subscription.
 #[derive(Debug)]
-pub struct EventStream(Option<broadcast::Receiver<NodeEvent>>);
+pub struct EventStream(Events<NodeEvent>);
 
 impl EventStream {
     /// The next event, or `None` once the node has stopped. Cancel safe: no event is lost.
     pub async fn next(&mut self) -> Option<NodeEvent> {
-        match self.0.as_mut()?.recv().await {
-            Ok(event) => Some(event),
-            Err(RecvError::Lagged(count)) => Some(NodeEvent::Missed(count)),
-            Err(RecvError::Closed) => None,
-        }
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for EventStream {
+    type Item = NodeEvent;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<NodeEvent>> {
+        self.0.poll(cx)
     }
 }

@@ -2,11 +2,13 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::Either;
+use partisan_proto::processes::behaviour::TimeOfDay;
 use partisan_proto::processes::leases::Clocks;
 use partisan_proto::types::Seed;
 use partisan_proto::wire::Destination;
@@ -84,14 +86,23 @@ impl Machine {
         if let Some((network, node)) = &self.0 {
             return Duration::from_millis(network.millis(node.id()));
         }
-        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+        since_1970(SystemTime::now())
+    }
+
+    /// The wall clock, for actors.
+    pub(crate) fn time_of_day(&self) -> TimeOfDay {
+        static REAL: LazyLock<TimeOfDay> =
+            LazyLock::new(|| TimeOfDay::new(|| since_1970(SystemTime::now())));
+        let Some((network, node)) = &self.0 else { return REAL.clone() };
+        let (network, node) = (AssertUnwindSafe(network.clone()), node.id());
+        TimeOfDay::new(move || since_1970(network.wall_clock(node)))
     }
 
     /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
     /// is suspended. `None` for a machine whose steady clock never stands still, as virtual time.
     pub(crate) fn read_clocks(&self) -> Option<(Duration, Duration)> {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let of_day = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let of_day = || since_1970(SystemTime::now());
         self.0.is_none().then(|| Clocks::read(|| ORIGIN.elapsed(), of_day))
     }
 
@@ -149,4 +160,8 @@ impl Machine {
             network.on_start(node.id(), Arc::new(program));
         }
     }
+}
+
+fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }

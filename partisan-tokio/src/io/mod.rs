@@ -6,6 +6,7 @@
 //!
 //! This floor returns values and calls functions that it is given. It names no event of the driver.
 
+pub(crate) mod blocking;
 pub(crate) mod files;
 mod machine;
 pub(crate) mod network;

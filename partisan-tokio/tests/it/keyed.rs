@@ -1,18 +1,19 @@
 //! Keyed servers and fencing numbers, over TCP.
 
+use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use partisan_proto::processes::keyed::MAX_KEY;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
-    Init, Never, Next, Protocol, ServerProcess,
+    Init, Messages, Never, Next, Protocol, ServerProcess, spawn_blocking,
 };
 use partisan_tokio::{
     Activation, Config, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
     LocalCluster, NodeId, Process, StopCause,
 };
-use tokio::sync::{Barrier, Mutex};
+use tokio::sync::{Barrier, Mutex, mpsc};
 
 use crate::support::DEADLINE;
 
@@ -185,4 +186,53 @@ async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_
     );
     assert_eq!(client.call_with("a", &false, DEADLINE).await, Ok((3, next_node)));
     assert_eq!(host.counts().crashes(), 1);
+}
+
+/// Loads in its start, and rings at the time of day that a call names.
+#[derive(Debug)]
+struct Bell(Activation, mpsc::UnboundedSender<Duration>);
+
+impl Protocol for Bell {
+    type Call = Duration;
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Bell {
+    async fn init(&mut self, _: &AsyncContext) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let key = self.0.key.clone();
+        spawn_blocking(move || key.parse::<u8>()).await??;
+        Ok(())
+    }
+
+    async fn handle_call(&mut self, time: Duration, cx: &AsyncContext) {
+        cx.set_timer_at("ring", time);
+    }
+
+    async fn handle_timer(&mut self, _: &str, cx: &AsyncContext) {
+        self.1.send(cx.time_of_day()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_timer_outlasts_the_idle_time_and_fires_at_the_real_time_of_day() {
+    let cluster = LocalCluster::builder(2).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));
+    let leases = cluster.node(0).leases(voters).await.unwrap();
+    let options = KeyedOptions::new("bells").unwrap().idle(Duration::from_millis(10));
+    let (ring, mut rings) = mpsc::unbounded_channel();
+    Keyed::start(&leases, options.clone(), move |it| Bell(it, ring.clone())).await.unwrap();
+    let bells = Keyed::<Messages<Duration, ()>>::client(cluster.node(1), options).await.unwrap();
+
+    let failed = bells.call_with("one", &Duration::ZERO, DEADLINE).await;
+    assert_eq!(
+        failed,
+        Err(KeyedError::Start(ExitReason::from_text("invalid digit found in string")))
+    );
+    let now = || UNIX_EPOCH.elapsed().unwrap();
+    let time = now() + Duration::from_millis(300);
+    bells.call_with("1", &time, DEADLINE).await.unwrap();
+    let rung = tokio::time::timeout(DEADLINE, rings.recv()).await.unwrap().unwrap();
+    assert!(time <= rung && rung <= now());
 }

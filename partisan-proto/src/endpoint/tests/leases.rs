@@ -293,3 +293,43 @@ fn a_second_lease_server_with_other_options_is_refused() {
     let other = net[0].leases(now, LeaseOptions::new(&[]));
     assert_eq!(other.unwrap_err(), ServiceError::OtherOptions(me));
 }
+
+/// Tells the time of day.
+#[derive(Debug)]
+struct Watch;
+
+impl Protocol for Watch {
+    type Call = ();
+    type Reply = Duration;
+    type Cast = ();
+}
+
+impl AsyncServer for Watch {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) -> Duration {
+        cx.time_of_day()
+    }
+}
+
+#[test]
+fn the_time_of_day_is_that_of_the_clocks_or_counts_from_the_start() {
+    for (has_clocks, offset) in [(false, 1_000), (true, 77)] {
+        let machine = Arc::new(Machine { suspended_secs: 77.into(), ..Machine::default() });
+        let mut net = cluster(1, |_, options| {
+            options.since_1970 = 1_000 * SECOND;
+            if has_clocks {
+                machine.lend_clocks(options);
+            }
+        });
+        machine.set(net.now());
+        leases(&mut net, 0);
+        let now = net.now();
+        let watches =
+            net[0].start_keyed(now, KeyedOptions::new("watches").unwrap(), |_| Watch).unwrap();
+        machine.run(&mut net, 2 * LENGTH);
+        let now = net.now();
+        let call = net[0].request(now, watches.by_messages().call("a", &()));
+        machine.run(&mut net, SECOND);
+        let time = net[0].take_outcome(&call).unwrap().unwrap();
+        assert_eq!(time.as_secs(), offset + now.since(Instant::ZERO).as_secs());
+    }
+}

@@ -126,7 +126,8 @@ impl ProcessHost {
             caught(|| drop(actor));
             return self.refuse(process, spawner, refused.error(name.clone()));
         }
-        let runner = Runner::new(actor, id, name);
+        let mut runner = Runner::new(actor, id, name);
+        runner.set_time_of_day(self.time_of_day.clone());
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };
         self.processes.insert(process, entry);

@@ -56,7 +56,7 @@ use self::mailboxes::{Key, Mailboxes};
 use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Event, HeldSenders, Outbox};
-use crate::processes::behaviour::Report;
+use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::{Catch, Intake, Place, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
@@ -77,6 +77,7 @@ pub struct ProcessHost {
     options: HostOptions,
     /// The time of the last event.
     now: Instant,
+    time_of_day: TimeOfDay,
     last_serial: u64,
     processes: BTreeMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -231,6 +232,7 @@ impl ProcessHost {
             me,
             options,
             now,
+            time_of_day: TimeOfDay::default(),
             last_serial: Serial::NODE.0,
             processes: BTreeMap::new(),
             mailboxes: Mailboxes::new(now, me, &options),
@@ -433,6 +435,12 @@ impl ProcessHost {
     pub fn actors(&self) -> impl Iterator<Item = (ProcessId, &dyn Actor)> {
         let running = self.processes.values().filter(|one| matches!(one.state, State::Running));
         running.map(|one| (one.runner.me(), one.runner.actor() as &dyn Actor))
+    }
+
+    /// Gives the actors that start from now on the time of day.
+    #[must_use]
+    pub fn with_time_of_day(self, time_of_day: TimeOfDay) -> Self {
+        Self { time_of_day, ..self }
     }
 
     /// What happened since the start.

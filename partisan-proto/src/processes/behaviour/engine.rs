@@ -66,6 +66,12 @@ pub trait Engine: fmt::Debug + Send {
         ControlFlow::Continue(None)
     }
 
+    /// Whether a start that had to wait has succeeded. Asked after [`Engine::signal`] and
+    /// [`Engine::resume`], while the result of the start is not known.
+    fn has_started(&self) -> bool {
+        false
+    }
+
     /// Called after a successful start, once the `Start` request is answered and before any other
     /// input.
     fn begin(&mut self, cx: &mut ActorContext<'_>) -> Flow {
@@ -96,6 +102,11 @@ pub trait Engine: fmt::Debug + Send {
 
     /// Whether the handler that waits is the last one, which runs when the process ends.
     fn is_ending(&self) -> bool {
+        false
+    }
+
+    /// Whether a timer is set that keeps a keyed server from ending as idle.
+    fn is_kept(&self) -> bool {
         false
     }
 

@@ -37,6 +37,7 @@ pub mod supervisor;
 mod system;
 #[cfg(test)]
 mod testing;
+mod time_of_day;
 
 #[cfg(any(test, feature = "std"))]
 pub use async_server::{AsyncContext, AsyncEngine, AsyncServer, AsyncServerProcess};
@@ -48,8 +49,10 @@ pub use keeping::{StoreAnswer, StoreProtocol, StoreQuestion};
 pub use many::{Answers, PendingAll, Servers};
 pub use pending::PendingCalls;
 pub use process::{Behaviour, DEFAULT_HELD};
-pub use protocol::{AnswerError, Caller, Never, Pending, Protocol, ServerRef, Term};
+pub use protocol::{AnswerError, Caller, Messages, Never, Pending, Protocol, ServerRef, Term};
 pub(super) use report::shown;
 pub use report::{MAX_REPORT_TEXT, Report, Severity};
 pub use supervisor::{ChildSpec, Supervisor, SupervisorProcess};
 pub use system::{MAX_STATE, Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
+#[doc(hidden)]
+pub use time_of_day::TimeOfDay;

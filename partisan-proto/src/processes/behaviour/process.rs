@@ -257,6 +257,9 @@ impl<E: Engine> Behaviour<E> {
 
     /// Goes on after a handler that had to wait.
     fn proceed(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
+        if self.phase == Phase::Beginning && flow.is_continue() && self.engine.has_started() {
+            return self.on_start_result(cx, ControlFlow::Continue(Some(Started::Running)));
+        }
         self.follow(cx, flow);
         self.take_held(cx);
     }

@@ -34,6 +34,17 @@ pub trait Protocol: 'static {
     type Cast: Term;
 }
 
+/// The protocol with these calls, replies and casts. It lets a client name the messages of a server, and
+/// not its type: see `by_messages` of the handles.
+#[derive(Debug)]
+pub struct Messages<Call, Reply, Cast = Never>(PhantomData<(Call, Reply, Cast)>);
+
+impl<Call: Term, Reply: Term, Cast: Term> Protocol for Messages<Call, Reply, Cast> {
+    type Call = Call;
+    type Reply = Reply;
+    type Cast = Cast;
+}
+
 /// A type without values, for protocols that have no calls, no replies or no casts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Never {}
@@ -92,6 +103,12 @@ impl<P: Protocol> ServerRef<P> {
     pub fn on(mut self, lane: Lane) -> Self {
         self.lane = lane;
         self
+    }
+
+    /// Returns the same reference, with a type that names only the messages of the server.
+    #[must_use]
+    pub fn by_messages(self) -> ServerRef<Messages<P::Call, P::Reply, P::Cast>> {
+        ServerRef::new(self.target).on(self.lane)
     }
 
     /// Returns the process or name that this refers to.

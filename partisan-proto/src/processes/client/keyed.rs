@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::request::{Call, Reply, TIMEOUT};
 use super::{Request, ServiceError};
-use crate::processes::behaviour::{Protocol, ServerRef};
+use crate::processes::behaviour::{Messages, Protocol, ServerRef};
 use crate::processes::keyed::{KeyedError, KeyedProtocol, nested_request};
 use crate::types::{Duration, ProcessId};
 
@@ -32,6 +32,12 @@ impl<P: Protocol> Keyed<P> {
     #[must_use]
     pub const fn new(router: ProcessId) -> Self {
         Self { router, protocol: PhantomData }
+    }
+
+    /// Returns the same handle, with a type that names only the messages of the servers.
+    #[must_use]
+    pub const fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
+        Keyed::new(self.router)
     }
 
     /// Calls the server of a key.

@@ -14,6 +14,7 @@ use core::task::Context;
 use core::{fmt, mem};
 
 use super::{Catch, Output, Queued, caught, urgent_signal};
+use crate::processes::behaviour::TimeOfDay;
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
@@ -29,6 +30,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     me: ProcessId,
     numbers: u64,
     output: Output,
+    clock: TimeOfDay,
     takes_runs: bool,
     is_keyed_server: bool,
     /// What the actor said at the end of its last step.
@@ -84,6 +86,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             me,
             numbers: 0,
             output,
+            clock: TimeOfDay::default(),
             takes_runs,
             is_keyed_server,
             is_waiting,
@@ -107,6 +110,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     pub fn take_trace(&mut self, number: u64) -> Option<TraceParent> {
         self.callers.handlers.take_planned(number)
+    }
+
+    /// Gives the actor the time of day. Call this before [`Runner::start`].
+    pub fn set_time_of_day(&mut self, clock: TimeOfDay) {
+        self.clock = clock;
     }
 
     /// See [`Actor::label`].
@@ -258,6 +266,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         let Step { now, serials, effects, .. } = step;
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
+        cx.clock = Some(&self.clock);
         let result = code(&mut self.actor, &mut cx);
         self.callers.end_step();
         result
@@ -271,6 +280,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
+        cx.clock = Some(&self.clock);
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

@@ -223,6 +223,9 @@ impl KeyedProcess {
         let (Some(server), mark, me) = (&mut self.server, cx.mark(), cx.me()) else { return };
         run(&mut **server, cx);
         let ((handler, held), now) = (server.progress(), cx.now());
+        if self.phase != Phase::Ending {
+            self.activation.activity.set_kept(now, server.is_kept());
+        }
         let end = self.read_effects(me, now, cx.effects_since(mark));
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
         self.work.on_step(now, held, handler);

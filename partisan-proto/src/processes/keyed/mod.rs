@@ -5,9 +5,7 @@
 //! of server. Actors call the router of their own node like any other server:
 //!
 //! ```
-//! use partisan_proto::processes::behaviour::{
-//!     CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
-//! };
+//! use partisan_proto::processes::behaviour::{CallResult, Caller, GenServer, Never, Next, Protocol};
 //! use partisan_proto::processes::keyed::{KeyRouter, KeyedCall, KeyedOptions};
 //! use partisan_proto::processes::ActorContext;
 //! use partisan_proto::{Duration, interface::SpawnOptions};
@@ -36,7 +34,7 @@
 //!
 //! fn begin(cx: &mut ActorContext<'_>) -> Result<(), Box<dyn std::error::Error>> {
 //!     let options = KeyedOptions::new("counters")?;
-//!     let router = KeyRouter::new(options.clone(), |_| ServerProcess::new(Counter(0)));
+//!     let router = KeyRouter::new(options.clone(), |_| Counter(0));
 //!     let name = Some(options.router_name().clone());
 //!     cx.spawn_with(Box::new(router), SpawnOptions { name, ..SpawnOptions::default() });
 //!
@@ -60,7 +58,7 @@
 //! 5. A move to a host that has joined ends no work for which a caller waits.
 //!
 //! **Not promised.**
-//! - The state of a server does not move with its shard.
+//! - The state and the timers of a server do not move with its shard.
 //! - A step that has begun may end after the lease. Guard the database with the fencing number.
 //! - A server that crashes or loses its lease gets no time for a last write.
 //! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
@@ -124,9 +122,9 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::panic::RefUnwindSafe;
 
-use self::shared::Activity;
-use super::behaviour::{Protocol, ServerRef};
-use crate::types::{Duration, NameError, NodeId, ProcessName};
+use self::shared::{Activity, Tenure};
+use super::behaviour::{Behaviour, Protocol, ServerRef};
+use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
 
 /// The name of each router begins with this, and so does the name of the lease of each shard.
 pub const KEYED_PREFIX: &str = "partisan-keyed-";
@@ -166,6 +164,23 @@ pub struct KeyedOptions {
 #[derive(Clone, Default)]
 struct ReadClocks(Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>);
 
+/// A function that makes the server of a key from its [`Activation`]. It returns an `AsyncServer`, a
+/// [`GenServer`](super::behaviour::GenServer), or any [`Behaviour`] with the engine `E`.
+pub trait CreateServer<E>:
+    Fn(Activation) -> <Self as CreateServer<E>>::Server + Send + Sync + 'static
+{
+    /// What the function returns.
+    type Server: Into<Behaviour<E>>;
+}
+
+impl<E, S, F> CreateServer<E> for F
+where
+    S: Into<Behaviour<E>>,
+    F: Fn(Activation) -> S + Send + Sync + 'static,
+{
+    type Server = S;
+}
+
 /// One run of the server of a key.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -191,6 +206,22 @@ pub enum StopCause {
 }
 
 impl Activation {
+    /// Makes an activation for a unit test. It belongs to no node and holds no lease.
+    #[must_use]
+    pub fn new(key: &str, fence: u64) -> Self {
+        let activity = Activity::new(Arc::new(Tenure::new(Instant::ZERO)), Instant::ZERO);
+        Self { key: key.into(), fence, activity: Arc::new(activity) }
+    }
+
+    /// Makes an activation for a unit test of `terminate`, with the same key and fence and this
+    /// [`stop_cause`](Activation::stop_cause). It stops no server.
+    #[must_use]
+    pub fn with_stop_cause(self, cause: StopCause) -> Self {
+        let activation = Self::new(&self.key, self.fence);
+        activation.activity.stop(cause);
+        activation
+    }
+
     /// Returns why the server is asked to end, once it is. Its `terminate` then gets the reason
     /// [`Shutdown`](crate::ExitReason::Shutdown).
     #[must_use]
@@ -216,8 +247,8 @@ impl KeyedOptions {
         Ok(options)
     }
 
-    /// Stops a server that has had no request, no message and no unfinished work for this long, at least 10 ms.
-    /// A server also waits for each caller that has just located it, for up to five seconds.
+    /// Stops a server that has had no request, no message, no unfinished work and no timer of
+    /// `AsyncContext::set_timer` for this long, at least 10 ms. A server also waits for each caller that has just located it, for up to five seconds.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.idle = idle.max(Duration::from_millis(10));

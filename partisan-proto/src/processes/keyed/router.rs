@@ -13,7 +13,7 @@ use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
 use super::shared::{Hosted, KeyedCounts, Kind};
-use super::{Activation, KeyedError, KeyedOptions, SharedLocations};
+use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine};
 use crate::processes::description::Description;
@@ -56,14 +56,12 @@ pub struct KeyRouter {
 }
 
 impl KeyRouter {
-    /// Creates the router of a node that runs servers. `create` makes the server of a key, for example with
-    /// [`ServerProcess::new`](crate::processes::behaviour::ServerProcess).
-    pub fn new<E: Engine + 'static>(
-        options: KeyedOptions,
-        create: impl Fn(Activation) -> Behaviour<E> + Send + Sync + 'static,
-    ) -> Self {
+    /// Creates the router of a node that runs servers. `create` makes the server of a key.
+    pub fn new<E: Engine + 'static>(options: KeyedOptions, create: impl CreateServer<E>) -> Self {
         let router = Self::client(options.clone());
-        let create = Box::new(move |activation| Box::new(create(activation)) as Box<dyn Hosted>);
+        let create = Box::new(move |activation| {
+            Box::<Behaviour<E>>::new(create(activation).into()) as Box<dyn Hosted>
+        });
         let describe = Description::of_protocol::<E::Protocol>;
         let kind = Kind { options, counts: router.counts(), create, describe };
         Self { kind: Some(Arc::new(kind)), ..router }

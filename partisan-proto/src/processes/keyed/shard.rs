@@ -433,6 +433,14 @@ impl Shard {
             // Before its callers start the next server here.
             self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::LookAtMove);
         }
+        // A handler has set a timer at the moment at which this process found the server idle. The next server
+        // can set it again.
+        if slot.activity.is_kept()
+            && slot.activity.stop_cause() == Some(StopCause::Idle)
+            && (&self.phase, self.gate) == (&Phase::Serving, Gate::Open)
+        {
+            _ = self.activate(cx, slot.key.clone());
+        }
         if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
             return slot.asking.answer(cx, &Err(KeyedError::NotRunning));

@@ -66,6 +66,9 @@ pub(super) trait Hosted: Actor {
     /// Whether the handler that waits is the last one.
     fn is_ending(&self) -> bool;
 
+    /// See [`Engine::is_kept`].
+    fn is_kept(&self) -> bool;
+
     /// Removes those of these requests that the behavior has put aside and not begun, and returns them.
     fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
 
@@ -105,6 +108,7 @@ pub(super) struct Activity {
     /// One bit for each node that has located the server and not called it yet. Nodes may share a bit.
     expected: AtomicUsize,
     has_handler: AtomicBool,
+    is_kept: AtomicBool,
     gate: AtomicU8,
     cause: AtomicU8,
     is_aborted: AtomicBool,
@@ -221,6 +225,10 @@ impl<E: Engine> Hosted for Behaviour<E> {
         Self::is_ending(self)
     }
 
+    fn is_kept(&self) -> bool {
+        self.engine().is_kept()
+    }
+
     fn take_held_requests(&mut self, mut requests: Vec<ReplyTo>) -> Vec<ReplyTo> {
         requests.sort_unstable();
         Self::take_held_requests(self, |request| requests.binary_search(request).is_ok())
@@ -299,15 +307,34 @@ impl Activity {
             awaited_until: AtomicUsize::new(now),
             expected: AtomicUsize::new(0),
             has_handler: AtomicBool::new(false),
+            is_kept: AtomicBool::new(false),
             gate: AtomicU8::new(Gate::Open as u8),
             cause: AtomicU8::new(0),
             is_aborted: AtomicBool::new(false),
         }
     }
 
-    /// Returns when the server was last used. `None` while it has unfinished work.
+    /// Returns when the server was last used. `None` while it has unfinished work, or a timer keeps it.
     pub(super) fn idle_since(&self) -> Option<Instant> {
+        if self.is_kept() {
+            return None;
+        }
         self.tenure.time(&self.used_at).filter(|_| self.busy_since().is_none())
+    }
+
+    /// Whether a timer keeps the server from ending as idle.
+    #[inline]
+    pub(super) fn is_kept(&self) -> bool {
+        self.is_kept.load(Acquire)
+    }
+
+    /// The idle time begins when no timer keeps the server any more.
+    #[inline]
+    pub(super) fn set_kept(&self, now: Instant, is_kept: bool) {
+        if is_kept != self.is_kept() {
+            self.set_used(now);
+            self.is_kept.store(is_kept, Release);
+        }
     }
 
     /// Returns when the oldest unfinished work began.

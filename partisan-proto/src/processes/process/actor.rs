@@ -13,7 +13,7 @@ use crate::interface::{
     SpawnOptions,
 };
 use crate::processes::Offer;
-use crate::processes::behaviour::Report;
+use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::call::Callers;
 use crate::processes::description::Description;
 use crate::processes::overview::Overview;
@@ -191,6 +191,7 @@ pub struct ActorContext<'a> {
     effects: &'a mut Vec<Effect>,
     mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
     pub(crate) callers: Option<&'a mut Callers>,
+    pub(crate) clock: Option<&'a TimeOfDay>,
     /// When the caller of the request that is being handled gives up.
     pub(crate) deadline: Option<Instant>,
     /// The requests that this step has dropped without an answer.
@@ -218,7 +219,18 @@ impl<'a> ActorContext<'a> {
         effects: &'a mut Vec<Effect>,
     ) -> Self {
         let (mailboxes, callers, deadline, skipped) = (None, None, None, Vec::new());
-        Self { now, me, numbers, serials, effects, mailboxes, callers, deadline, skipped }
+        Self {
+            now,
+            me,
+            numbers,
+            serials,
+            effects,
+            mailboxes,
+            callers,
+            clock: None,
+            deadline,
+            skipped,
+        }
     }
 
     /// Gives the context the mailboxes of its node; for drivers. `mailboxes` adds a message to one

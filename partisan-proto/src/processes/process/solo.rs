@@ -3,11 +3,13 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::task::Context;
 
 use bytes::Bytes;
 
 use super::{Actor, Effect, Input};
 use crate::interface::{ProcessAct, Signal};
+use crate::processes::behaviour::TimeOfDay;
 use crate::processes::host::{Queued, Runner, Step};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
@@ -58,6 +60,11 @@ pub struct Solo<A> {
 impl<A: Actor> Solo<A> {
     /// Starts the actor at time zero.
     pub fn start(actor: A) -> Self {
+        Self::start_at(Duration::ZERO, actor)
+    }
+
+    /// As [`Solo::start`], at this [time of day](super::ActorContext::time_of_day).
+    pub fn start_at(time_of_day: Duration, actor: A) -> Self {
         let (node, birth) = (NodeId::from_u64(1), Incarnation(1));
         let me = ProcessId { node, birth, serial: Serial(1) };
         let mut solo = Self {
@@ -73,6 +80,7 @@ impl<A: Actor> Solo<A> {
             turn_effects: Vec::new(),
             ended: None,
         };
+        solo.runner.set_time_of_day(TimeOfDay::counted_from(solo.now, time_of_day));
         solo.turn(Runner::start);
         solo
     }
@@ -143,6 +151,13 @@ impl<A: Actor> Solo<A> {
         };
         self.turn(|runner, step| runner.handle(step, input));
         true
+    }
+
+    /// Lets the actor go on if it [waits](Actor::is_waiting) for something outside its context.
+    pub fn resume(&mut self, task: &mut Context<'_>) {
+        if self.ended.is_none() && self.runner.is_waiting() {
+            self.turn(|runner, step| runner.resume(step, task));
+        }
     }
 
     /// Handles all inputs, and the timers that are due now.

@@ -14,6 +14,7 @@ use core::convert::Infallible;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
 use super::super::depth::{Depth, TOO_DEEP};
+use super::super::limited::DECLARED;
 
 /// Begins a tag with a number of eight bytes. The first of them keeps clear of registered tags.
 const TAG: [u8; 2] = [0xDB, b'P'];
@@ -100,7 +101,11 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
         let depth = position.depth.descend().ok_or_else(|| S::Error::custom(TOO_DEEP))?;
         let has_asked = Cell::new(false);
         let elements = Elements { to, position: Position { depth, ..position } };
-        let done = value.serialize(Writer { elements, has_asked: &has_asked })?;
+        let done = value.serialize(Writer {
+            elements,
+            has_asked: &has_asked,
+            is_declared: Cell::new(false),
+        })?;
         if has_asked.get() && !position.is_readable {
             let output = Output::default();
             let readable = Position { output: &output, is_readable: true, ..position };
@@ -121,6 +126,8 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
 struct Writer<'a, S> {
     elements: Elements<'a, S>,
     has_asked: &'a Cell<bool>,
+    /// The next question comes from a type of `self_describing!`, which needs no message of its own here.
+    is_declared: Cell<bool>,
 }
 
 /// Writes each part of a value as a [`Value`].
@@ -180,7 +187,6 @@ impl<'a, S: Serializer> Serializer for Writer<'a, S> {
 
     wrappers! {
         serialize_some()
-        serialize_newtype_struct(name: Name)
         serialize_newtype_variant(name: Name, index: u32, variant: Name)
     }
 
@@ -196,7 +202,22 @@ impl<'a, S: Serializer> Serializer for Writer<'a, S> {
             -> SerializeStructVariant
     }
 
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        value: &T,
+    ) -> Result<S::Ok, S::Error> {
+        if name == DECLARED {
+            self.is_declared.set(true);
+            return value.serialize(self);
+        }
+        self.elements.to.serialize_newtype_struct(name, &Value(value, self.elements.position))
+    }
+
     fn is_human_readable(&self) -> bool {
+        if self.is_declared.take() {
+            return true;
+        }
         self.has_asked.set(true);
         self.elements.position.is_readable
     }

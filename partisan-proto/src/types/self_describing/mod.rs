@@ -1,10 +1,13 @@
 //! Messages that say themselves what they contain, so that their types may change.
 
+mod declared;
 mod forms;
 mod name;
 mod nesting;
 #[cfg(test)]
 mod tests;
+
+pub use declared::{read_declared, write_declared};
 
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -33,7 +36,8 @@ const MAX_DEPTH: usize = 128;
 /// Plain messages hold no names, so both nodes need types of the same shape. Wrap the type of a
 /// message in this one if it gains fields between releases of your application, or if it uses
 /// features of serde that plain messages do not have: `skip_serializing_if`, `flatten`, `tag`,
-/// `untagged`, and values like those of JSON.
+/// `untagged`, and values like those of JSON. A type that
+/// [`self_describing!`](crate::self_describing) declares travels in the same way, and needs no wrapper.
 ///
 /// ```
 /// use partisan_proto::types::{SelfDescribing, read_whole, write_whole};

@@ -8,17 +8,23 @@ use core::fmt;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::ser::{self, Impossible, Serialize, Serializer};
 
+use crate::types::limited::DECLARED;
+
 /// The name of the struct or enum as which this value is written, if it is one.
 pub(super) fn name_of_value(value: &(impl Serialize + ?Sized)) -> Option<&'static str> {
-    value.serialize(NameProbe).err().and_then(|Name(name)| name)
+    value.serialize(NameProbe::default()).err().and_then(|Name(name)| name)
 }
 
 /// The name of the struct or enum as which this type is read, if it is one.
 pub(super) fn name_of_type<'de, T: Deserialize<'de>>() -> Option<&'static str> {
-    T::deserialize(NameProbe).err().and_then(|Name(name)| name)
+    T::deserialize(NameProbe::default()).err().and_then(|Name(name)| name)
 }
 
-struct NameProbe;
+#[derive(Default)]
+struct NameProbe {
+    /// Makes a type of `self_describing!` write its derived form, which has the name.
+    is_declared: bool,
+}
 
 /// The answer, which serde carries as an error.
 #[derive(Debug)]
@@ -109,9 +115,13 @@ impl Serializer for NameProbe {
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
         name: &'static str,
-        _: &T,
+        value: &T,
     ) -> Result<(), Name> {
-        Err(Name(Some(name)))
+        if name == DECLARED {
+            value.serialize(Self { is_declared: true })
+        } else {
+            Err(Name(Some(name)))
+        }
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -153,7 +163,7 @@ impl Serializer for NameProbe {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        self.is_declared
     }
 }
 
@@ -175,9 +185,9 @@ impl<'de> Deserializer<'de> for NameProbe {
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
-        _: V,
+        visitor: V,
     ) -> Result<V::Value, Name> {
-        Err(Name(Some(name)))
+        if name == DECLARED { visitor.visit_some(self) } else { Err(Name(Some(name))) }
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(

@@ -305,3 +305,80 @@ fn recursion_that_arrays_and_maps_do_not_show_is_bounded() {
     let read = SelfDescribing::<Onion>::read(&write_whole(&message).unwrap());
     assert_eq!(read, Err(SelfDescribingError::TooDeep));
 }
+
+mod declared {
+    use super::*;
+
+    crate::self_describing! {
+        #[derive(Debug, PartialEq)]
+        pub(super) struct Order {
+            pub item: String,
+        }
+
+        #[derive(Debug, PartialEq)]
+        pub(super) enum Event {
+            Ordered(Order),
+            Paid { cents: u64 },
+        }
+
+        #[derive(Debug, PartialEq)]
+        #[serde(tag = "kind")]
+        pub(super) enum Tagged {
+            Sent { to: Ipv4Addr, event: Event },
+        }
+
+        #[derive(Debug, PartialEq)]
+        #[serde(untagged)]
+        pub(super) enum Untagged {
+            Address(Ipv4Addr),
+            Order(Order),
+        }
+
+        #[derive(Debug, PartialEq)]
+        pub(super) struct Chain {
+            pub next: Option<Box<Chain>>,
+        }
+    }
+}
+
+#[test]
+fn a_declared_type_has_the_bytes_of_a_wrapped_one() {
+    let event = || declared::Event::Ordered(declared::Order { item: "pen".into() });
+    let wrapped = SelfDescribing(old::Event::Ordered(old::Order { item: "pen".into() }));
+    let payload = write_whole(&event()).unwrap();
+    assert_eq!(payload, write_whole(&wrapped).unwrap());
+    assert_eq!(payload, write_whole(&SelfDescribing(event())).unwrap());
+    assert_eq!(read_whole(&payload), Ok(event()));
+    assert_eq!(read_whole(&payload), Ok(SelfDescribing(event())));
+    assert!(read_whole::<declared::Order>(&payload).is_err());
+
+    let newer = SelfDescribing(new::Event::Paid { cents: 3, by: Some("ada".into()) });
+    let payload = write_whole(&(7_u8, Ok::<_, ()>(newer))).unwrap();
+    assert_eq!(read_whole(&payload), Ok((7_u8, Ok::<_, ()>(declared::Event::Paid { cents: 3 }))));
+}
+
+#[test]
+fn a_declared_type_may_use_the_attributes_of_serde() {
+    fn back<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
+        assert_eq!(read_whole::<T>(&write_whole(&value).unwrap()).as_ref(), Ok(&value));
+        assert_eq!(pass::<Vec<T>>([&value]), Ok(vec![value]));
+    }
+    let order = || declared::Order { item: "pen".into() };
+    back(declared::Tagged::Sent {
+        to: Ipv4Addr::LOCALHOST,
+        event: declared::Event::Ordered(order()),
+    });
+    back(declared::Untagged::Address(Ipv4Addr::LOCALHOST));
+    back(declared::Untagged::Order(order()));
+}
+
+#[test]
+fn a_recursive_declared_type_is_one_message_within_the_bound() {
+    let link = |next| declared::Chain { next: Some(Box::new(next)) };
+    let chain = |links| (0..links).fold(declared::Chain { next: None }, |next, _| link(next));
+    let payload = write_whole(&chain(100)).unwrap();
+    assert!(payload.len() < 700 && read_whole(&payload) == Ok(chain(100)));
+    assert!(write_whole(&chain(MAX_DEPTH)).is_err());
+    let deep = [&MARK[..], b"\x82\xf6", &b"\xa1\x64next".repeat(5_000), b"\xf6"].concat();
+    assert!(read_whole::<declared::Chain>(&write_whole(&deep).unwrap()).is_err());
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::behaviour::{
-    Caller, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
+    Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
 use partisan_proto::types::write_whole;
 use partisan_proto::wire::{Destination, ProcessAt};
@@ -67,6 +67,12 @@ impl<P: Protocol> ServerHandle<P> {
     #[must_use]
     pub const fn reference(&self) -> &ServerRef<P> {
         &self.server
+    }
+
+    /// The same handle, with a type that names only the messages of the server.
+    #[must_use]
+    pub fn by_messages(self) -> ServerHandle<Messages<P::Call, P::Reply, P::Cast>> {
+        ServerHandle { node: self.node, server: self.server.by_messages(), mailbox: self.mailbox }
     }
 
     /// The identifier of the process, if the server is not referred to by name.

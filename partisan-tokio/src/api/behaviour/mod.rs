@@ -70,3 +70,4 @@ pub use handle::ServerHandle;
 pub use start::StartOptions;
 
 pub use crate::api::rpc::spawn_place;
+pub use crate::io::blocking::spawn_blocking;

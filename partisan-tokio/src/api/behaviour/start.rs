@@ -91,7 +91,8 @@ impl Node {
         self.start_behaviour(StartOptions::default().name(name), ServerProcess::new(server)).await
     }
 
-    /// Starts a server whose handlers may wait ([`AsyncServer`]), also for anything that tokio offers.
+    /// Starts a server whose handlers may wait ([`AsyncServer`]), also for anything that tokio offers. Waits
+    /// until its `init` has run.
     ///
     /// # Errors
     /// [`ServerStartError`].

@@ -42,7 +42,7 @@ use crate::types::error::{NodeError, SendError};
 /// may take effect although their future is dropped.
 ///
 /// A process holds a handle of its node, and so keeps the node running. A process that blocks its
-/// thread delays others; use `tokio::task::spawn_blocking` for such work.
+/// thread delays others; use [`spawn_blocking`](crate::behaviour::spawn_blocking) for such work.
 #[derive(Debug)]
 pub struct Process {
     node: Node,

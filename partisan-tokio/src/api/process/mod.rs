@@ -52,8 +52,8 @@
 //! exits get a signal first, and are killed after
 //! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace).
 //!
-//! **Blocking work** must not run in the task of a process. Use `tokio::task::spawn_blocking(work)`
-//! and await the result. When the process is killed while it waits, the work still runs to its end,
+//! **Blocking work** must not run in the task of a process. Use
+//! [`spawn_blocking`](crate::behaviour::spawn_blocking) and await the result. When the process is killed while it waits, the work still runs to its end,
 //! and its result is lost.
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].

@@ -1,19 +1,23 @@
 //! Streams of broadcasts: the lock and the wakers around each [`Subscription`] of the core.
 
 use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
 use std::mem;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::task::{Context, Poll, Waker, ready};
 use std::vec::Drain;
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::processes::mailbox::{Load, Next, Subscription};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{HandlerId, HandlerName, MessageId, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
+use tokio::task::coop::poll_proceed;
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
@@ -114,24 +118,7 @@ impl Broadcasts {
     /// The next message or gap. `None` once the node has stopped and everything is received. Cancel
     /// safe: nothing is lost.
     pub async fn recv(&mut self) -> Option<Broadcast> {
-        if self.received == BROADCASTS_A_UNIT {
-            tokio::task::coop::consume_budget().await;
-            self.received = 0;
-        }
-        loop {
-            match self.queue.take() {
-                Taken::Some(broadcast) => {
-                    self.received += 1;
-                    return Some(broadcast);
-                }
-                Taken::Closed => {
-                    tokio::task::coop::consume_budget().await;
-                    return None;
-                }
-                // A notification since the attempt is stored for this only waiter.
-                Taken::Nothing => self.queue.readable.notified().await,
-            }
-        }
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// The next message. Gaps before it are skipped.
@@ -143,19 +130,38 @@ impl Broadcasts {
         }
     }
 
-    /// The broadcasts as a [`Stream`]. It ends when [`Broadcasts::recv`] returns `None`.
+    /// Returns this subscription, which is a [`Stream`] itself.
     pub fn into_stream(self) -> impl Stream<Item = Broadcast> + Send {
-        stream::unfold(self, async |mut broadcasts| {
-            let broadcast = broadcasts.recv().await?;
-            Some((broadcast, broadcasts))
-        })
+        self
     }
 
     /// The next message or gap, if one waits.
     pub fn try_recv(&mut self) -> Option<Broadcast> {
-        match self.queue.take() {
+        match self.queue.take(None) {
             Taken::Some(broadcast) => Some(broadcast),
             Taken::Nothing | Taken::Closed => None,
+        }
+    }
+}
+
+impl Stream for Broadcasts {
+    type Item = Broadcast;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Broadcast>> {
+        if self.received == BROADCASTS_A_UNIT {
+            ready!(poll_proceed(cx)).made_progress();
+            self.received = 0;
+        }
+        match self.queue.take(Some(cx.waker())) {
+            Taken::Some(broadcast) => {
+                self.received += 1;
+                Poll::Ready(Some(broadcast))
+            }
+            Taken::Closed => {
+                ready!(poll_proceed(cx)).made_progress();
+                Poll::Ready(None)
+            }
+            Taken::Nothing => Poll::Pending,
         }
     }
 }
@@ -177,7 +183,6 @@ struct Queue {
     handler: HandlerId,
     flow: Arc<NodeFlow>,
     state: Mutex<State>,
-    readable: Notify,
     /// Wakes the connections that wait until the subscriber has taken a broadcast.
     taken: Notify,
 }
@@ -185,6 +190,8 @@ struct Queue {
 #[derive(Debug)]
 struct State {
     subscription: Subscription,
+    /// The subscriber, while it waits.
+    reader: Option<Waker>,
     /// A connection was refused since the subscriber last took a broadcast.
     is_awaited: bool,
 }
@@ -195,13 +202,16 @@ impl Queue {
         for message in messages {
             state.subscription.push(message, &mut &*self.flow);
         }
+        let reader = state.reader.take();
         drop(state);
-        self.readable.notify_one();
+        reader.into_iter().for_each(Waker::wake);
     }
 
-    fn take(&self) -> Taken {
+    /// If there is nothing, `reader` is woken once there is something.
+    fn take(&self, reader: Option<&Waker>) -> Taken {
         let mut state = self.state.lock();
         let Some(next) = state.subscription.pop(&mut &*self.flow) else {
+            state.reader = reader.cloned().or_else(|| state.reader.take());
             return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
         let is_awaited = mem::take(&mut state.is_awaited);
@@ -235,8 +245,11 @@ impl Queue {
     }
 
     fn close(&self) {
-        self.state.lock().subscription.close(&mut &*self.flow);
-        self.readable.notify_one();
+        let mut state = self.state.lock();
+        state.subscription.close(&mut &*self.flow);
+        let reader = state.reader.take();
+        drop(state);
+        reader.into_iter().for_each(Waker::wake);
         self.taken.notify_waiters();
     }
 }
@@ -286,8 +299,7 @@ impl Subscriptions {
         let queue = Arc::new(Queue {
             handler,
             flow: Arc::clone(flow),
-            state: Mutex::new(State { subscription, is_awaited: false }),
-            readable: Notify::new(),
+            state: Mutex::new(State { subscription, reader: None, is_awaited: false }),
             taken: Notify::new(),
         });
         let mut queues = self.queues.lock();

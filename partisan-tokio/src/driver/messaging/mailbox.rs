@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::Stream;
 use parking_lot::MutexGuard;
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::mailbox::{Admission, Arrival};
@@ -105,12 +105,9 @@ impl Mailbox {
         self.next_taken()
     }
 
-    /// The messages as a [`Stream`]. It ends when [`Mailbox::recv`] returns `None`.
+    /// Returns this mailbox, which is a [`Stream`] itself.
     pub fn into_stream(self) -> impl Stream<Item = Message> + Send {
-        stream::unfold(self, async |mut mailbox| {
-            let message = mailbox.recv().await?;
-            Some((message, mailbox))
-        })
+        self
     }
 
     fn next_taken(&mut self) -> Option<Message> {

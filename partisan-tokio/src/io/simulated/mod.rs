@@ -25,6 +25,7 @@ pub(crate) use self::pause::TaskKind;
 pub(crate) use self::running::Program;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
+use crate::io::blocking::SimulatedThread;
 use crate::io::files::disk::{Disk, SimulatedDisk};
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
@@ -75,6 +76,7 @@ struct State {
     random: Random,
     latency: (Duration, Duration),
     began: Instant,
+    _thread: SimulatedThread,
     traffic: DefaultHasher,
     /// The fingerprint at the end of each time at which something was sent.
     history: Vec<(Duration, u64)>,
@@ -165,6 +167,7 @@ impl SimulatedNetwork {
             random: Random::fork(&bytes, "network"),
             latency: (Duration::from_millis(1), Duration::from_millis(5)),
             began: Instant::now(),
+            _thread: SimulatedThread::mark(),
             traffic: DefaultHasher::new(),
             history: Vec::new(),
             starts: 0,

@@ -33,7 +33,8 @@ impl Program for AbortHandle {
 }
 
 impl SimulatedNetwork {
-    /// The wall clock of a node's machine. Use it in place of `SystemTime::now`.
+    /// The wall clock of a node's machine. Use it in place of `SystemTime::now`. A server reads it
+    /// with `time_of_day` of its context.
     #[must_use]
     pub fn wall_clock(&self, node: NodeId) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.0.lock().wall_millis(node))

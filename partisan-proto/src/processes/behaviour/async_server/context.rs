@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::task::Wake;
 use alloc::vec::Vec;
@@ -12,12 +13,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::super::{AnswerError, Pending, Protocol, ServerRef};
+use super::super::{AnswerError, Pending, Protocol, ServerRef, TimeOfDay};
+use super::timers::{Due, Timers};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
-/// What a handler of an [`AsyncServer`](super::AsyncServer) may use: the time, its identity, and
+/// What a handler of an [`AsyncServer`](super::AsyncServer) may use: the time, timers, its identity, and
 /// everything that an [`ActorContext`] offers. On tokio a clone works in other tasks, too, as long as
 /// the server runs.
 #[derive(Clone)]
@@ -31,6 +33,9 @@ pub struct AsyncContext {
 #[derive(Default)]
 pub(super) struct Link {
     now: Instant,
+    time_of_day: TimeOfDay,
+    /// On the heap, since most servers have none.
+    timers: Option<Box<Timers>>,
     /// When the caller of the present handler gives up.
     deadline: Option<Instant>,
     /// What the engine does as soon as the handler waits.
@@ -117,8 +122,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl AsyncContext {
-    pub(super) fn new(me: ProcessId) -> Self {
-        Self { me, link: Arc::default(), alarm: Arc::default() }
+    pub(super) fn new(cx: &ActorContext<'_>) -> Self {
+        let link = Link { time_of_day: cx.clock.cloned().unwrap_or_default(), ..Link::default() };
+        Self { me: cx.me(), link: Arc::new(Mutex::new(link)), alarm: Arc::default() }
     }
 
     pub(super) const fn alarm(&self) -> &Arc<Alarm> {
@@ -145,6 +151,54 @@ impl AsyncContext {
     #[must_use]
     pub fn now(&self) -> Instant {
         self.link().now
+    }
+
+    /// Returns the time of day on this machine, as the time since 1970. It is virtual in the simulators and
+    /// in unit tests. It may jump and differs between machines, so measure spans with [`AsyncContext::now`].
+    #[must_use]
+    pub fn time_of_day(&self) -> Duration {
+        let link = self.link();
+        link.time_of_day.at(link.now)
+    }
+
+    /// Lets [`handle_timer`](super::AsyncServer::handle_timer) run once with this name, after a while. This
+    /// replaces any timer of that name.
+    ///
+    /// A keyed server is not idle while it has such a timer. Timers still end with their server, when it moves
+    /// or crashes: set them again in [`init`](super::AsyncServer::init). Each counts toward
+    /// `processes.max_timers`, and one beyond that limit ends its server.
+    pub fn set_timer(&self, name: &str, after: Duration) {
+        self.change_timer(name, Some(Due::After(after)));
+    }
+
+    /// As [`AsyncContext::set_timer`], at a [time of day](AsyncContext::time_of_day). A time in the past means
+    /// now. The timer is never early if the clock is set back, and is late if the clock is set forward.
+    pub fn set_timer_at(&self, name: &str, time_of_day: Duration) {
+        self.change_timer(name, Some(Due::AtTimeOfDay(time_of_day)));
+    }
+
+    /// As [`AsyncContext::set_timer`], but a keyed server may end as idle before the timer fires. Take it for
+    /// work that repeats, such as a periodic save.
+    pub fn set_background_timer(&self, name: &str, after: Duration) {
+        self.change_timer(name, Some(Due::InBackground(after)));
+    }
+
+    /// Cancels the timer of this name, if there is one. Its handler does not run, even if it is due already.
+    pub fn cancel_timer(&self, name: &str) {
+        self.change_timer(name, None);
+    }
+
+    fn change_timer(&self, name: &str, due: Option<Due>) {
+        let (link, name) = (Arc::downgrade(&self.link), String::from(name));
+        self.act(move |cx| {
+            let Some(link) = link.upgrade() else { return };
+            let mut link = lock(&link);
+            let timers = link.timers.get_or_insert_default();
+            match due {
+                Some(due) => timers.set(cx, name, due),
+                None => timers.cancel(cx, &name),
+            }
+        });
     }
 
     /// Returns how long the caller of the present handler still waits, counted from
@@ -298,9 +352,17 @@ impl AsyncContext {
         None
     }
 
-    /// The reason with which the handler wants the server to end.
-    pub(super) fn take_end(&self) -> Option<ExitReason> {
-        self.link().end.take()
+    /// See [`Timers::on_signal`].
+    pub(super) fn on_timer(&self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> bool {
+        // Another task may have canceled it.
+        self.perform(cx);
+        self.link().timers.as_mut().is_some_and(|timers| timers.on_signal(cx, name, number))
+    }
+
+    /// Returns the reason with which the handler wants the server to end, and whether a timer keeps the server.
+    pub(super) fn take_outcome(&self) -> (Option<ExitReason>, bool) {
+        let mut link = self.link();
+        (link.end.take(), link.timers.as_ref().is_some_and(|timers| timers.keep_server()))
     }
 }
 

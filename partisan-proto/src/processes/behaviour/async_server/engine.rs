@@ -4,6 +4,7 @@
 //! state. The handler awaits numbers of calls and timers, which the protocol simulator can serve.
 
 use alloc::boxed::Box;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use core::fmt;
 use core::future::Future;
@@ -13,6 +14,7 @@ use core::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
+use super::timers::Timers;
 use super::{AsyncContext, AsyncServer};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
@@ -33,6 +35,10 @@ pub struct AsyncEngine<S: AsyncServer> {
     cx: Option<AsyncContext>,
     /// Why the server ends, once [`AsyncServer::terminate`] has begun.
     ending: Option<Box<ExitReason>>,
+    /// Whether [`AsyncServer::init`] has succeeded.
+    is_initialized: bool,
+    /// Whether the last handler has left a timer that keeps the server.
+    is_kept: bool,
 }
 
 /// A handler that runs. It owns the server, and gives it back with the reply to a call.
@@ -41,7 +47,19 @@ type Reply<S> = (Caller<<S as Protocol>::Reply>, <S as Protocol>::Reply);
 
 impl<S: AsyncServer> AsyncEngine<S> {
     pub(super) const fn new(server: S) -> Self {
-        Self { server: Some(server), handler: None, cx: None, ending: None }
+        Self {
+            server: Some(server),
+            handler: None,
+            cx: None,
+            ending: None,
+            is_initialized: false,
+            is_kept: false,
+        }
+    }
+
+    /// Returns the server. `None` while a handler runs, and after its panic.
+    pub const fn server(&self) -> Option<&S> {
+        self.server.as_ref()
     }
 
     /// Starts a handler, and runs it until it waits.
@@ -53,7 +71,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
     where
         F: Future<Output = (S, Option<Reply<S>>)> + Send + 'static,
     {
-        let shared = self.cx.get_or_insert_with(|| AsyncContext::new(cx.me())).clone();
+        let shared = self.cx.get_or_insert_with(|| AsyncContext::new(cx)).clone();
         shared.set_deadline(cx.deadline.take());
         if let Some(server) = self.server.take() {
             self.handler = Some(Box::pin(begin(server, shared)));
@@ -86,11 +104,25 @@ impl<S: AsyncServer> AsyncEngine<S> {
         }
         // Other tasks may have asked for something.
         shared.perform(cx);
-        match (self.ending.take(), shared.take_end()) {
+        let (end, is_kept) = shared.take_outcome();
+        self.is_kept = is_kept;
+        match (self.ending.take(), end) {
             (Some(reason), _) => ControlFlow::Break(*reason),
-            (None, Some(reason)) => self.stop(cx, reason),
+            (None, Some(reason)) if self.is_initialized => self.stop(cx, reason),
+            (None, Some(reason)) => ControlFlow::Break(reason),
             (None, None) => ControlFlow::Continue(()),
         }
+    }
+
+    fn on_timer(&mut self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> Flow {
+        if !self.cx.as_ref().is_some_and(|shared| shared.on_timer(cx, name, number)) {
+            return self.run(cx);
+        }
+        let name = String::from(name);
+        self.handle(cx, move |mut server: S, cx| async move {
+            server.handle_timer(&name, &cx).await;
+            (server, None)
+        })
     }
 }
 
@@ -99,11 +131,22 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
 
     const KIND: &'static str = "gen_server";
 
-    fn init(&mut self, _: &mut ActorContext<'_>) -> Beginning {
-        ControlFlow::Continue(Some(Started::Running))
+    fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
+        self.handle(cx, |mut server: S, cx| async move {
+            if let Err(error) = server.init(&cx).await {
+                cx.end(ExitReason::from_text(&error.to_string()));
+            }
+            (server, None)
+        })?;
+        ControlFlow::Continue(self.has_started().then_some(Started::Running))
+    }
+
+    fn has_started(&self) -> bool {
+        !self.is_busy()
     }
 
     fn begin(&mut self, cx: &mut ActorContext<'_>) -> Flow {
+        self.is_initialized = true;
         self.handle(cx, |mut server: S, cx| async move {
             server.started(&cx).await;
             (server, None)
@@ -132,6 +175,11 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     }
 
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow {
+        if let Info::Signal(signal) = &info
+            && let Some((name, number)) = Timers::read(signal)
+        {
+            return self.on_timer(cx, name, number);
+        }
         let info = match info {
             Info::Signal(signal) => match self.signal(cx, signal) {
                 Ok(flow) => return flow,
@@ -151,6 +199,10 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
 
     fn is_ending(&self) -> bool {
         self.ending.is_some()
+    }
+
+    fn is_kept(&self) -> bool {
+        self.is_kept
     }
 
     fn is_waiting(&self) -> bool {

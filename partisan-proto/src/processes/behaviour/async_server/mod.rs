@@ -51,10 +51,13 @@ mod context;
 mod engine;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 pub use context::AsyncContext;
 pub use engine::AsyncEngine;
 
+use alloc::boxed::Box;
+use core::error::Error;
 use core::fmt;
 use core::future::Future;
 
@@ -65,7 +68,21 @@ use crate::types::ExitReason;
 ///
 /// If a handler panics, the server ends, and its state is lost with the handler.
 pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
-    /// Called first, once the process that starts the server knows that it runs.
+    /// Called first, for example to load the state and to set timers (`init/1`). The process that starts the
+    /// server waits for it, and so do all inputs.
+    ///
+    /// # Errors
+    /// An error fails the start, without [`AsyncServer::terminate`]. Its text becomes the exit reason, which the
+    /// callers of a keyed server get in [`KeyedError::Start`](crate::processes::keyed::KeyedError::Start).
+    fn init(
+        &mut self,
+        cx: &AsyncContext,
+    ) -> impl Future<Output = Result<(), Box<dyn Error + Send + Sync>>> + Send {
+        _ = cx;
+        async { Ok(()) }
+    }
+
+    /// Called after [`AsyncServer::init`], once the process that starts the server knows that it runs.
     fn started(&mut self, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
         _ = cx;
         core::future::ready(())
@@ -85,6 +102,12 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         cx: &AsyncContext,
     ) -> impl Future<Output = ()> + Send {
         _ = (cast, cx);
+        core::future::ready(())
+    }
+
+    /// Handles the timer that [`AsyncContext::set_timer`] has set under this name. By default it is ignored.
+    fn handle_timer(&mut self, name: &str, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
+        _ = (name, cx);
         core::future::ready(())
     }
 
@@ -123,5 +146,11 @@ impl<S: AsyncServer> AsyncServerProcess<S> {
     #[must_use]
     pub fn of_async(server: S) -> Self {
         Self::of(AsyncEngine::new(server))
+    }
+}
+
+impl<S: AsyncServer> From<S> for AsyncServerProcess<S> {
+    fn from(server: S) -> Self {
+        Self::of_async(server)
     }
 }

@@ -196,6 +196,12 @@ impl<S: GenServer> ServerProcess<S> {
     }
 }
 
+impl<S: GenServer> From<S> for ServerProcess<S> {
+    fn from(server: S) -> Self {
+        Self::new(server)
+    }
+}
+
 impl<S: GenServer> Next<S> {
     /// Ends with [`ExitReason::Normal`].
     #[must_use]

@@ -1,14 +1,16 @@
 //! The process of one shard.
 
 use super::*;
+use crate::processes::Input;
+use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Info};
 use crate::processes::keyed::local::{MOVE, RENEW};
-use crate::processes::keyed::messages::{QUESTION_TIMEOUT, STARTED};
+use crate::processes::keyed::messages::{QUESTION_TIMEOUT, STARTED, STOP};
 use crate::processes::keyed::shard::{
     ABORT_TIMEOUT, ACTIVATION_BITS, EXPLAIN_AFTER, MAX_FAILURES, Shard,
 };
 use crate::processes::keyed::slot::MAX_ASKING;
 use crate::processes::leases::LeaseReply;
-use crate::types::write_behind;
+use crate::types::{ChannelId, write_behind};
 
 fn acquiring(options: KeyedOptions) -> Solo<Shard> {
     let lease = options.lease_name(0).unwrap();
@@ -251,5 +253,53 @@ fn after_a_suspend_servers_start_only_with_votes_from_after_it() {
         solo.advance(SECOND);
         answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(until))));
         assert_eq!(starts(&mut solo, key), is_trusted, "{until}");
+    }
+}
+
+/// Sets a timer for a message, and another at its end.
+#[derive(Debug)]
+struct Waking;
+
+impl Protocol for Waking {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Waking {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn handle_info(&mut self, _: Info, cx: &AsyncContext) {
+        cx.set_timer("wake", SECOND);
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.set_timer("in vain", SECOND);
+    }
+}
+
+#[test]
+fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
+    for (payload, starts) in [(Bytes::from("set a timer"), 1), (STOP.write(&()), 0)] {
+        let create = Box::new(|_| Box::new(AsyncServerProcess::of_async(Waking)) as _);
+        let kind = Kind { create, ..Arc::into_inner(kind(options().idle(SECOND))).unwrap() };
+        let lease = options().lease_name(0).unwrap();
+        let mut solo =
+            Solo::start(Shard::new(Instant::ZERO, kind.into(), lease, process(1, 9_999)));
+        give_lease(&mut solo, Some(3));
+        locate(&mut solo, "a");
+        let mut server = spawned(&mut solo).remove(0);
+        start(&mut *server, solo.now());
+        on_started(&mut solo, 2);
+        solo.advance(QUESTION_TIMEOUT);
+
+        let (mut numbers, serials, mut effects) = (9, &mut || Serial(9), Vec::new());
+        let mut cx =
+            ActorContext::new(solo.now(), process(1, 2), &mut numbers, serials, &mut effects);
+        let (from, channel) = (cx.me().node, ChannelId::DEFAULT);
+        server.handle(&mut cx, Input::Message { from, channel, payload });
+        assert!(matches!(effects.last(), Some(Effect::End(_))));
+        down(&mut solo, 0, process(1, 2), unserved(process(1, 2)));
+        assert_eq!(spawned(&mut solo).len(), starts);
     }
 }

@@ -1,0 +1,91 @@
+//! The named timers of one server.
+//!
+//! Each is a timer of the process, whose payload holds its name. So a signal that was on its way when
+//! its timer was replaced or canceled is known by its number, and is dropped.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use crate::interface::Signal;
+use crate::processes::ActorContext;
+use crate::processes::marked::Mark;
+use crate::types::Duration;
+
+/// Marks the payload of a timer. Its name follows.
+const NAMED: Mark = Mark::new(*b"at");
+/// The shortest wait for a time of day that has not come when its timer fires.
+const MIN_WAIT: Duration = Duration::from_millis(1);
+
+/// The timers that are set. `processes.max_timers` bounds them.
+#[derive(Default)]
+pub(super) struct Timers {
+    set: BTreeMap<String, (u64, Due)>,
+    /// How many of them keep the server.
+    keeping: usize,
+}
+
+/// When a timer fires.
+#[derive(Clone, Copy)]
+pub(super) enum Due {
+    After(Duration),
+    AtTimeOfDay(Duration),
+    /// As `After`, for a timer that does not keep its server.
+    InBackground(Duration),
+}
+
+impl Timers {
+    /// Returns the name and the number in the signal of such a timer.
+    pub(super) fn read(signal: &Signal) -> Option<(&str, u64)> {
+        let Signal::Timer { number, payload } = signal else { return None };
+        Some((NAMED.read(payload)?, *number))
+    }
+
+    pub(super) const fn keep_server(&self) -> bool {
+        self.keeping > 0
+    }
+
+    pub(super) fn set(&mut self, cx: &mut ActorContext<'_>, name: String, due: Due) {
+        self.cancel(cx, &name);
+        let span = match due {
+            Due::After(span) | Due::InBackground(span) => span,
+            Due::AtTimeOfDay(time) => time.saturating_sub(cx.time_of_day()),
+        };
+        self.keeping += due.weight();
+        let number = cx.send_after(span, cx.me(), NAMED.write(&name));
+        self.set.insert(name, (number, due));
+    }
+
+    pub(super) fn cancel(&mut self, cx: &mut ActorContext<'_>, name: &str) {
+        if let Some(number) = self.remove(name) {
+            cx.cancel_timer(number);
+        }
+    }
+
+    /// Handles the signal of a timer. Returns whether its handler must run.
+    pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> bool {
+        let Some((set, due)) = self.set.get_mut(name).filter(|(set, _)| *set == number) else {
+            return false;
+        };
+        // The time of day may have been set back.
+        if let Due::AtTimeOfDay(time) = *due
+            && let Some(left) = time.checked_sub(cx.time_of_day()).filter(|left| !left.is_zero())
+        {
+            *set = cx.send_after(left.max(MIN_WAIT), cx.me(), NAMED.write(&name));
+            return false;
+        }
+        self.remove(name).is_some()
+    }
+
+    fn remove(&mut self, name: &str) -> Option<u64> {
+        let (number, due) = self.set.remove(name)?;
+        self.keeping -= due.weight();
+        Some(number)
+    }
+}
+
+impl Due {
+    /// What the timer adds to [`Timers::keeping`].
+    fn weight(self) -> usize {
+        usize::from(!matches!(self, Self::InBackground(_)))
+    }
+}

@@ -1,0 +1,42 @@
+//! Makes a [`Stream`] of each receiver whose method to receive is enough for that.
+//!
+//! These methods are cancel safe, and the waker stays with the queue when their future is dropped. So each poll
+//! can make a new future.
+
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use futures_util::Stream;
+
+use super::calls::{RequestCollection, RequestError};
+use super::process::{Input, NodeChange, NodeMonitor, Process};
+use super::streams::{StreamListener, StreamReader};
+use crate::driver::messaging::mailbox::{Mailbox, Message};
+
+macro_rules! streams {
+    ($($receiver:ident::$method:ident -> $item:ty;)*) => {$(
+        impl Stream for $receiver {
+            type Item = $item;
+
+            fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<$item>> {
+                pin!(Self::$method(self.get_mut())).poll(cx)
+            }
+        }
+    )*};
+}
+
+streams! {
+    Mailbox::recv -> Message;
+    Process::receive -> Input;
+    NodeMonitor::next -> NodeChange;
+    StreamListener::accept -> StreamReader;
+}
+
+/// The stream ends whenever the collection is empty.
+impl<L: Unpin, R> Stream for RequestCollection<L, R> {
+    type Item = (L, Result<R, RequestError>);
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        pin!(Self::next(self.get_mut())).poll(cx)
+    }
+}
