@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use super::handshake_steps::claims::is_claim;
 use super::session::{LaneState, Session};
-use super::{Connection, Connections, Origin, Peer, Slot};
+use super::{Connection, Connections, Origin, Peer, Slot, Standing};
 use crate::interface::{
     Action, Change, Contact, ContactId, Context, DialError, Notification, Timer,
 };
@@ -70,7 +70,8 @@ impl Connections {
         let known = peer.kept && !newer;
         (peer.kept, peer.probed, peer.lanes) = (true, false, true);
         cx.routes.await_peer(node);
-        let idle = peer.session.is_none() && peer.dialling.is_none();
+        let is_unknown = peer.session.as_ref().is_none_or(|it| it.standing != Standing::Inside);
+        let idle = is_unknown && peer.dialling.is_none();
         if idle && !(known && cx.timers.due(Slot::membership(node).timer()).is_some()) {
             let config = &cx.config.connections;
             let wait = match patient {
@@ -94,7 +95,9 @@ impl Connections {
         }
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
         let peer = self.peers.get_or_insert_with(node, fresh);
-        if let Some(session) = peer.session.as_ref().filter(|session| session.goodbye.is_none()) {
+        let inside = peer.session.as_ref().filter(|session| session.standing == Standing::Inside);
+        let has_session = inside.is_some();
+        if let Some(session) = inside.filter(|session| session.goodbye.is_none()) {
             let (instance, epoch, spec) = (session.instance, session.epoch, peer.spec.clone());
             return cx.change(Change::PeerUp { instance, spec, epoch, contact: None });
         }
@@ -102,7 +105,7 @@ impl Connections {
             (peer.incarnation, peer.spec) = (instance.incarnation, spec.clone());
         }
         peer.probed = true;
-        if peer.session.is_none() && peer.dialling.is_none() {
+        if !has_session && peer.dialling.is_none() {
             cx.set_timer(Slot::membership(node).timer(), Duration::ZERO);
         }
     }
@@ -114,6 +117,7 @@ impl Connections {
         };
         let connected = peer.session.is_some();
         match reason {
+            CloseReason::NotWanted if self.release_from_overlay(cx, node) => {}
             // The peer knows this or will learn it. It sends its last messages and then says
             // goodbye itself.
             CloseReason::Left | CloseReason::Removed if connected => {
@@ -192,7 +196,10 @@ impl Connections {
         if is_claim(slot) {
             return self.on_claim_timer(cx, slot);
         }
-        let Some(peer) = self.peers.get(slot.node) else {
+        if slot.is_membership() && self.is_outside(slot.node) {
+            return self.knock(cx, slot.node);
+        }
+        let Some(peer) = self.peers.get(slot.node).filter(|_| !self.is_ending(slot.node)) else {
             return;
         };
         let free = match &peer.session {
@@ -219,7 +226,7 @@ impl Connections {
         };
         peer.moved_to = None;
         if slot.is_membership() {
-            peer.dialling = id;
+            (peer.dialling, peer.dial_kind) = (id, 0);
         } else if let Some(lane) = peer.session.as_mut().and_then(|session| session.lane_mut(slot))
         {
             lane.state = id.map_or(LaneState::Missing, LaneState::Dialling);
@@ -249,6 +256,9 @@ impl Connections {
 
     /// A dial of a peer failed, at any point until the end of the handshake.
     pub(super) fn dial_failed(&mut self, cx: &mut Context<'_>, slot: Slot, error: DialError) {
+        if slot.is_membership() && self.peers.get(slot.node).is_some_and(|it| it.dial_kind != 0) {
+            return self.on_demand_dial_failed(cx, slot.node, error);
+        }
         self.set_dialling(slot, None);
         let Some(peer) = self.peers.get_mut(slot.node) else {
             return;
@@ -333,9 +343,7 @@ impl Connections {
             present && dial.is_for(&peer.spec) && !self.is_suspected(cx, **node)
         });
         if let Some((node, _)) = connected {
-            let node = *node;
-            self.forget_contact(id);
-            return cx.change(Change::ContactReached { contact: id, node });
+            return self.on_contact_met(cx, id, *node);
         }
         let addresses = dial.target.addresses.as_slice().into();
         let opened = self.open_to(cx, Origin::ForContact(id), addresses);
@@ -368,7 +376,7 @@ impl Connections {
 
     /// Forgets a contact. After the last one it frees the memory of the map, which would be a large
     /// part of an idle node's memory.
-    fn forget_contact(&mut self, id: ContactId) -> Option<ContactDial> {
+    pub(super) fn forget_contact(&mut self, id: ContactId) -> Option<ContactDial> {
         let dial = self.contacts.remove(&id);
         if self.contacts.is_empty() {
             self.contacts = OrderedMap::new();
@@ -378,9 +386,18 @@ impl Connections {
 
     /// A contact turned out to be a node that is already connected.
     pub(super) fn contact_reached(&mut self, cx: &mut Context<'_>, id: ContactId) {
-        if let Some(node) = self.forget_contact(id).and_then(|dial| dial.reached) {
-            cx.change(Change::ContactReached { contact: id, node });
+        match self.contacts.get(&id).and_then(|dial| dial.reached) {
+            Some(node) => self.on_contact_met(cx, id, node),
+            None => _ = self.forget_contact(id),
         }
+    }
+
+    fn on_contact_met(&mut self, cx: &mut Context<'_>, contact: ContactId, node: NodeId) {
+        if self.is_outside(node) {
+            return self.knock_for(cx, contact, node);
+        }
+        self.forget_contact(contact);
+        cx.change(Change::ContactReached { contact, node });
     }
 
     pub(super) fn drop_contact(&mut self, cx: &mut Context<'_>, id: ContactId) {
@@ -424,8 +441,8 @@ impl Connections {
         &mut self,
         cx: &mut Context<'_>,
         spec: &NodeSpec,
-        kept: ConnectionId,
-        origin: Origin,
+        (kept, origin): (ConnectionId, Origin),
+        is_outside: bool,
     ) -> Option<(ContactId, bool)> {
         let node = spec.id();
         cx.timers.cancel(Slot::membership(node).timer());
@@ -447,8 +464,10 @@ impl Connections {
         }
         for (contact, _) in others {
             cx.timers.cancel(Timer::DialContact(contact.0));
-            self.forget_contact(contact);
-            cx.change(Change::ContactReached { contact, node });
+            match is_outside {
+                true => self.knock_for(cx, contact, node),
+                false => self.on_contact_met(cx, contact, node),
+            }
         }
         own
     }

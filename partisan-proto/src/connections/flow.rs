@@ -13,7 +13,7 @@ impl Connections {
     /// The driver reports that a receiver of this node is full, or has room again: tells the peer.
     pub(crate) fn tell_flow(&self, cx: &mut Context<'_>, node: NodeId, message: FlowMessage) {
         if cx.routes.controls_flow(node)
-            && let Some(connection) = cx.routes.membership_connection(node)
+            && let Some(connection) = cx.routes.control_connection(node)
         {
             cx.send_on(connection, Frame::Control(ControlMessage::Flow(message)));
         }

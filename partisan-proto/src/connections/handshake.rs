@@ -32,8 +32,8 @@ use crate::interface::Me;
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
     FEATURE_CUSTOM, FEATURE_FENCES, FEATURE_FLOW, FEATURE_LEASE_OPTIONS, FEATURE_LEASES,
-    FEATURE_LZ4, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Nonce, Proof,
-    Role, VersionRange,
+    FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES,
+    Hello, Nonce, Proof, Role, VersionRange,
 };
 
 /// The present step of a handshake.
@@ -64,6 +64,8 @@ pub(super) struct Opening {
     pub(super) expected: Option<NodeId>,
     /// Whether to offer TLS.
     pub(super) tls: bool,
+    /// The bits of a dial on demand.
+    pub(super) dial_kind: u32,
 }
 
 pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: Nonce) -> Hello {
@@ -82,6 +84,8 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
             | FEATURE_LEASE_OPTIONS
             | FEATURE_TIMEOUTS
             | FEATURE_TRACES
+            | u64::from(of.dial_kind)
+            | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }
             | if of.tls { FEATURE_TLS } else { 0 },
         max_frame: config.connections.max_frame,
         role,
@@ -97,6 +101,11 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
 }
 
 impl Hello {
+    /// Whether the hello of a connector has these bits of a dial on demand.
+    pub(super) fn dials(&self, kind: u32) -> bool {
+        self.features & u64::from(kind) != 0
+    }
+
     /// The node that sent the hello, in its incarnation.
     pub(super) fn instance(&self) -> Instance {
         Instance { node: self.name.id(), incarnation: self.incarnation }

@@ -9,12 +9,13 @@ use alloc::sync::Arc;
 use super::handshake::{Opening, Step, check_hello, check_incarnation, hello, slot_of};
 use super::proof::Shown;
 use super::{Connection, Connections, Handshaking, Origin, Slot, Stage};
-use crate::interface::{Action, Change, Context, Notification, Timer};
+use crate::interface::{self, Action, Change, Context, Notification, Timer};
 use crate::types::{
     ChannelId, CloseReason, ConnectionId, Epoch, Misbehaviour, NodeId, NodeSpec, Refusal,
 };
 use crate::wire::{
-    Accept, Confirm, ControlMessage, FEATURE_TLS, Frame, Hello, Proof, Refuse, Role,
+    Accept, Confirm, ControlMessage, DIALS_ON_DEMAND, DIALS_VOTER, FEATURE_ON_DEMAND, FEATURE_TLS,
+    Frame, Hello, Proof, Refuse, Role,
 };
 
 impl Connections {
@@ -24,7 +25,10 @@ impl Connections {
             return;
         };
         let opening = match *origin {
-            Origin::For(slot) => self.opening(slot),
+            Origin::For(slot) => {
+                let peer = self.peers.get(slot.node).filter(|_| slot.is_membership());
+                Opening { dial_kind: peer.map_or(0, |peer| peer.dial_kind), ..self.opening(slot) }
+            }
             Origin::ForContact(contact) => {
                 let dial = self.contacts.get(&contact);
                 let name = dial.and_then(|dial| dial.target.name.as_ref());
@@ -45,13 +49,13 @@ impl Connections {
     fn opening(&self, slot: Slot) -> Opening {
         let epoch = self.peers.get(slot.node).map_or(Epoch(0), |peer| peer.last_epoch);
         let (expected, tls) = (Some(slot.node), self.encryption.is_some());
-        Opening { channel: slot.channel, lane: slot.lane, epoch, expected, tls }
+        Opening { channel: slot.channel, lane: slot.lane, epoch, expected, tls, dial_kind: 0 }
     }
 
     /// The hello to a contact of which only the address is known.
     const fn opening_to_address(&self, epoch: Epoch) -> Opening {
         let (channel, tls) = (ChannelId::MEMBERSHIP, self.encryption.is_some());
-        Opening { channel, lane: 0, epoch, expected: None, tls }
+        Opening { channel, lane: 0, epoch, expected: None, tls, dial_kind: 0 }
     }
 
     fn set_step(&mut self, id: ConnectionId, step: Step) {
@@ -211,6 +215,10 @@ impl Connections {
         if theirs.channel != ours.channel || theirs.lane != ours.lane {
             return Err(Stop::Misbehaved(Misbehaviour::OutOfTurn));
         }
+        if ours.dials(DIALS_ON_DEMAND) && theirs.features & FEATURE_ON_DEMAND == 0 {
+            self.on_not_enabled(slot.node);
+            return Err(Stop::Refuse(Refusal::NotWanted));
+        }
         let known = self.peers.get(slot.node);
         if let Some(peer) = known {
             check_incarnation(theirs.incarnation, peer.incarnation)?;
@@ -282,10 +290,13 @@ impl Connections {
         if cx.me.instance.node < slot.node && self.is_handshaking_with(slot.node) {
             return Err(Stop::Refuse(Refusal::SimultaneousDial));
         }
-        let instance = first.instance();
-        let knock =
-            Change::Knock { connection: id, instance, spec: spec.clone(), known: confirm.known };
-        cx.change(knock);
+        let (connection, instance, known) = (id, first.instance(), confirm.known);
+        if first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some() {
+            let is_for_leases = first.dials(DIALS_VOTER);
+            cx.on_demand(interface::Step::Knock { connection, is_for_leases });
+        } else {
+            cx.change(Change::Knock { connection, instance, spec: spec.clone(), known });
+        }
         Ok(Some((proof, spec)))
     }
 
@@ -297,12 +308,13 @@ impl Connections {
             None => return,
         };
         let last = self.peers.get(spec.id()).map_or(Epoch(0), |peer| peer.last_epoch);
-        let Some(epoch) = last.max(theirs.epoch).next() else {
+        let Some(epoch) = last.max(theirs.epoch).max(self.remembered_epoch(spec.id())).next()
+        else {
             self.set_step(id, Step::AwaitingManager(theirs, proof, spec));
             return self.refuse(cx, id, Refusal::NoSession);
         };
         self.send_accept(cx, id, proof, Some(cx.me.spec.clone()), epoch);
-        self.begin_session(cx, id, &theirs, spec, epoch);
+        self.begin_session(cx, id, (&theirs, &theirs), spec, epoch);
     }
 
     fn send_accept(
@@ -347,7 +359,7 @@ impl Connections {
             if again || accept.epoch <= first.epoch {
                 return Err(Stop::Refuse(Refusal::NoSession));
             }
-            self.begin_session(cx, id, second, spec, accept.epoch);
+            self.begin_session(cx, id, (first, second), spec, accept.epoch);
         } else if session.is_some_and(|session| session.epoch == accept.epoch) {
             self.begin_lane(cx, id, slot);
         } else {
@@ -421,7 +433,7 @@ impl Connections {
         }
         if slot.is_membership() {
             let same = session.filter(|session| session.instance == theirs.instance());
-            return match same.filter(|session| theirs.epoch < session.epoch) {
+            return match same.filter(|it| theirs.epoch < it.epoch || self.is_drained(slot.node)) {
                 Some(_) => Err(Stop::Refuse(Refusal::AlreadyConnected)),
                 None => Ok(()),
             };

@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 
+use super::OnDemandCounters;
 use super::round_trips::RoundTrips;
 use crate::interface::DialError;
 use crate::membership::MembershipCounters;
@@ -93,6 +94,8 @@ pub struct Counters {
     pub calls: CallCounters,
     /// Counters of reliable messages.
     pub delivery: DeliveryCounters,
+    /// Counters of sessions on demand.
+    pub on_demand: OnDemandCounters,
 }
 
 /// The part of [`Counters`] that the connections themselves count.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::keep_alive::{Due, PongValue, Watch};
 use super::session::Lane;
-use super::{Connections, OpenConnection, Slot, Stage};
+use super::{Connections, OpenConnection, Slot, Stage, Standing};
 use crate::interface::{Change, Context, Notification, Timer};
 use crate::types::{ChannelName, CloseReason, ConnectionId, Instant, NodeId};
 use crate::wire::{ControlMessage, FlowMessage, Frame};
@@ -47,7 +47,7 @@ impl Connections {
 
     /// Whether a connected peer has not answered a ping, nor sent anything since.
     pub(super) fn is_suspected(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let membership = cx.routes.membership_connection(node).and_then(|id| self.open(id));
+        let membership = cx.routes.control_connection(node).and_then(|id| self.open(id));
         membership.is_some_and(|open| open.keep_alive.is_suspected())
     }
 
@@ -97,7 +97,7 @@ impl Connections {
 
     /// Pings a loosely watched peer as soon as a closely watched one would be pinged.
     fn check_soon(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(id) = cx.routes.membership_connection(node) else {
+        let Some(id) = cx.routes.control_connection(node) else {
             return;
         };
         let config = &cx.config.connections.keep_alive;
@@ -136,7 +136,7 @@ impl Connections {
             return;
         };
         let (trusted, slot, instance) = (open.keep_alive.heard(cx.now), open.slot, open.from());
-        if trusted {
+        if trusted && !self.is_outside(slot.node) {
             cx.notify(Notification::PeerTrusted { instance });
         }
         if let Some(channel) = cx.config.channels.name(slot.channel)
@@ -198,7 +198,7 @@ impl Connections {
             Due::Wait(until) => return cx.timers.set(Timer::KeepAlive(id), until),
             Due::Measure(ping, again) | Due::Ping(ping, again) => (ping, again),
             Due::Suspect(ping, again) => {
-                if let Some(open) = self.open(id) {
+                if let Some(open) = self.open(id).filter(|open| !self.is_outside(open.slot.node)) {
                     let silence = cx.now.since(open.keep_alive.last_heard());
                     cx.notify(Notification::PeerSuspected { instance: open.from(), silence });
                     if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {
@@ -219,7 +219,7 @@ impl Connections {
 
     /// Pings a peer to measure the round trip.
     pub(super) fn measure(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(id) = cx.routes.membership_connection(node) else {
+        let Some(id) = cx.routes.control_connection(node) else {
             return;
         };
         if let Some(open) = self.open_mut(id) {
@@ -244,7 +244,9 @@ impl Connections {
                 if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
                     session.round_trip = Some(span);
                     self.counters.round_trips.add(span);
-                    cx.change(Change::RoundTrip { node, span });
+                    if session.standing == Standing::Inside {
+                        cx.change(Change::RoundTrip { node, span });
+                    }
                 }
             }
             PongValue::Late => {}

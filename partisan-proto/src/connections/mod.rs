@@ -28,6 +28,7 @@ mod info;
 mod keep_alive;
 mod liveness;
 mod moved;
+mod on_demand;
 mod pending;
 mod proof;
 mod queue;
@@ -45,6 +46,8 @@ pub mod tls;
 #[doc(no_inline)]
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
+pub use on_demand::OnDemandCounters;
+pub(crate) use on_demand::Users;
 pub use pending::{Overflow, Pending};
 pub use queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits};
 pub use records::RecordFrame;
@@ -60,6 +63,7 @@ use self::dial::ContactDial;
 use self::handshake::Step;
 use self::info::Counts;
 use self::keep_alive::KeepAlive;
+use self::on_demand::{OnDemand, Standing};
 use self::proof::Shown;
 use self::session::Session;
 use self::table::Table;
@@ -95,6 +99,8 @@ pub struct Connections {
     last_silent: Option<(NodeId, Instant)>,
     /// How many bytes the present flush has sent. `None` outside of one.
     flushed: Option<u32>,
+    /// `None` without sessions on demand.
+    on_demand: Option<Box<OnDemand>>,
 }
 
 /// One lane of one channel to one node.
@@ -218,6 +224,8 @@ struct Peer {
     session: Option<Session>,
     /// The dial of the membership connection, if one is under way.
     dialling: Option<ConnectionId>,
+    /// The bits for the hello of that dial, if it is on demand. 0 for a dial of the manager.
+    dial_kind: u32,
     failures: u32,
     last_failure: Option<DialError>,
 }
@@ -245,6 +253,7 @@ impl Connections {
             encryption: None,
             last_silent: None,
             flushed: None,
+            on_demand: None,
         }
     }
 
@@ -311,7 +320,7 @@ impl Connections {
             Stage::Open(open) => {
                 let trusted = open.keep_alive.heard(cx.now);
                 let (slot, peer) = (open.slot, open.from());
-                if trusted {
+                if trusted && !self.is_outside(peer.node) {
                     cx.notify(Notification::PeerTrusted { instance: peer });
                 }
                 return self.received_open(cx, id, (slot, peer), frame);
@@ -457,8 +466,14 @@ impl Connections {
 
     pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
-            Change::Admit { connection } => self.admit(cx, *connection),
-            Change::TurnAway { connection, refusal } => self.refuse(cx, *connection, *refusal),
+            Change::Admit { connection } => {
+                self.answer_knock(cx, *connection, None);
+                self.admit(cx, *connection);
+            }
+            Change::TurnAway { connection, refusal } => {
+                self.answer_knock(cx, *connection, Some(*refusal));
+                self.refuse(cx, *connection, *refusal);
+            }
             Change::Keep { instance, spec, patient } => self.keep(cx, *instance, spec, *patient),
             Change::Probe { instance, spec } => self.probe(cx, *instance, spec),
             Change::Measure { node } => self.measure(cx, *node),
@@ -496,6 +511,7 @@ impl Connections {
             | Change::NeighborSwapped { .. }
             | Change::NotMember { .. }
             | Change::Outdated { .. }
+            | Change::OnDemand(_)
             | Change::MembersChanged => {}
         }
     }
@@ -531,6 +547,7 @@ impl Connections {
     }
 
     pub(crate) fn counters(&self) -> Counters {
-        self.counters.into()
+        let on_demand = self.on_demand.as_ref().map(|state| state.counters).unwrap_or_default();
+        Counters { on_demand, ..self.counters.into() }
     }
 }

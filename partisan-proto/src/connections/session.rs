@@ -17,14 +17,17 @@ use super::handshake::Step;
 use super::keep_alive::KeepAlive;
 use super::{
     Connection, ConnectionInfo, Connections, Lanes, OpenConnection, Origin, Peer, PeerRoutes, Slot,
-    Stage,
+    Stage, Standing,
 };
-use crate::interface::{Action, Change, Context, DialError, Notification, Timer};
+use crate::interface::{self, Action, Change, Context, DialError, Notification, Timer};
 use crate::types::{
     ChannelId, Channels, CloseReason, ConnectionId, Duration, Epoch, Incarnation, Instance,
     Instant, Misbehaviour, NodeId, NodeSpec,
 };
-use crate::wire::{ControlMessage, FEATURE_LZ4, Frame, GoodbyeReason, Hello, MIN_FRAME_LIMIT};
+use crate::wire::{
+    ControlMessage, DIALS_ON_DEMAND, DIALS_VOTER, FEATURE_LZ4, Frame, GoodbyeReason, Hello,
+    MIN_FRAME_LIMIT,
+};
 
 /// A session with a peer.
 #[derive(Debug)]
@@ -44,6 +47,9 @@ pub(super) struct Session {
     /// The peer said goodbye. This node still accepts what the peer sent before, and sends nothing
     /// anymore.
     pub(super) goodbye: Option<CloseReason>,
+    pub(super) standing: Standing,
+    /// Whether a holder of leases has dialed its voter on demand. No bound counts such a session.
+    pub(super) is_for_leases: bool,
 }
 
 /// One negotiated lane.
@@ -76,12 +82,12 @@ impl Session {
         self.lanes.first().and_then(Lane::connection)
     }
 
-    fn is_open(&self, channel: ChannelId) -> bool {
+    pub(super) fn is_open(&self, channel: ChannelId) -> bool {
         let of_channel = |lane: &&Lane| lane.channel == channel;
         self.lanes.iter().filter(of_channel).any(|lane| lane.connection().is_some())
     }
 
-    fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.lanes.iter().all(|lane| lane.connection().is_some())
     }
 }
@@ -109,6 +115,7 @@ impl Peer {
             secret: 0,
             session: None,
             dialling: None,
+            dial_kind: 0,
             failures: 0,
             last_failure: None,
         }
@@ -142,12 +149,13 @@ fn negotiate(ours: &Channels, theirs: &NodeSpec) -> Vec<(ChannelId, u8)> {
 }
 
 impl Connections {
-    /// The handshake of the membership connection is over: the session begins.
+    /// The handshake of the membership connection is over: the session begins. `first` is the hello of the
+    /// connector.
     pub(super) fn begin_session(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
-        theirs: &Hello,
+        (first, theirs): (&Hello, &Hello),
         spec: Arc<NodeSpec>,
         epoch: Epoch,
     ) {
@@ -158,18 +166,17 @@ impl Connections {
         let node = instance.node;
         self.end_session(cx, node, CloseReason::Replaced);
         let fallback_addresses = self.fallback_addresses(&spec, origin);
-        let contact = self.settle_dials(cx, &spec, id, origin);
-        let every_lane = contact.is_some_and(|(_, lanes)| lanes);
+        let is_outside = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
+        let contact = self.settle_dials(cx, &spec, (id, origin), is_outside);
+        let every_lane = is_outside || contact.is_some_and(|(_, lanes)| lanes);
         let contact = contact.map(|(contact, _)| contact);
 
         let secret = self.shown(id).map_or(0, |shown| shown.secret);
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
         let peer = self.peers.get_or_insert_with(node, fresh);
-        peer.incarnation = instance.incarnation;
-        peer.secret = secret;
+        (peer.incarnation, peer.secret, peer.dial_kind) = (instance.incarnation, secret, 0);
         (peer.spec, peer.fallback_addresses) = (spec.clone(), fallback_addresses);
-        peer.last_epoch = epoch;
-        peer.probed = false;
+        (peer.last_epoch, peer.probed) = (epoch, peer.probed && is_outside);
         peer.lanes = peer.kept || every_lane;
         let dialled = origin != Origin::Accepted;
         let counts = negotiate(&cx.config.channels, &spec);
@@ -183,6 +190,8 @@ impl Connections {
             lanes: lanes(&counts),
             was_complete: false,
             goodbye: None,
+            standing: if is_outside { Standing::Outside } else { Standing::Inside },
+            is_for_leases: first.dials(DIALS_VOTER),
         });
         self.counters.sessions += 1;
         let routes = PeerRoutes {
@@ -195,12 +204,16 @@ impl Connections {
         };
         cx.routes.up(routes, theirs.features);
         self.become_open(cx, id, Slot::membership(node), instance);
-        cx.notify(Notification::NodeUp { instance, spec: spec.clone(), epoch });
-        cx.change(Change::PeerUp { instance, spec, epoch, contact });
-        self.lane_opened(cx, Slot::membership(node), id);
-        if dialled {
-            self.dial_missing_lanes(cx, node);
+        if is_outside {
+            cx.routes.set_overlay(node, false);
+            cx.on_demand(interface::Step::Up(interface::Peer { instance, spec, epoch }));
+        } else {
+            cx.notify(Notification::NodeUp { instance, spec: spec.clone(), epoch });
+            cx.change(Change::PeerUp { instance, spec, epoch, contact });
         }
+        self.lane_opened(cx, Slot::membership(node), id);
+        self.dial_missing_lanes(cx, node);
+        self.on_session_begun(cx, node);
     }
 
     /// The handshake of a lane is over.
@@ -256,13 +269,19 @@ impl Connections {
         }
         cx.routes.set_lane(node, channel, lane, Some(id));
         cx.change(Change::LaneOpened { node });
-        if first {
+        let is_inside = session.standing == Standing::Inside;
+        if first && is_inside {
             cx.notify(Notification::ChannelUp { node, channel });
         }
         if session.is_complete() && !session.was_complete && session.goodbye.is_none() {
             session.was_complete = true;
-            cx.notify(Notification::FullyConnected { node });
-            cx.change(Change::FullyConnected { node });
+            if is_inside {
+                cx.notify(Notification::FullyConnected { node });
+                cx.change(Change::FullyConnected { node });
+            }
+            if cx.routes.is_paused(node) {
+                cx.on_demand(interface::Step::Poll(node));
+            }
         }
     }
 
@@ -284,6 +303,9 @@ impl Connections {
         }
         let dialled = session.dialled;
         mark_lost(cx, session, slot);
+        if said_goodbye.is_none() && self.ends_with_session(cx, slot.node, connection) {
+            return;
+        }
         cx.change(Change::LaneClosed { node: slot.node, connection });
         match said_goodbye {
             Some(_) => self.end_if_drained(cx, slot.node),
@@ -327,6 +349,12 @@ impl Connections {
         }
         cx.routes.down(node);
         let (instance, epoch) = (session.instance, session.epoch);
+        let is_agreed = self.on_session_ended(cx, &session);
+        if session.standing != Standing::Inside {
+            let peer = interface::Peer { instance, spec, epoch };
+            cx.on_demand(interface::Step::Down(peer, (!is_agreed).then_some(reason)));
+            return self.after_session_outside(cx, node);
+        }
         cx.notify(Notification::NodeDown { instance, epoch, reason });
         cx.change(Change::PeerDown { instance, spec, epoch, reason });
         self.after_session(cx, node, &session, reason);
@@ -467,6 +495,7 @@ impl Connections {
         for node in nodes {
             self.end_peer(cx, node, reason);
         }
+        self.end_demands(cx);
         // Only timers of claims are left. The handshakes of their claimants have just ended.
         let timers = cx.timers.iter().map(|(_, timer)| timer);
         let claims: Vec<_> = timers.filter(|timer| matches!(timer, Timer::Dial(..))).collect();
@@ -499,7 +528,7 @@ fn mark_lost(cx: &mut Context<'_>, session: &mut Session, slot: Slot) {
     }
     session.was_complete = false;
     cx.routes.set_lane(node, channel, number, None);
-    if was_open && !session.is_open(channel) {
+    if was_open && !session.is_open(channel) && session.standing == Standing::Inside {
         cx.notify(Notification::ChannelDown { node, channel });
     }
 }

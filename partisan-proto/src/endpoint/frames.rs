@@ -147,7 +147,7 @@ impl Endpoint {
         let mut fate = Fate::UNTOUCHED;
         *refused += u64::from((self.catch)(&mut || fate = interposers.judge(&passing)).is_err());
         let max_frame = match side {
-            Side::Sending => self.node.routes().peer(peer).map_or(0, |to| to.max_frame as usize),
+            Side::Sending => self.node.routes().session(peer).map_or(0, |to| to.max_frame as usize),
             Side::Receiving => usize::MAX,
         };
         let may_delay = delayed.len() < self.limits.delayed_messages;
@@ -183,7 +183,7 @@ impl Endpoint {
         }
         let lane = self.node.connections.lane_of(id);
         let may_compress = lane.is_some_and(|(peer, channel)| {
-            let routes = self.node.routes().peer(peer);
+            let routes = self.node.routes().session(peer);
             routes.is_some_and(|routes| routes.compresses(&self.node.config().channels, channel))
         });
         // An interposer may have changed a record, whose end its receiver would then miss.
@@ -230,7 +230,7 @@ impl Endpoint {
     }
 
     pub(super) fn publish_signal_room(&mut self, peer: NodeId) {
-        let lanes = self.node.routes().peer(peer).into_iter().flat_map(|to| to.connections());
+        let lanes = self.node.routes().session(peer).into_iter().flat_map(|to| to.connections());
         let mut lanes = lanes.filter_map(|id| self.connections.get(&id));
         self.host.set_signal_room(peer, lanes.all(|lane| lane.holds_signals_to.is_none()));
     }

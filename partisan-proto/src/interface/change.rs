@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::interface::{Contact, DialError};
+use crate::interface::{Contact, DialError, OnDemandChange};
 use crate::types::{
     Address, ChannelId, CloseReason, ConnectionId, Duration, Epoch, ExitReason, Incarnation,
     Instance, NodeId, NodeName, NodeSpec, Refusal, Serial,
@@ -280,6 +280,10 @@ pub enum Change {
         /// The addresses to dial.
         addresses: Arc<[Address]>,
     },
+
+    /// Concerns a session outside the overlay. No manager gets this change.
+    #[doc(hidden)]
+    OnDemand(Box<OnDemandChange>),
 }
 
 /// A numbered message or an acknowledgement that other nodes relay.

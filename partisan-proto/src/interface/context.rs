@@ -55,6 +55,18 @@ pub trait Receivers: Debug + Sync {
     /// Whether the driver would keep a message for this destination. If it says so, the node
     /// usually leaves an [`Action::Deliver`] in the same step.
     fn accepts(&self, destination: &Destination) -> bool;
+
+    /// A number that changes when the driver sends on a lane without the node. It keeps a session on demand
+    /// from ending as idle.
+    fn frames_sent(&self, _lane: ConnectionId) -> u64 {
+        0
+    }
+
+    /// [`CallTable::has_calls_with`](crate::processes::call::CallTable::has_calls_with), for a driver that
+    /// keeps a table of its own.
+    fn has_calls_with(&self, _peer: NodeId) -> bool {
+        false
+    }
 }
 
 impl Context<'_> {
@@ -85,6 +97,12 @@ impl Context<'_> {
             }
             None => false,
         }
+    }
+
+    /// As [`Context::send`], also in a session outside the overlay.
+    pub(crate) fn send_in_session(&mut self, peer: NodeId, message: ControlMessage) -> bool {
+        let connection = self.routes.control_connection(peer);
+        connection.map(|connection| self.send_on(connection, Frame::Control(message))).is_some()
     }
 
     /// Sends a notification to the application.

@@ -119,6 +119,16 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 write!(f, "{holder} was killed because it lost the lease `{name}`: {reason}")
             }
             Notification::Leases { status } => write!(f, "{status}"),
+            Notification::Unreachable { node, reason } => {
+                write!(f, "{} cannot be reached: {reason}", name(node))
+            }
+            Notification::MessagesDropped { node, count } => {
+                write!(f, "{count} messages for {} were dropped without a session", name(node))
+            }
+            Notification::NeedsOnDemand => f.write_str(
+                "leases and keyed servers need sessions with nodes that are no neighbors; set \
+                 `on_demand.enabled` on all nodes",
+            ),
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

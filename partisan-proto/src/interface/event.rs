@@ -152,4 +152,11 @@ pub enum Event {
         /// Which shares are full.
         room: Room,
     },
+    /// A sender of the driver waits for a session on demand: see
+    /// [`Routes::awaits_session`](crate::Routes::awaits_session).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    SessionWanted {
+        /// The node that it sends to.
+        node: NodeId,
+    },
 }

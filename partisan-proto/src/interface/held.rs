@@ -33,6 +33,10 @@ impl HeldReceivers {
         self.0.as_ref().is_some_and(|held| held.binary_search(&(node, receiver)).is_ok())
     }
 
+    pub(super) fn has_any(&self, node: NodeId) -> bool {
+        !Self::range(self.as_slice(), node).is_empty()
+    }
+
     /// Returns `false` if the receiver is already held or the peer has reached [`MAX_HELD`].
     pub(super) fn hold(&mut self, node: NodeId, receiver: ReceiverId) -> bool {
         let held = Arc::make_mut(self.0.get_or_insert_default());

@@ -12,6 +12,7 @@ mod event;
 mod held;
 mod neighbors;
 mod notification;
+mod on_demand;
 mod process;
 mod question;
 mod room;
@@ -33,12 +34,16 @@ pub use held::HeldSenders;
 pub use neighbors::Neighbors;
 pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
 #[doc(hidden)]
+pub use on_demand::OnDemandChange;
+pub(crate) use on_demand::{Peer, Step};
+#[doc(hidden)]
 pub use process::OnDemandNews;
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
 pub use room::{Room, Share};
+pub(crate) use routes::Gate;
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
 pub use timers::{BroadcastTimer, Timer, Timers};

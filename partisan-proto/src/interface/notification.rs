@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::interface::{Contact, ExchangeId};
 use crate::types::{
     ChannelId, CloseReason, Duration, Epoch, HandlerId, Incarnation, Instance, JoinError,
-    Misbehaviour, NodeId, NodeSpec, OpenError, ProcessId, ProcessName, Refusal, TlsError,
+    Misbehaviour, NodeId, NodeSpec, OpenError, ProcessId, ProcessName, ReachError, Refusal,
+    TlsError,
 };
 use crate::wire::{PartitionId, RelayFailure};
 
@@ -221,6 +222,24 @@ pub enum Notification {
         /// The new status.
         status: LeaseStatus,
     },
+    /// A [session on demand](crate::config::OnDemandConfig) did not open. Told again only after a sign of life
+    /// of the node.
+    Unreachable {
+        /// The node.
+        node: NodeId,
+        /// The reason.
+        reason: ReachError,
+    },
+    /// This node has dropped messages that it had accepted, because their session on demand did not open.
+    MessagesDropped {
+        /// The target of the messages.
+        node: NodeId,
+        /// Their number.
+        count: u64,
+    },
+    /// This node runs leases in a partial view, and sessions on demand are off. Its leases and keyed servers
+    /// then work only while voters and hosts happen to be its neighbors.
+    NeedsOnDemand,
 }
 
 /// Whether a node can hold leases and get fencing numbers, as its keyed servers must.
@@ -249,7 +268,8 @@ pub enum LeaseStatus {
     /// Too few voters are connected and run a lease server.
     #[error(
         "no majority: more than half of the voters must be connected and run a lease server, and \
-         during a change also of the previous voters"
+         during a change also of the previous voters; voters that are no neighbors need \
+         `on_demand.enabled`"
     )]
     NoMajority,
     /// This voter cannot store its highest fencing number, for this reason.

@@ -293,7 +293,7 @@ pub enum Signal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnDemandNews {
-    /// This node opens such sessions. Told once, before the first [`Signal::NodeUp`].
+    /// This node opens such sessions, and is in no full mesh. Told once, before the first [`Signal::NodeUp`].
     Enabled,
     /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.
     Lost(NodeId),

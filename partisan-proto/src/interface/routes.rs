@@ -8,12 +8,17 @@
 //! down. On another lane or channel it could overtake messages that the receiver still reads from
 //! the lost one.
 
+mod gates;
+
+pub(crate) use self::gates::Gate;
+
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::ops::Index;
 
+use self::gates::Gates;
 use super::held::HeldReceivers;
 use crate::types::compact::Sorted;
 use crate::types::planted::Bug;
@@ -32,6 +37,8 @@ pub struct Routes {
     /// The nodes that an injected partition separates from this node, in ascending order.
     partitioned: Vec<NodeId>,
     held: HeldReceivers,
+    /// `None` without sessions on demand.
+    gates: Option<Box<Gates>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +48,15 @@ enum Route {
     /// This node wants a session with the peer and had one before.
     Lost,
     /// There is a session. `anchor` is a copy of [`PeerRoutes::anchor`], because every control
-    /// message needs it. `features` are the low bits of those in the peer's hello.
-    Up { features: u16, anchor: ConnectionId, routes: Arc<PeerRoutes> },
+    /// message needs it. `features` are the low bits of those in the peer's hello. `was_full` says
+    /// that all lanes have been open.
+    Up {
+        features: u16,
+        is_overlay: bool,
+        was_full: bool,
+        anchor: ConnectionId,
+        routes: Arc<PeerRoutes>,
+    },
 }
 
 const _: () = assert!(size_of::<(NodeId, Route)>() <= 32);
@@ -193,6 +207,7 @@ impl Routes {
             version: 0,
             partitioned: Vec::new(),
             held: HeldReceivers::new(),
+            gates: None,
         }
     }
 
@@ -203,28 +218,28 @@ impl Routes {
         self.version
     }
 
-    /// The lanes to a peer, or `None` if there is no session with it.
+    /// The lanes to a peer, or `None` if the overlay has no session with it. See also [`Routes::session`].
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<&Arc<PeerRoutes>> {
         match self.peers.get(node)? {
-            Route::Up { routes, .. } => Some(routes),
+            Route::Up { routes, is_overlay, .. } => is_overlay.then_some(routes),
             Route::Awaited | Route::Lost => None,
         }
     }
 
-    /// The lanes to all connected peers, sorted by identifier.
+    /// The lanes to all peers in the overlay, sorted by identifier.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<PeerRoutes>> {
         self.peers.values().filter_map(|route| match route {
-            Route::Up { routes, .. } => Some(routes),
+            Route::Up { routes, is_overlay, .. } => is_overlay.then_some(routes),
             Route::Awaited | Route::Lost => None,
         })
     }
 
-    /// The membership connection to a peer, or `None` if there is no session with it.
+    /// The membership connection to a peer, or `None` if the overlay has no session with it.
     #[must_use]
     pub fn membership_connection(&self, node: NodeId) -> Option<ConnectionId> {
         match self.peers.get(node)? {
-            Route::Up { anchor, .. } => Some(*anchor),
+            Route::Up { anchor, is_overlay, .. } => is_overlay.then_some(*anchor),
             Route::Awaited | Route::Lost => None,
         }
     }
@@ -267,6 +282,9 @@ impl Routes {
         let routes = self.check(node)?;
         let lanes = self.lanes(routes, channel)?;
         routes.fits(frame)?;
+        if self.is_paused(node) {
+            return Err(CommandError::LaneDown(node));
+        }
         let lane = match key {
             Some(key) if Bug::KeyAmongOpenLanes.is_planted() => {
                 lanes.iter().copied().flatten().cycle().nth(rendezvous(key, lanes.len()))
@@ -360,7 +378,8 @@ impl Routes {
     pub(crate) fn up(&mut self, routes: PeerRoutes, features: u64) {
         let (node, anchor) = (routes.instance.node, routes.anchor);
         self.held.forget(node);
-        self.set(node, Route::Up { features: features as u16, anchor, routes: Arc::new(routes) });
+        let (features, was_full, routes) = (features as u16, routes.is_full(), Arc::new(routes));
+        self.set(node, Route::Up { features, is_overlay: true, was_full, anchor, routes });
     }
 
     pub(crate) fn down(&mut self, node: NodeId) {
@@ -421,6 +440,10 @@ impl Routes {
         !self.held.is_empty() && self.held.contains(node, ReceiverId::of(destination))
     }
 
+    pub(crate) fn holds_any(&self, node: NodeId) -> bool {
+        self.held.has_any(node)
+    }
+
     pub(super) const fn held(&self) -> &HeldReceivers {
         &self.held
     }
@@ -457,11 +480,12 @@ impl Routes {
         lane: u8,
         connection: Option<ConnectionId>,
     ) {
-        let Some(Route::Up { routes, .. }) = self.peers.get_mut(node) else {
+        let Some(Route::Up { routes, was_full, .. }) = self.peers.get_mut(node) else {
             return;
         };
         if let Some(slot) = Arc::make_mut(routes).channels.lane_mut(channel, lane) {
             *slot = connection;
+            *was_full = *was_full || routes.is_full();
             self.version += 1;
         }
     }

@@ -67,6 +67,12 @@ pub enum Timer {
     HandOver,
     /// Go on with the frames that have waited for room on a connection.
     Flush(ConnectionId),
+    /// Look at the session on demand with a node, or at the wait for it.
+    OnDemand(NodeId),
+    /// Ask the cluster for addresses, or tell it that of this node.
+    Addresses,
+    /// Open the sessions on demand that leases and acknowledged messages lack.
+    WantSessions,
 }
 
 /// The timers for broadcasts.

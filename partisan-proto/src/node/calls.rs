@@ -51,9 +51,11 @@ impl NodeCalls {
 impl Node {
     /// Whether signals for this peer have room behind the calls that wait.
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
-        let Some(table) = self.services.get().map(|parts| &parts.calls.table) else { return true };
+        let Some(parts) = self.services.get() else { return true };
+        let table = &parts.calls.table;
         let has_room = |route: CallRoute| table.has_room_behind(route, Share::Signals);
-        table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
+        parts.waiting.has_room(peer)
+            && table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
     }
 
     /// Whether a process is a server of the library, or its helper. For drivers that keep a
@@ -194,7 +196,16 @@ impl CallDriver for Step<'_, '_> {
 
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
         let load = |connection| self.connections.load(connection, Share::Calls);
-        self.cx.routes.lane(to, lane.channel, lane.key, bytes, load)
+        let routes = &self.cx.routes;
+        routes.lane(to, lane.channel, lane.key, bytes, load).map_err(|error| routes.explain(error))
+    }
+
+    fn awaits_session(&self, peer: NodeId) -> bool {
+        self.cx.routes.awaits_session(peer)
+    }
+
+    fn on_parked(&mut self, peer: NodeId) {
+        self.cx.on_demand(crate::interface::Step::Call(peer));
     }
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {

@@ -223,7 +223,7 @@ impl Parts<'_> {
     /// Whether frames of calls may wait for room. A driver with threads keeps its own calls, so a
     /// congested connection counts too.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
-        let mut connections = cx.routes.peers().flat_map(|peer| peer.connections());
+        let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
         let calls = self.services.get().map(|parts| &parts.calls.table);
         calls.is_some_and(|calls| calls.blocked_routes().next().is_some())
             || connections.any(|it| self.transport.connections.is_congested(it))

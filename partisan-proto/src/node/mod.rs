@@ -4,6 +4,7 @@ mod broadcasts;
 pub mod built_in;
 mod calls;
 mod departure;
+mod on_demand;
 mod parts;
 pub mod process_host;
 pub mod readiness;
@@ -142,6 +143,10 @@ impl Node {
             previous_run,
             config,
         };
+        if node.config.on_demand.enabled {
+            node.connections.enable_on_demand();
+            node.routes.enable_on_demand(node.config.manager.is_full_mesh());
+        }
         node.run(out, None, |parts, cx| {
             parts.broadcast.start(cx);
             parts.transport.manager.start(cx);
@@ -247,10 +252,11 @@ impl Node {
         if let Some(optional) = parts.services.get_mut() {
             optional.calls.ordered = cx.actions.len();
         }
+        let first = cx.actions.len();
         step(&mut parts, &mut cx);
-        parts.pass_changes(&mut cx);
-        if let Some(optional) = parts.services.get_mut() {
-            optional.keep_order(&mut cx, parts.transport.connections);
+        parts.finish(&mut cx);
+        if cx.config.on_demand.enabled && parts.take_address_news(&mut cx, first) {
+            parts.finish(&mut cx);
         }
     }
 
@@ -477,7 +483,7 @@ impl Node {
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
         self.me.instance.hash(&mut hasher);
-        for routes in self.routes.peers() {
+        for routes in self.routes.sessions() {
             routes.hash(&mut hasher);
         }
         for timer in self.timers.iter() {
@@ -486,8 +492,15 @@ impl Node {
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
         self.services.inspect(&self.config, |parts| {
-            let OptionalParts { relay, partitions, processes, calls, deliveries, departure } =
-                parts;
+            let OptionalParts {
+                relay,
+                partitions,
+                processes,
+                calls,
+                deliveries,
+                departure,
+                waiting,
+            } = parts;
             relay.fingerprint(&mut hasher);
             partitions.fingerprint(&mut hasher);
             self.broadcast.hash(&mut hasher);
@@ -495,6 +508,7 @@ impl Node {
             calls.table.fingerprint(&mut hasher);
             deliveries.fingerprint(&mut hasher);
             departure.fingerprint(&mut hasher);
+            waiting.fingerprint(&mut hasher);
         });
         hasher.finish()
     }

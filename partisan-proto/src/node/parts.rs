@@ -28,6 +28,14 @@ pub(super) struct Parts<'a> {
 }
 
 impl Parts<'_> {
+    /// Ends a step: handles its changes, and puts its frames in order with the calls that wait.
+    pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
+        self.pass_changes(cx);
+        if let Some(optional) = self.services.get_mut() {
+            optional.keep_order(cx, self.transport.connections);
+        }
+    }
+
     /// Passes each change to every part, until none is left.
     pub(super) fn pass_changes(&mut self, cx: &mut Context<'_>) {
         while let Some(change) = cx.changes.pop_front() {
@@ -36,6 +44,9 @@ impl Parts<'_> {
     }
 
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+        if let Change::OnDemand(change) = change {
+            return self.on_demand(cx, &change.0);
+        }
         self.transport.connections.change(cx, change);
         self.transport.manager.change(cx, change);
         self.broadcast.change(cx, change);
@@ -90,6 +101,7 @@ impl Parts<'_> {
             Event::Process { process, act } => self.act(cx, process, *act),
             Event::Command { ticket, command } => self.command(cx, ticket, command),
             Event::Answered { id, response } => self.answered(cx, id, response),
+            Event::SessionWanted { node } => self.demand(cx, node),
             Event::Wake => {}
         }
     }
@@ -113,7 +125,7 @@ impl Parts<'_> {
     }
 
     /// The way to this peer, or to one of its receivers, has room again: sends what waited for it.
-    fn drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(super) fn drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(services) = self.services.get_mut() {
             self.transport.connections.set_flushing(true);
             services.deliveries.drained(cx, &mut self.transport, node);
@@ -168,10 +180,13 @@ impl Parts<'_> {
                 ProcessMessage::Abandon { birth, request } => {
                     self.calls(cx, |calls| calls.on_abandon(peer.node, birth, request));
                 }
+                ProcessMessage::Settle { number } => {
+                    transport.connections.on_end_marker(cx, peer.node, number);
+                }
                 // After its goodbye a peer has no routes, and its last signals still arrive.
                 signal
                     if cx.routes.orders_signals(peer.node)
-                        || cx.routes.peer(peer.node).is_none() =>
+                        || cx.routes.session(peer.node).is_none() =>
                 {
                     let by = (peer, connection);
                     services.processes(cx).receive_in_order(cx, transport, by, signal);
@@ -207,6 +222,11 @@ impl Parts<'_> {
             ControlMessage::Partition(message) => {
                 self.services.partitions(cx).receive(cx, from, message);
             }
+            ControlMessage::OnDemand(message) => {
+                transport.connections.on_demand_message(cx, self.services, from.node, *message);
+            }
+            // The peer sent it before it learned that the session has left the overlay.
+            _ if transport.connections.is_outside(from.node) => {}
             of_manager => {
                 if transport.manager.receive(cx, from, of_manager).is_err() {
                     transport.connections.has_other_manager(cx, from.node);
@@ -224,9 +244,7 @@ impl Parts<'_> {
                 let result = self.send(cx, send);
                 cx.reply(ticket, result);
             }
-            Command::SendReliable(send) => {
-                self.services.deliveries(cx).send(cx, &mut self.transport, ticket, *send);
-            }
+            Command::SendReliable(send) => self.send_reliable(cx, ticket, *send),
             Command::CausalPast(label) => {
                 let result = self.services.deliveries(cx).causal_past(cx, label);
                 cx.reply(ticket, result);
@@ -328,14 +346,21 @@ impl Parts<'_> {
             SendPath::Monotonic => {
                 return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }
+            SendPath::Lane if !send.relay && cx.routes.awaits_session(to) => {
+                return self.send_later(cx, send);
+            }
             SendPath::Lane => {}
         }
         let connected = match send.relay {
             // There may be no lane: a peer that is only probed has the membership connection alone.
             true => cx.routes.lane(to, channel, send.key, 0, |_| 0).map(|_| ()),
-            false => cx.routes.check(to).map(|_| ()),
+            false => cx.routes.check(to).map(|_| ()).map_err(|error| cx.routes.explain(error)),
         };
         match connected {
+            Err(error @ CommandError::Unreachable { .. }) => {
+                self.transport.connections.count_dropped(1);
+                Err(error)
+            }
             Err(error) if !send.relay || error == CommandError::Partitioned(to) => Err(error),
             Err(_) => {
                 let Send { to, channel, key, destination, payload, .. } = send;
@@ -391,6 +416,9 @@ impl Parts<'_> {
                     self.flush(cx, connection);
                 }
             }
+            Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
+            Timer::Addresses => self.tell_address(cx),
+            Timer::WantSessions => self.want_sessions(cx),
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }

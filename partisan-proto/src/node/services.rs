@@ -8,6 +8,7 @@ use alloc::boxed::Box;
 use super::Node;
 use super::calls::NodeCalls;
 use super::departure::Departure;
+use super::on_demand::Waiting;
 use super::transport::NodeTransport;
 use crate::config::Config;
 use crate::interface::{Change, Context};
@@ -41,6 +42,7 @@ pub(super) struct OptionalParts {
     pub(super) calls: NodeCalls,
     pub(super) deliveries: Deliveries,
     pub(super) departure: Departure,
+    pub(super) waiting: Waiting,
 }
 
 /// How many numbers of relayed messages are skipped after fresh randomness. This exceeds what a
@@ -147,6 +149,7 @@ impl OptionalParts {
             calls: NodeCalls::new(birth, config),
             deliveries: Deliveries::new(config),
             departure: Departure::default(),
+            waiting: Waiting::default(),
         }
     }
 
@@ -157,6 +160,7 @@ impl OptionalParts {
         transport: &mut NodeTransport<'_>,
         change: &Change,
     ) {
+        self.change_waiting(cx, change);
         self.relay.change(cx, transport, change);
         self.partitions.change(cx, change);
         self.processes.change(cx, transport, change);

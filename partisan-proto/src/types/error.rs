@@ -15,11 +15,13 @@
 mod call;
 mod command;
 mod decode;
+mod reach;
 mod tls;
 
 pub use call::{CallError, Failure};
 pub use command::{CommandError, JoinError};
 pub use decode::DecodeError;
+pub use reach::ReachError;
 pub use tls::TlsError;
 
 use alloc::string::String;

@@ -29,7 +29,8 @@ pub use bounded::Bounded;
 pub use channels::{ChannelOptions, Channels, Compression, MAX_CHANNELS, MAX_PARALLELISM};
 pub use error::{
     AddressError, CallError, CloseReason, CommandError, ConfigError, DecodeError, Failure,
-    JoinError, Misbehaviour, NameError, OpenError, Refusal, SnapshotError, SpecError, TlsError,
+    JoinError, Misbehaviour, NameError, OpenError, ReachError, Refusal, SnapshotError, SpecError,
+    TlsError,
 };
 pub use exit_reason::{ExitReason, MAX_REASON, ReasonBytes, ReasonText};
 pub use id::{

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Acknowledgement, Bounded, CustomMessage, DecodeError, FlowMessage, HyParViewMessage,
-    LeaseMessage, PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage,
+    LeaseMessage, OnDemandMessage, PartitionMessage, PlumtreeMessage, ProcessMessage, RelayMessage,
     RenewedCertificate, ScampMessage, StarMessage,
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
@@ -89,6 +89,10 @@ pub enum ControlMessage {
     /// A message of a custom manager or strategy. Sent only to peers with
     /// [`FEATURE_CUSTOM`](super::FEATURE_CUSTOM).
     Custom(Box<CustomMessage>),
+    /// A message about a session on demand. Sent only to peers with
+    /// [`FEATURE_ON_DEMAND`](super::FEATURE_ON_DEMAND).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    OnDemand(Box<OnDemandMessage>),
 }
 
 /// See [`ControlMessage::Confirm`].

@@ -39,6 +39,7 @@ mod header;
 mod hello;
 mod hyparview;
 mod lease;
+mod on_demand;
 mod partition;
 mod plumtree;
 mod process;
@@ -96,6 +97,10 @@ pub use hyparview::{
 pub use lease::{
     FEATURE_FENCES, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT,
 };
+pub(crate) use on_demand::{
+    ADDRESS_HANDLER, AddressNews, DIALS_ON_DEMAND, DIALS_VOTER, MAX_SOUGHT,
+};
+pub use on_demand::{FEATURE_ON_DEMAND, OnDemandMessage};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
 pub use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,

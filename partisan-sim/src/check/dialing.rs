@@ -25,6 +25,14 @@ pub struct Dialing {
 impl Checker for Dialing {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let hosts = world.hosts();
+        // A dial that opens a session on demand has not been in vain.
+        let sessions = hosts[step.node].node().into_iter().flat_map(|it| it.routes().on_demand());
+        for peer in sessions
+            .filter(|_| hosts.len() <= LARGE)
+            .filter_map(|it| world.number(it.instance.node))
+        {
+            self.dials.remove(&(step.node, peer));
+        }
         for action in step.actions {
             let Action::Open { addresses, .. } = action else {
                 continue;
@@ -35,7 +43,7 @@ impl Checker for Dialing {
             };
             // Within a session, a node dials each missing lane.
             let node = hosts[step.node].node();
-            if node.is_some_and(|node| node.routes().peer(hosts[peer].name().id()).is_some()) {
+            if node.is_some_and(|node| node.routes().session(hosts[peer].name().id()).is_some()) {
                 continue;
             }
             let dials = self.dials.entry((step.node, peer)).or_default();

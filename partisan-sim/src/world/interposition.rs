@@ -102,7 +102,7 @@ impl World {
         // Interposers do not see handshakes.
         let found = node.connections().into_iter().find(|one| one.connection == connection)?;
         let (at, peer, channel) = (self.now, found.peer, found.channel);
-        let session = node.routes().peer(peer).filter(|_| side == Side::Sending);
+        let session = node.routes().session(peer).filter(|_| side == Side::Sending);
         let max_frame = session.map_or(usize::MAX, |session| session.max_frame as usize);
         Some((interposers.judge(&Passing { at, side, peer, channel, kind, payload }), max_frame))
     }

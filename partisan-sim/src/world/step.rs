@@ -58,7 +58,7 @@ impl Happened {
             Event::ReceiverFull { node, .. } => Self::Flow(true, *node),
             Event::ReceiverReady { node, .. } => Self::Flow(false, *node),
             Event::Reseeded { .. } => Self::Reseeded,
-            Event::Wake => Self::Wake,
+            Event::Wake | Event::SessionWanted { .. } => Self::Wake,
         }
     }
 
@@ -334,7 +334,7 @@ impl World {
         let lanes = node.connections();
         let lane = lanes.iter().find(|one| one.connection == by);
         let agreed = |one: &ConnectionInfo| {
-            let peer = node.routes().peer(one.peer);
+            let peer = node.routes().session(one.peer);
             peer.is_some_and(|peer| peer.compresses(channels, one.channel))
         };
         lane.is_some_and(agreed)

@@ -14,6 +14,7 @@ mod hyparview_restarts;
 mod joining;
 mod keyed;
 mod membership;
+mod on_demand;
 mod planted;
 mod planted_processes;
 mod planted_protocol;

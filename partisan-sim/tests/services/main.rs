@@ -42,6 +42,7 @@ mod lanes;
 mod machines;
 #[path = "../../src/bin/partisan-sim/memory.rs"]
 mod memory;
+mod on_demand;
 mod overload;
 mod reports;
 mod retire;

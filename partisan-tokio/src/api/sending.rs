@@ -310,20 +310,18 @@ impl Node {
                 Err(SendBlocked::Failed(error)) => return Err(error),
                 Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
                 // Another node may have the connection that is missing here.
-                Err(SendBlocked::NotConnected(_) | SendBlocked::LaneDown) if options.relay => {
-                    match self.relay(to, payload.clone(), options).await {
-                        Err(SendError::Command(CommandError::QueueFull(hop)))
-                            if place.is_none() =>
-                        {
-                            let line = self.driver.line(Awaited::Relay(hop, *channel, share));
-                            place = Some(line.lock_owned().await);
-                        }
-                        Err(SendError::Command(
-                            CommandError::QueueFull(_) | CommandError::LaneDown(_),
-                        )) => version.changed().await.map_err(|_| SendError::Stopped)?,
-                        result => return result,
+                Err(
+                    SendBlocked::NotConnected(_) | SendBlocked::LaneDown | SendBlocked::NoSession,
+                ) if options.relay => match self.relay(to, payload.clone(), options).await {
+                    Err(SendError::Command(CommandError::QueueFull(hop))) if place.is_none() => {
+                        let line = self.driver.line(Awaited::Relay(hop, *channel, share));
+                        place = Some(line.lock_owned().await);
                     }
-                }
+                    Err(SendError::Command(
+                        CommandError::QueueFull(_) | CommandError::LaneDown(_),
+                    )) => version.changed().await.map_err(|_| SendError::Stopped)?,
+                    result => return result,
+                },
                 Err(blocked) => {
                     place = None;
                     match blocked {
@@ -384,6 +382,9 @@ impl Node {
         if node == self.id {
             return;
         }
+        if self.config().on_demand.enabled {
+            Box::pin(self.driver.after_parked_calls(node)).await;
+        }
         let published = self.driver.published.load_full();
         let routes = published.view.routes();
         if routes.orders_signals(node)
@@ -391,7 +392,7 @@ impl Node {
         {
             lane.queue.turn(Share::Signals, SIGNAL_BYTES).await;
         }
-        let membership = routes.membership_connection(node);
+        let membership = routes.session(node).map(|peer| peer.anchor);
         if let Some(connection) = membership.and_then(|id| published.connections.get(&id)) {
             connection.queue.signal_room().await;
         }
@@ -403,7 +404,11 @@ impl Node {
         payload: Payload<'_>,
         options: &SendOptions,
     ) -> Result<(), SendBlocked> {
-        self.driver.try_send(to, &options.envelope, payload)
+        let result = self.driver.try_send(to, &options.envelope, payload);
+        if matches!(result, Err(SendBlocked::NoSession)) && !options.relay {
+            self.driver.want_session(to);
+        }
+        result
     }
 
     /// Serializes `message` into a buffer of this thread, and passes the bytes to `then`.
@@ -437,6 +442,7 @@ impl SendBlocked {
             Self::Full(_)
             | Self::MailboxFull(_)
             | Self::LaneDown
+            | Self::NoSession
             | Self::Held
             | Self::Monotonic => false,
         }
@@ -448,7 +454,7 @@ fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
         SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
             CommandError::QueueFull(to).into()
         }
-        SendBlocked::LaneDown => CommandError::LaneDown(to).into(),
+        SendBlocked::LaneDown | SendBlocked::NoSession => CommandError::LaneDown(to).into(),
         SendBlocked::NotConnected(error) => error.into(),
         SendBlocked::Monotonic => {
             CommandError::NotSupported("sending on monotonic channels without waiting").into()

@@ -23,6 +23,7 @@ use crate::driver::calls::{Ended, is_call_event};
 use crate::driver::connections::Connection;
 use crate::driver::loop_events::Handled;
 use crate::driver::message_tickets::{MessageTickets, ReplySink};
+use crate::driver::on_demand::Observed;
 use crate::driver::processes::{Processes, QueuedOperation, Reservation};
 use crate::driver::reliable::Begun;
 use crate::driver::status::Status;
@@ -304,6 +305,7 @@ impl EventLoop {
             self.on_operation(operation);
         }
         self.send_burst();
+        self.want_sessions();
         for event in work.events.drain(..) {
             self.on_event(event, &mut handled);
         }
@@ -405,7 +407,8 @@ impl EventLoop {
             let Some(for_core) = self.on_call_event(event) else { return };
             event = for_core;
         }
-        self.core.handle_with(self.now, event, &*self.driver.mailboxes, &mut self.out);
+        let observed = Observed { driver: &self.driver, connections: &self.connections };
+        self.core.handle_with(self.now, event, &observed, &mut self.out);
     }
 
     pub(crate) fn ticket(&mut self) -> Ticket {

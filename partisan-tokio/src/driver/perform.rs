@@ -93,6 +93,9 @@ impl EventLoop {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
+        if self.driver.config.on_demand.enabled {
+            self.seal_for(connection, frame);
+        }
         match self.driver.enqueue_behind_calls(connection, Outgoing::Frame(frame), Admit::Always) {
             Ok(false) | Err(EnqueueError::Closed) => {}
             Ok(true) => {
@@ -153,6 +156,9 @@ impl EventLoop {
             | Notification::EncryptionFailed { .. }
             | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
+            | Notification::NeedsOnDemand
+            | Notification::Unreachable { .. }
+            | Notification::MessagesDropped { .. }
             | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{text}"),
             Notification::MemberJoined { .. }
             | Notification::MemberLeft { .. }

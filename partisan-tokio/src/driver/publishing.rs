@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use partisan_proto::{Action, ChannelId, ConnectionId, Notification};
+use partisan_proto::{Action, ChannelId, ConnectionId, Notification, Routes};
 
 use super::event_loop::EventLoop;
 use super::view::{Published, View};
@@ -46,15 +46,20 @@ impl EventLoop {
                 self.cut();
             }
             self.assign();
-            self.send_on_new_lanes();
+            self.send_on_new_lanes(before.view.routes());
         }
         let kept = (!self.members_moved && !stale).then(|| Arc::clone(&before.view.members));
         let view = View::new(&self.core, kept);
-        let lanes = view.routes().peers().flat_map(|peer| peer.connections().collect::<Vec<_>>());
+        let lanes =
+            view.routes().sessions().flat_map(|peer| peer.connections().collect::<Vec<_>>());
         let find = |id| Some((id, Arc::clone(self.connections.get(&id)?)));
         let connections = lanes.filter_map(find).collect();
         self.members_moved = false;
-        self.driver.publish(Published::new(view, connections));
+        let published = Published::new(view, connections);
+        match routes_moved && self.driver.config.on_demand.enabled {
+            true => self.driver.publish_behind_calls(published),
+            false => self.driver.publish(published),
+        }
     }
 
     /// Tells every connection whether an injected partition separates this node from the peer.
@@ -80,9 +85,12 @@ impl EventLoop {
         }
         let channels = &self.driver.config.channels;
         let routes = self.core.routes();
-        for peer in routes.peers() {
+        for peer in routes.sessions() {
             let (node, max_frame) = (peer.instance.node, peer.max_frame);
             let session = routes.controls_flow(node).then_some(peer.epoch);
+            if routes.peer(node).is_none() && self.handshaking.contains(&peer.anchor) {
+                self.core.peer(node).inspect(|info| self.driver.names.learn(info.spec.name()));
+            }
             for (channel, lanes) in (0..).map(ChannelId).zip(peer.channels.iter()) {
                 let compressed = peer.compresses(channels, channel);
                 let terms = Terms { max_frame, compressed };
@@ -96,14 +104,23 @@ impl EventLoop {
 
     /// Sends what the core has for connections that have just become lanes: signals that were lost with
     /// an earlier lane are repeated there. Processes use a lane as soon as it is published, and their next
-    /// messages must not overtake these signals.
-    fn send_on_new_lanes(&mut self) {
+    /// messages must not overtake these signals. The same holds for all that has waited for a session on demand.
+    fn send_on_new_lanes(&mut self, before: &Routes) {
+        let (routes, mut resumed) = (self.core.routes(), Vec::new());
+        if self.driver.config.on_demand.enabled {
+            let has_opened = |node| before.awaits_session(node) && !routes.awaits_session(node);
+            let peers = routes.sessions().filter(|peer| has_opened(peer.instance.node));
+            resumed.extend(peers.flat_map(|peer| peer.connections()));
+        }
+        for connection in resumed.iter().filter_map(|id| self.connections.get(id)) {
+            connection.queue.set_sealed(false);
+        }
         let is_new = |id: &ConnectionId| {
             let connection = self.connections.get(id).filter(|_| self.handshaking.contains(id));
             connection.is_some_and(|connection| connection.lane().is_some())
         };
         let is_first = |action: &mut Action| match action {
-            Action::Send { connection, .. } => is_new(connection),
+            Action::Send { connection, .. } => is_new(connection) || resumed.contains(connection),
             _ => false,
         };
         let first: Vec<Action> = self.out.actions.extract_if(.., is_first).collect();

@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::{LanePicker, SendPath};
@@ -45,6 +46,8 @@ pub(crate) enum SendBlocked {
     MailboxFull(Arc<MailboxQueue>),
     /// The lane is being dialed again.
     LaneDown,
+    /// A session on demand must open first.
+    NoSession,
     /// The receiver has asked its senders to wait.
     Held,
     /// The message must be relayed, and only the event loop knows the next hop.
@@ -60,6 +63,7 @@ impl From<CommandError> for SendBlocked {
             CommandError::LaneDown(_) => Self::LaneDown,
             CommandError::UnknownNode(_)
             | CommandError::NotYetConnected(_)
+            | CommandError::Unreachable { .. }
             | CommandError::Disconnected(_) => Self::NotConnected(error),
             other => Self::Failed(other.into()),
         }
@@ -102,6 +106,9 @@ impl Driver {
         payload: Payload<'_>,
     ) -> Result<(), SendBlocked> {
         let Envelope { channel, key, header } = envelope;
+        if published.view.routes().awaits_session(to) {
+            return Err(SendBlocked::NoSession);
+        }
         let bytes = envelope.frame_bytes(payload.len());
         // The peer's limit does not count the four bytes of the length prefix.
         let pick = || published.lane(to, *channel, *key, bytes - 4);
@@ -109,7 +116,7 @@ impl Driver {
             self.enqueue_behind_calls(lane, Outgoing::App { header, payload }, Admit::IfRoom)
                 .map(drop)
         };
-        let mut lane = pick()?;
+        let mut lane = pick().map_err(|error| published.view.routes().explain(error))?;
         if published.view.routes().is_held(to, &header.destination) {
             return Err(SendBlocked::Held);
         }
@@ -138,6 +145,20 @@ impl Driver {
         match self.interception.is_active() {
             false => connection.compress_and_enqueue(frame, admit),
             true => self.interception.outgoing(connection, frame, admit),
+        }
+    }
+
+    /// Counts and logs a message whose sender gets no error. Warnings become rarer with each loss, so a node
+    /// that stays down fills no log.
+    #[cold]
+    pub(crate) fn on_cast_lost(&self, to: NodeId, error: &SendError) {
+        let lost = self.counters.casts_lost.fetch_add(1, Ordering::Relaxed) + 1;
+        match error {
+            SendError::Encode(_) => tracing::warn!(%to, %error, lost, "a cast was not sent"),
+            SendError::Command(_) if lost.is_power_of_two() => {
+                tracing::warn!(%to, %error, lost, "a cast was not sent");
+            }
+            _ => tracing::debug!(%to, %error, lost, "a cast was not sent"),
         }
     }
 

@@ -26,6 +26,7 @@ use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
+use crate::driver::on_demand::Wanted;
 use crate::driver::overview::Overviews;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
@@ -76,6 +77,8 @@ pub struct NodeCounters {
     pub reported_errors: u64,
     /// Warnings that behaviours reported.
     pub reported_warnings: u64,
+    /// Casts, and messages of actors, that could not be sent.
+    pub casts_lost: u64,
 }
 
 /// The counters of the driver.
@@ -86,6 +89,7 @@ pub(crate) struct DriverCounters {
     pub(crate) stalled: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) warnings: AtomicU64,
+    pub(crate) casts_lost: AtomicU64,
     /// The counts of each histogram that the application's recorder knows.
     #[cfg(feature = "metrics")]
     pub(crate) recorded: Mutex<std::collections::BTreeMap<Series, Vec<u64>>>,
@@ -126,6 +130,7 @@ pub(crate) struct Driver {
     pub(super) held_senders: Mutex<HeldSenders<Arc<Notify>>>,
     /// See [`Driver::line`].
     pub(super) lines: Mutex<Vec<(Awaited, Arc<tokio::sync::Mutex<()>>)>>,
+    pub(super) wanted: Wanted,
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
     pub(crate) is_over: AtomicBool,
@@ -206,6 +211,7 @@ impl Driver {
             version: watch::Sender::new(0),
             held_senders: Mutex::default(),
             lines: Mutex::default(),
+            wanted: Wanted::default(),
             stopped: watch::Sender::new(false),
             is_over: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -337,6 +343,7 @@ impl Driver {
             uninterposed: self.interception.refused(),
             reported_errors: read(&self.counters.errors),
             reported_warnings: read(&self.counters.warnings),
+            casts_lost: read(&self.counters.casts_lost),
         }
     }
 }

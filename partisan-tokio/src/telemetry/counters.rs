@@ -44,6 +44,7 @@ impl NodeCounters {
 pub(crate) fn all(all: &NodeCounters) -> Vec<Counter> {
     let mut counters = driver(all).to_vec();
     counters.extend(connections(&all.protocol));
+    counters.extend(on_demand(&all.protocol));
     counters.extend(membership(&all.protocol));
     counters.extend(views(&all.protocol));
     counters.extend(broadcasts(&all.protocol));
@@ -55,7 +56,7 @@ pub(crate) fn all(all: &NodeCounters) -> Vec<Counter> {
     counters
 }
 
-fn driver(all: &NodeCounters) -> [Counter; 7] {
+fn driver(all: &NodeCounters) -> [Counter; 8] {
     [
         ("persist_failures", "Failed attempts to store the membership.", all.persist_failures),
         (
@@ -80,6 +81,7 @@ fn driver(all: &NodeCounters) -> [Counter; 7] {
         ),
         ("reported_errors", "Errors that behaviors reported.", all.reported_errors),
         ("reported_warnings", "Warnings that behaviors reported.", all.reported_warnings),
+        ("casts_lost", "Casts, and messages of actors, that could not be sent.", all.casts_lost),
     ]
 }
 
@@ -92,6 +94,36 @@ fn connections(all: &Counters) -> [Counter; 7] {
         ("sessions", "Sessions begun.", all.sessions),
         ("pings", "Pings sent.", all.pings),
         ("stray_pongs", "Pongs that answered no outstanding ping.", all.stray_pongs),
+    ]
+}
+
+fn on_demand(all: &Counters) -> [Counter; 8] {
+    let counters = &all.on_demand;
+    [
+        ("on_demand_opened", "Sessions that began on demand.", counters.opened),
+        (
+            "on_demand_released",
+            "Sessions that went on after the overlay had dropped them.",
+            counters.released,
+        ),
+        ("on_demand_idle", "Sessions on demand that ended because they were idle.", counters.idle),
+        ("on_demand_lost", "Sessions on demand that ended in another way.", counters.lost),
+        ("on_demand_failed", "Waits for a session on demand that failed.", counters.failed),
+        (
+            "on_demand_refused",
+            "Requests of peers refused at on_demand.max_sessions.",
+            counters.refused,
+        ),
+        (
+            "on_demand_broadcasts",
+            "Broadcasts that asked for an address or told one.",
+            counters.broadcasts,
+        ),
+        (
+            "on_demand_dropped",
+            "Messages not sent because their session did not open.",
+            counters.dropped,
+        ),
     ]
 }
 

@@ -146,6 +146,11 @@ fn node(sample: &Sample) -> Vec<Metric> {
         ),
         Metric::gauge("connected_peers", "Connected nodes.", sample.connected() as f64),
         Metric::gauge(
+            "on_demand_sessions",
+            "Sessions with nodes outside the overlay.",
+            sample.view.routes().on_demand().count() as f64,
+        ),
+        Metric::gauge(
             "neighbors",
             "Nodes through which broadcasts and relayed messages travel.",
             sample.view.neighbors.len() as f64,

@@ -49,6 +49,38 @@ fn encrypted(node: &Node) -> u64 {
 }
 
 #[tokio::test]
+async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_ends() {
+    use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
+    let idle = std::time::Duration::from_millis(1);
+    let on_demand = OnDemandConfig { idle, timeout: DEADLINE, ..OnDemandConfig::enabled() };
+    let config =
+        Config { manager: ManagerConfig::Static(StaticConfig::default()), on_demand, ..secret() };
+    let start = |text| settings(text).config(config.clone());
+    let (a, hub) =
+        (Node::start(start("a@h")).await.unwrap(), Node::start(start("hub@h")).await.unwrap());
+    let (b, proxy) = behind_proxy(start("b@h")).await;
+    for (one, other) in [(&a, &hub), (&hub, &a), (&b, &hub), (&hub, &b)] {
+        one.join(contact(other)).await.unwrap();
+    }
+    for node in [&a, &b] {
+        node.wait_until(DEADLINE, |view| view.neighbors.len() == 1).await.unwrap();
+    }
+    let (mut inbox, text) = (b.inbox().unwrap(), "a text that nobody else may read");
+    for round in 0..5u64 {
+        for number in 0..100 {
+            soon(a.send(b.id(), &(number, text), &SendOptions::default())).await.unwrap();
+        }
+        eventually(|| a.counters().protocol.on_demand.idle > round).await;
+        for number in 0..100 {
+            let message = soon(inbox.recv()).await.unwrap();
+            assert_eq!(message.decode::<(i32, String)>().unwrap().0, number);
+        }
+    }
+    assert!(!a.is_connected(b.id()) && !proxy.saw(text.as_bytes()) && encrypted(&a) >= 10);
+    assert_eq!(a.counters().protocol.on_demand.lost, 0);
+}
+
+#[tokio::test]
 async fn nobody_on_the_path_reads_what_nodes_with_a_secret_say() {
     let mut nodes = Vec::new();
     for text in ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"] {

@@ -4,7 +4,9 @@ use alloc::vec::Vec;
 
 use crate::config::{BroadcastConfig, Config, HandlerOptions, StoreConfig};
 use crate::processes::groups::GROUP_HANDLER;
+use crate::processes::keyed::HOST_HANDLER;
 use crate::types::{ChannelId, HandlerId, HandlerName};
+use crate::wire::ADDRESS_HANDLER;
 
 /// One handler, as configured.
 #[derive(Debug)]
@@ -30,7 +32,11 @@ impl Handlers {
         let always = [BroadcastConfig::DEFAULT_HANDLER, GROUP_HANDLER];
         let always = always.map(|name| HandlerName::new(name).expect("the constant name is valid"));
         let mut all = config.broadcast.handlers.clone();
-        for name in always {
+        let on_demand =
+            [ADDRESS_HANDLER, HOST_HANDLER].into_iter().filter(|_| config.on_demand.enabled);
+        for name in
+            always.into_iter().chain(on_demand.filter_map(|name| HandlerName::new(name).ok()))
+        {
             all.entry(name).or_default();
         }
         let mut handlers: Vec<_> = all

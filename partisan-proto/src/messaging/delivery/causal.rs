@@ -259,7 +259,7 @@ impl Causal {
             if since + cx.config.delivery.expire_after > cx.now {
                 return false;
             }
-            let peer = cx.routes.peer(origin.node);
+            let peer = cx.routes.session(origin.node);
             peer.is_some_and(|peer| peer.instance.incarnation > origin.incarnation)
         };
         !self.is_missing(before) || origin == cx.me.instance || later()

@@ -7,7 +7,7 @@ use super::Deliveries;
 use super::outgoing::Outgoing;
 use super::receivers::is_missing_for_good;
 use super::reused_numbers::hash_content;
-use super::sending::is_permanent;
+use super::sending::{is_permanent, want_session};
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Send, Transport};
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, CommandError, Instance, NodeId};
@@ -25,7 +25,8 @@ impl Deliveries {
         match cx.routes.check(to) {
             // Messages wait for known nodes that are not connected.
             Ok(_) | Err(CommandError::Disconnected(_) | CommandError::NotYetConnected(_)) => {}
-            Err(error) => return Err(error),
+            Err(_) if cx.routes.awaits_session(to) => {}
+            Err(error) => return Err(cx.routes.explain(error)),
         }
         if relay {
             return Err(CommandError::NotSupported(
@@ -41,6 +42,7 @@ impl Deliveries {
         self.places += outgoing.newest.len() - before;
         let (place, superseded) = put.ok_or(CommandError::TooManyPlaces { limit })?;
         self.counters.superseded += u64::from(superseded);
+        want_session(cx, to);
         self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
         self.set_timer(cx, to);
         Ok(Answer::Done)
@@ -107,6 +109,7 @@ impl Deliveries {
     pub(super) fn forget_newest(&mut self, cx: &Context<'_>, to: NodeId) {
         if let Err(CommandError::UnknownNode(_)) = cx.routes.reachable(to)
             && let Some(outgoing) = self.outgoing.get_mut(&to)
+            && (outgoing.unreachable.is_some() || !cx.routes.awaits_session(to))
         {
             let forgotten = outgoing.newest.forget();
             self.places -= forgotten;

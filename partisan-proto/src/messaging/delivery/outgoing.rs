@@ -17,7 +17,9 @@ use super::times::Times;
 use crate::config::DeliveryConfig;
 use crate::interface::{Context, Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{ConnectionId, Duration, Instance, Instant, LabelId, NodeId, Ticket};
+use crate::types::{
+    ConnectionId, Duration, Instance, Instant, LabelId, NodeId, ReachError, Ticket,
+};
 use crate::wire::{
     Acknowledgement, Dependency, Destination, Frame, InOrder, RelayedFrame, ReliableHeader,
     StableHasher, Terms,
@@ -66,6 +68,8 @@ impl Outstanding {
 /// The messages to one node, by number.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Outgoing {
+    /// Why the last session on demand did not open.
+    pub(super) unreachable: Option<ReachError>,
     /// The number of the last one.
     last: u64,
     messages: AscendingMap<u64, Outstanding>,
@@ -229,6 +233,11 @@ impl Outgoing {
         !self.unsent.is_empty() || self.newest.has_unsent()
     }
 
+    /// Whether a message waits that no other node may relay.
+    pub(super) fn has_direct(&self) -> bool {
+        self.newest.len() > 0 || self.messages.iter().any(|(_, message)| !message.relay)
+    }
+
     pub(super) fn all(&self) -> Vec<u64> {
         self.messages.iter().map(|(sequence, _)| sequence).collect()
     }
@@ -327,6 +336,7 @@ impl Outgoing {
     /// Handles the start of a session: messages on their way through other nodes are sent again
     /// directly. The receiver drops duplicates.
     pub(super) fn connected(&mut self) {
+        self.unreachable = None;
         self.renumbered = false;
         self.send_again(|by| by.is_none());
     }
@@ -375,7 +385,7 @@ impl Outgoing {
 
     /// The messages in a range of numbers that were transmitted at least once. Only a faulty peer
     /// acknowledges others.
-    fn tried(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+    pub(super) fn tried(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
         let tried = self.messages.between(first, last).filter(|(_, message)| message.tried);
         tried.map(|(sequence, _)| sequence)
     }

@@ -28,7 +28,7 @@ impl Deliveries {
         cx: &mut Context<'_>,
         from: Instance,
     ) -> Option<&mut Incoming> {
-        let (known, peer) = (self.incoming.get(&from.node), cx.routes.peer(from.node));
+        let (known, peer) = (self.incoming.get(&from.node), cx.routes.session(from.node));
         let session = peer.map(|routes| (routes.instance, routes.epoch));
         if is_outdated(cx, from, known, session.map(|(instance, _)| instance)) {
             self.counters.refused += 1;
@@ -367,7 +367,7 @@ impl Deliveries {
 
     /// Sends an acknowledgement of the delivered messages.
     pub(super) fn acknowledge(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let session = cx.routes.peer(node).map(|routes| (routes.instance, routes.epoch));
+        let session = cx.routes.session(node).map(|routes| (routes.instance, routes.epoch));
         let peer = session.map(|(instance, _)| instance);
         let Some(incoming) = self.incoming.get_mut(&node) else { return };
         if let Some((_, epoch)) = session {
@@ -377,7 +377,10 @@ impl Deliveries {
         while let Some(acknowledgement) = incoming.acknowledgement() {
             match (peer, incoming.relayed()) {
                 (Some(peer), _) if peer == from => {
-                    cx.send(node, ControlMessage::Acknowledge(Box::new(acknowledgement)));
+                    cx.send_in_session(
+                        node,
+                        ControlMessage::Acknowledge(Box::new(acknowledgement)),
+                    );
                 }
                 (None, Some(channel)) => {
                     let cargo = RelayedFrame::Acknowledgement { life: from.incarnation };
@@ -407,7 +410,7 @@ impl Deliveries {
             return;
         }
         let age = |(node, incoming): &(&NodeId, &Incoming)| {
-            (cx.routes.peer(**node).is_some(), incoming.heard(), **node)
+            (cx.routes.session(**node).is_some(), incoming.heard(), **node)
         };
         if let Some(oldest) = self.incoming.iter().min_by_key(age).map(|(node, _)| *node) {
             self.incoming.remove(&oldest);

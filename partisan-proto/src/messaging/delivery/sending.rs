@@ -14,10 +14,12 @@ use super::Deliveries;
 use super::outgoing::{Outgoing, Outstanding};
 use super::stamp::Stamp;
 use crate::interface::{
-    Action, Answer, Change, Context, Delivery, Lane, SendReliable, Timer, Transport,
+    Action, Answer, Change, Context, Delivery, Lane, SendReliable, Step, Timer, Transport,
 };
 use crate::types::ordered::OrderedSet;
-use crate::types::{ChannelId, CommandError, Instance, LabelId, NodeId, Ticket};
+use crate::types::{
+    ChannelId, CommandError, Duration, Instance, LabelId, NodeId, ReachError, Ticket,
+};
 use crate::wire::Acknowledgement;
 
 impl Deliveries {
@@ -30,7 +32,7 @@ impl Deliveries {
         ticket: Ticket,
         send: SendReliable,
     ) {
-        let to = send.to;
+        let (to, may_relay) = (send.to, send.relay);
         if let Err(error) = self.check(cx, &send) {
             return cx.reply(ticket, Err(error));
         }
@@ -41,6 +43,9 @@ impl Deliveries {
             Ok(sequence) => sequence,
             Err(error) => return cx.reply(ticket, Err(error)),
         };
+        if !may_relay {
+            want_session(cx, to);
+        }
         _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         outgoing.wait_unless_sent(sequence);
@@ -136,7 +141,8 @@ impl Deliveries {
         label: LabelId,
         to: NodeId,
     ) -> Result<Instance, CommandError> {
-        let (config, peer) = (&cx.config.delivery, cx.routes.check(to)?.instance);
+        let peer = cx.routes.check(to).map_err(|error| cx.routes.explain(error))?.instance;
+        let config = &cx.config.delivery;
         let limit = config.max_dependencies;
         let barrier = self.labels.entry(label).or_default();
         match barrier.fits(cx.now, config.causal_patience, limit) {
@@ -209,7 +215,10 @@ impl Deliveries {
                 let again = outgoing.sent(sequence, Some(connection), cx.now);
                 self.counters.retransmitted += u64::from(again);
             }
-            Err(error) if may_help_to_relay(&error) && outgoing.may_relay(sequence, window) => {
+            Err(error)
+                if (may_help_to_relay(&error) || cx.routes.is_paused(to))
+                    && outgoing.may_relay(sequence, window) =>
+            {
                 if let Some(parcel) = outgoing.parcel(to, sequence) {
                     cx.change(Change::Relay(Box::new(parcel)));
                 }
@@ -235,7 +244,7 @@ impl Deliveries {
         // Messages of monotonic channels do not expire. They wait for a disconnected node as long
         // as it is known, and this is checked from time to time.
         let kept = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
-        let kept = kept.filter(|_| cx.routes.peer(to).is_none());
+        let kept = kept.filter(|_| cx.routes.session(to).is_none());
         let look = kept.map(|_| cx.now + config.expire_after);
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
         match due.into_iter().chain(look).min() {
@@ -307,7 +316,7 @@ impl Deliveries {
     fn can_relay_more(&self, cx: &Context<'_>, to: NodeId) -> bool {
         let window = cx.config.delivery.relay_window;
         self.outgoing.get(&to).is_some_and(|outgoing| outgoing.has_room(window))
-            && cx.routes.peer(to).is_none()
+            && cx.routes.session(to).is_none()
     }
 
     /// Fails expired messages and retransmits those that were not acknowledged.
@@ -319,8 +328,13 @@ impl Deliveries {
     ) {
         self.forget_newest(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let expired = outgoing.expired(cx.now);
+        let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
+        if let Some(reason) = outgoing.unreachable {
+            let unsent: Vec<u64> =
+                expired.extract_if(.., |it| outgoing.tried(*it, *it).next().is_none()).collect();
+            self.settle(cx, to, &unsent, Some(&CommandError::Unreachable { node: to, reason }));
+        }
         self.settle(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
@@ -340,12 +354,29 @@ impl Deliveries {
     /// Removes the record of a disconnected node without open messages. Only the numbers that were
     /// used stay known.
     pub(super) fn forget_idle(&mut self, cx: &Context<'_>, node: NodeId) {
-        let connected = cx.routes.peer(node).is_some();
+        let connected = cx.routes.session(node).is_some();
         if let Some(outgoing) = self.outgoing.get(&node).filter(|idle| idle.is_empty())
             && !connected
         {
             self.used = self.used.max(outgoing.last());
             self.outgoing.remove(&node);
+        }
+    }
+
+    /// Whether messages to a node are not acknowledged yet.
+    pub(crate) fn needs_session(&self, node: NodeId) -> bool {
+        self.outgoing.get(&node).is_some_and(|outgoing| !outgoing.is_empty())
+    }
+
+    /// The nodes for which messages wait that no other node may relay.
+    pub(crate) fn wanted(&self) -> impl Iterator<Item = NodeId> {
+        self.outgoing.iter().filter(|(_, outgoing)| outgoing.has_direct()).map(|(node, _)| *node)
+    }
+
+    /// A session on demand did not open. Its messages wait for further attempts until they expire.
+    pub(crate) fn on_unreachable(&mut self, node: NodeId, reason: ReachError) {
+        if let Some(outgoing) = self.outgoing.get_mut(&node) {
+            outgoing.unreachable = Some(reason);
         }
     }
 
@@ -359,6 +390,15 @@ impl Deliveries {
         if self.outgoing.get(&node).is_some_and(Outgoing::has_unsent) {
             self.flush(cx, transport, node);
         }
+    }
+}
+
+/// Asks for a session on demand: now, or when the last failure is over.
+pub(super) fn want_session(cx: &mut Context<'_>, to: NodeId) {
+    if cx.routes.awaits_session(to) {
+        cx.on_demand(Step::Wanted(to));
+    } else if cx.routes.gate(to).is_some() && cx.timers.due(Timer::WantSessions).is_none() {
+        cx.set_timer(Timer::WantSessions, Duration::ZERO);
     }
 }
 

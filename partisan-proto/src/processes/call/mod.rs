@@ -60,6 +60,7 @@ mod ended;
 mod followers;
 mod open;
 mod pace;
+mod parked;
 mod queue;
 mod rules;
 mod table;
@@ -149,6 +150,14 @@ pub trait CallDriver {
     fn trace(&self) -> Option<TraceParent> {
         None
     }
+
+    /// See [`Routes::awaits_session`](crate::Routes::awaits_session).
+    fn awaits_session(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    /// A request or an answer has begun to wait for a session on demand: see [`Calls::resume_next`].
+    fn on_parked(&mut self, _peer: NodeId) {}
 
     /// Sends a frame.
     ///

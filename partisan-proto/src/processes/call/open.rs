@@ -110,6 +110,11 @@ impl<C> OpenCalls<C> {
         self.ordered.iter().filter(|(_, call)| wanted(call)).map(|(address, _)| *address).collect()
     }
 
+    /// Whether `wanted` is true for any call.
+    pub(super) fn any(&self, wanted: impl Fn(&OpenCall<C>) -> bool) -> bool {
+        self.recent.iter().flatten().map(|(_, call)| call).chain(self.ordered.values()).any(wanted)
+    }
+
     /// The calls that a process has made, each with its caller.
     pub(super) fn made_by(&mut self, process: ProcessId) -> impl Iterator<Item = (ReplyTo, &C)> {
         self.order();

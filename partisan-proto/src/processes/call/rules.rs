@@ -128,7 +128,10 @@ impl<D: CallDriver> Calls<D> {
             Some((route, true)) => self.defer(route, answer),
             Some((route, false)) => self.send_unblocked(route, answer),
             // Another node has received the request.
-            None => match self.route(reply_to.node, Lane::default(), 0) {
+            None => match self.route_or_wait(reply_to.node, Lane::default(), 0) {
+                Ok(route) if self.must_wait(route) => {
+                    self.park(route.peer, Lane::default(), answer)
+                }
                 Ok(route) => self.send(route, answer),
                 Err(_) => self.0.table().counters.unsent += 1,
             },
@@ -205,7 +208,8 @@ impl<D: CallDriver> Calls<D> {
     /// Ends the calls on connections that have closed. The next [`Calls::flush`] drops the answers
     /// that wait for them.
     pub fn on_closed(&mut self, is_closed: impl Fn(CallRoute) -> bool) {
-        let lost = self.0.table().open.filter(|call| call.route.is_some_and(&is_closed));
+        let is_lost = |route: CallRoute| !route.is_parked() && is_closed(route);
+        let lost = self.0.table().open.filter(|call| call.route.is_some_and(is_lost));
         lost.into_iter().for_each(|address| self.fail(address, CallError::NoConnection));
         self.0.table().backlog.paces.retain(|route, _| !is_closed(*route));
     }
@@ -270,13 +274,16 @@ impl<D: CallDriver> Calls<D> {
         let payload = self.with_trace((node, lane), payload, &mut wait);
         let outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         let frame = self.frame(node, &outgoing, || now);
-        let route = match self.route(node, lane, frame.payload_frame_len()) {
+        let route = match self.route_or_wait(node, lane, frame.payload_frame_len()) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
         };
         let call =
             OpenCall { caller: Some(caller), route: Some(route), server: None, deadline, wait };
         let Some(is_blocked) = self.begin(address, call, None, is_for_library) else { return };
+        if self.must_wait(route) {
+            return self.park(node, lane, outgoing);
+        }
         if is_blocked {
             return self.defer(route, outgoing);
         }
@@ -356,7 +363,12 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    fn route(&self, peer: NodeId, lane: Lane, bytes: usize) -> Result<CallRoute, CommandError> {
+    pub(super) fn route(
+        &self,
+        peer: NodeId,
+        lane: Lane,
+        bytes: usize,
+    ) -> Result<CallRoute, CommandError> {
         Ok(CallRoute { peer, connection: self.0.lane(peer, lane, bytes)? })
     }
 
@@ -424,7 +436,7 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Ends a call without telling the other node.
-    fn fail(&mut self, address: ReplyTo, error: CallError) {
+    pub(super) fn fail(&mut self, address: ReplyTo, error: CallError) {
         let now = self.0.now();
         let ended = self.0.table().give_up(now, &address);
         if let Some(caller) = ended.and_then(|call| call.caller) {
@@ -454,7 +466,7 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Sends a message behind those that wait on its route.
-    fn send(&mut self, route: CallRoute, outgoing: Outgoing) {
+    pub(super) fn send(&mut self, route: CallRoute, outgoing: Outgoing) {
         if self.0.table().backlog.has(route) {
             return self.defer(route, outgoing);
         }
@@ -468,7 +480,12 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// A request carries the time that is left, if its peer reads that.
-    fn frame(&self, peer: NodeId, outgoing: &Outgoing, now: impl FnOnce() -> Instant) -> Frame {
+    pub(super) fn frame(
+        &self,
+        peer: NodeId,
+        outgoing: &Outgoing,
+        now: impl FnOnce() -> Instant,
+    ) -> Frame {
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         let has_time = is_request && self.0.reads_timeouts(peer);
         outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())))
@@ -502,7 +519,7 @@ impl<D: CallDriver> Calls<D> {
 
     /// Another thread may have ended the call while its request was being sent. Its withdrawal then
     /// came too early, or not at all.
-    fn on_request_sent(&mut self, route: CallRoute, address: ReplyTo) {
+    pub(super) fn on_request_sent(&mut self, route: CallRoute, address: ReplyTo) {
         if !self.0.table().open.contains(&address) {
             self.withdraw(route, address);
         }

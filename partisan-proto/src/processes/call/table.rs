@@ -10,6 +10,7 @@ use super::callers::{CopiedCall, EndedRequest};
 use super::counters::Tally;
 use super::open::{OpenCall, OpenCalls};
 use super::pace::PROBER;
+use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
 use super::wait::{Stage, Wait};
 use super::{CallCounters, CallRoute, Deadline};
@@ -32,9 +33,10 @@ const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// `C` is the driver's handle of a caller. The table returns it exactly once, when the call ends.
 #[derive(Debug)]
 pub struct CallTable<C> {
-    limits: CallConfig,
+    pub(super) limits: CallConfig,
     pub(super) open: OpenCalls<C>,
     pub(super) backlog: Backlog,
+    pub(super) parked: Parked,
     pub(super) counters: CallCounters,
     /// How many open calls this node has made.
     made: usize,
@@ -97,6 +99,7 @@ impl<C> CallTable<C> {
             limits,
             open: OpenCalls::new(),
             backlog: Backlog::default(),
+            parked: Parked::new(),
             counters: CallCounters::default(),
             made: 0,
             local: 0,
@@ -207,6 +210,7 @@ impl<C> CallTable<C> {
             self.end(&address);
         }
         self.backlog = Backlog::default();
+        self.parked.clear();
     }
 
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {

@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 
 use super::line::{Line, Lines, Load, Place, Receiver};
 use super::retries::Retries;
-use crate::interface::{ProcessAct, Send, Signal};
+use crate::interface::{OnDemandNews, ProcessAct, Send, Signal};
 use crate::processes::behaviour::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
@@ -219,7 +219,8 @@ impl Output {
                 | CommandError::UnknownChannel(_)
                 | CommandError::ReservedChannel
                 | CommandError::UnknownHandler(_)
-        ) {
+        ) || (self.is_service && matches!(error, CommandError::Unreachable { .. }))
+        {
             self.on_failed(error);
         }
     }
@@ -227,6 +228,9 @@ impl Output {
     /// Notes that an effect that has waited cannot be sent at all.
     pub fn on_failed(&mut self, error: CommandError) {
         let state = self.state.get_or_insert_default();
+        if let (CommandError::Unreachable { node, .. }, true) = (&error, self.is_service) {
+            return state.due.push_back(Due::Signal(Signal::OnDemand(OnDemandNews::Lost(*node))));
+        }
         if !core::mem::replace(&mut state.has_lost, true) {
             state.due.push_back(Due::Report(Report::OutputFailed { error }));
         }

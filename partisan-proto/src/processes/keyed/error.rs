@@ -28,12 +28,13 @@ pub enum KeyedError {
     /// Until the timeout no host could get the lease or the fencing number of the shard.
     #[error(
         "no majority: more than half of the voters must be connected, have run for the length of a \
-         lease, and have fencing numbers"
+         lease, and have fencing numbers; voters that are no neighbors need `on_demand.enabled`"
     )]
     NoMajority,
     /// Until the timeout no connected node ran servers of this kind.
     #[error(
-        "no connected node runs servers of this kind; start one, or check the name of the kind"
+        "no connected node runs servers of this kind; start one, check the name of the kind, or set \
+         `on_demand.enabled` to reach hosts that are no neighbors"
     )]
     NoHost,
     /// Until the timeout the shard of the key was moving, or the timeout was too short to find it.

@@ -64,7 +64,8 @@
 //! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
 //!   way of another process, a task or a node of 0.1.2 waits for the next host. If the move waits for that very
 //!   handler, the handler is killed after the grace.
-//! - Nothing is relayed: callers, hosts and voters must be connected to each other.
+//! - Nothing is relayed: callers, hosts and voters must be connected to each other, or reach each other
+//!   [on demand](crate::config::OnDemandConfig).
 //!
 //! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
 //! that disagreed about it would run a key twice. A rendezvous hash with bounded loads proposes the owner of a
@@ -88,6 +89,7 @@
 
 mod activation;
 mod agenda;
+mod directory;
 mod error;
 mod local;
 mod locations;
@@ -106,6 +108,7 @@ mod standing;
 mod tests;
 mod work;
 
+pub(crate) use directory::HOST_HANDLER;
 pub use error::KeyedError;
 pub(crate) use local::is_look;
 pub use local::nested_request;

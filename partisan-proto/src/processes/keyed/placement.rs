@@ -83,7 +83,7 @@ impl Placement {
         self.shards.keys().copied().collect()
     }
 
-    /// Describes the routers of this node and of the connected ones.
+    /// Describes the routers of this node, of the connected ones, and of the listed hosts.
     pub(super) fn routers(&self) -> Vec<Router> {
         let describe = |Presence { router, role, .. }| {
             let shards = (0..=ShardId::MAX).filter(|it| self.shares.owner(*it) == Some(router));
@@ -177,6 +177,7 @@ impl Placement {
         }
         let (before, role) = (self.peers.me.role, self.role());
         self.peers.set_role(cx, role);
+        self.peers.tell(cx);
         let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
         if is_new {
             self.asked.clear();

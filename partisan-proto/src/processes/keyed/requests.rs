@@ -181,12 +181,15 @@ impl Requests {
     pub(super) fn on_signal(
         &mut self,
         cx: &mut ActorContext<'_>,
-        placement: &Placement,
+        placement: &mut Placement,
         signal: Signal,
     ) {
         let Some(open) = signal.number().and_then(|number| self.open.remove(&number)) else {
             return;
         };
+        if let (Open::Find(_, asked), Signal::Answer { result: Err(_), .. }) = (&open, &signal) {
+            placement.peers.doubt(cx.now(), asked.node);
+        }
         let peers = &placement.peers;
         match (open, signal) {
             (Open::Find(shard, asked), Signal::Answer { result, .. }) => {

@@ -212,6 +212,8 @@ impl Actor for KeyRouter {
             Input::Message { from, payload, .. } => {
                 if let Some(notice) = Notice::read(cx, from, &payload) {
                     self.on_notice(cx, notice);
+                } else if let Some(placement) = &mut self.placement {
+                    placement.peers.on_message(cx.now(), &payload);
                 }
             }
         }

@@ -58,7 +58,7 @@ impl Sender {
     /// A peer in its present session.
     #[must_use]
     pub fn of(routes: &Routes, node: NodeId) -> Self {
-        let session = routes.peer(node).filter(|_| routes.controls_flow(node));
+        let session = routes.session(node).filter(|_| routes.controls_flow(node));
         Self { node, session: session.map(|session| session.epoch) }
     }
 }

@@ -10,6 +10,7 @@
 mod holders;
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -18,14 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{ActorContext, Processes};
 use crate::interface::{
-    Action, Context, LeaseLoss, LeaseStatus, Notification, Signal, Timer, Transport,
+    Action, Context, LeaseLoss, LeaseStatus, Notification, Signal, Step, Timer, Transport,
 };
 use crate::processes::leases::LEASE_SERVER;
 use crate::processes::names::Namespace;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    Bounded, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName, ProcessName, Serial,
-    Target, TimerId, read_whole, write_whole,
+    Bounded, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName, NodeSpec,
+    ProcessName, Serial, Target, TimerId, read_whole, write_whole,
 };
 use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
 
@@ -49,6 +50,8 @@ pub(crate) enum Order {
     Kill(Serial, ProcessName, LeaseLoss),
     /// The condition of the server has changed.
     Condition(Condition),
+    /// Remember these addresses for sessions on demand. Any server of the library may give this order.
+    Addresses(Vec<(Instance, Arc<NodeSpec>)>),
 }
 
 /// What the readiness and the health of a node depend on.
@@ -57,6 +60,8 @@ pub(crate) struct Condition {
     /// The time from which this node votes, if its votes may count.
     pub(crate) votes_from: Option<Instant>,
     pub(crate) status: LeaseStatus,
+    /// The nodes whose votes this node needs. It keeps sessions on demand with them.
+    pub(crate) voters: Vec<NodeId>,
 }
 
 /// The answer to [`Order::Receive`].
@@ -120,6 +125,15 @@ impl Order {
     }
 }
 
+impl ActorContext<'_> {
+    /// Tells the node where other nodes listen, so that sessions on demand need not ask the cluster. Returns
+    /// the number of a timer, which fires at once.
+    #[allow(dead_code, reason = "for the servers of topics")]
+    pub(crate) fn note_addresses(&mut self, all: Vec<(Instance, Arc<NodeSpec>)>) -> u64 {
+        Order::Addresses(all).give(self)
+    }
+}
+
 impl Leasing {
     /// Returns how many leases the processes of this node hold.
     pub(super) fn len(&self) -> usize {
@@ -179,6 +193,14 @@ impl Leasing {
         if server.condition.status != condition.status {
             cx.notify(Notification::Leases { status: condition.status.clone() });
         }
+        let has_others = condition.voters.iter().any(|voter| *voter != cx.me.instance.node);
+        if server.condition.voters != condition.voters && has_others {
+            if cx.config.on_demand.enabled {
+                cx.set_timer(Timer::WantSessions, Duration::ZERO);
+            } else if cx.config.manager.has_partial_view() {
+                cx.notify(Notification::NeedsOnDemand);
+            }
+        }
         server.condition = condition;
     }
 
@@ -196,7 +218,7 @@ impl Leasing {
 
     fn send(&mut self, cx: &mut Context<'_>, to: NodeId, message: LeaseMessage) {
         if route(cx, to) >= VoterRoute::Messages {
-            cx.send(to, ControlMessage::Lease(Box::new(message)));
+            cx.send_in_session(to, ControlMessage::Lease(Box::new(message)));
         } else if !message.is_answer {
             self.on_message(cx, to, empty_answer(message.round));
         }
@@ -222,7 +244,8 @@ impl Server {
 
     /// The routes to the peers whose sessions have begun or ended since the last call.
     fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, VoterRoute)> {
-        let peers = cx.routes.peers().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
+        let peers =
+            cx.routes.sessions().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
         let now: Vec<_> = peers.map(|peer| (peer.instance, peer.epoch)).collect();
         let before = self.sessions.take().unwrap_or_default();
         // Both lists are sorted by node.
@@ -265,6 +288,10 @@ impl Processes {
             }
             Ok(Order::Condition(condition)) => {
                 self.leasing.on_condition(cx, timer.owner, condition)
+            }
+            Ok(Order::Addresses(all)) => {
+                all.into_iter()
+                    .for_each(|(instance, spec)| cx.on_demand(Step::Address(instance, spec)));
             }
             Err(_) => {}
         }
@@ -338,6 +365,11 @@ impl Processes {
     /// Returns how many holders this node has killed.
     pub(crate) const fn leases_lost(&self) -> u64 {
         self.leasing.lost
+    }
+
+    /// The voters of this node's leases.
+    pub(crate) fn voters(&self) -> &[NodeId] {
+        self.lease_condition().map_or(&[], |condition| &condition.voters)
     }
 
     /// `None` if the node runs no lease server.

@@ -100,6 +100,12 @@ impl Links {
         pairs
     }
 
+    /// Whether a link with a process of a node exists, or its unlinking is not confirmed.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        self.counts.contains_key(&node)
+            || self.unlinking.keys().any(|(_, other)| other.node == node)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.pairs.len() + self.unlinking.len()
     }

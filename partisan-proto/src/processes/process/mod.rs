@@ -577,7 +577,7 @@ pub struct ProcessCounts {
 
 /// Sends a signal on the membership channel. Returns whether there is a session with the node.
 fn send(cx: &mut Context<'_>, node: NodeId, message: ProcessMessage) -> bool {
-    cx.send(node, ControlMessage::Process(message.into()))
+    cx.send_in_session(node, ControlMessage::Process(message.into()))
 }
 
 /// Splits a target into its node and its address there.

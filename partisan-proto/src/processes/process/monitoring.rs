@@ -4,7 +4,7 @@
 //! monitor lives as long as the session, on both sides.
 
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
-use crate::interface::{Action, Context, Lane, Signal, Transport};
+use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
 use crate::processes::host::is_service;
 use crate::types::planted::Bug;
 use crate::types::{CommandError, ExitReason, MonitorId, NodeId, Serial, Target};
@@ -88,7 +88,12 @@ impl Processes {
         }
         // A node always counts as connected with itself, so a monitor on this node stays without
         // effect.
-        if !cx.is_connected(node) {
+        if node == cx.me.instance.node {
+            return;
+        }
+        if cx.routes.awaits_session(node) {
+            cx.on_demand(Step::Wanted(node));
+        } else if cx.routes.session(node).is_none() {
             self.watches.take(monitor);
             let signal = Signal::NodeLost { number, node, reason: None };
             cx.act(Action::Signal { process: owner, signal });
@@ -139,7 +144,9 @@ impl Processes {
                 self.watchers
                     .keep((node, monitor), DownNotice { reason, lane, sent: Some(connection) });
             }
-            Err(CommandError::QueueFull(_)) => {
+            Err(error)
+                if matches!(error, CommandError::QueueFull(_)) || cx.routes.is_paused(node) =>
+            {
                 let ProcessMessage::Down { reason, .. } = message else { return };
                 self.watchers.keep((node, monitor), DownNotice { reason, lane, sent: None });
             }

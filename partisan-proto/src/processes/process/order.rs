@@ -28,7 +28,7 @@ use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
 use super::{Processes, send};
-use crate::interface::{Context, Lane, Transport};
+use crate::interface::{Context, Lane, Step, Transport};
 use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, Instance, NodeId};
 use crate::wire::{Frame, ProcessMessage};
@@ -170,14 +170,25 @@ impl SignalOrder {
 
 impl Processes {
     /// Sends a signal to a peer, in order with the messages of this lane. Returns whether there is a
-    /// session with the peer.
-    pub(super) fn signal(
+    /// session with the peer, or the signal waits for one.
+    pub(crate) fn signal(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         Lane { channel, key }: Lane,
         message: ProcessMessage,
     ) -> bool {
+        // All other signals concern a monitor or a link, which has a session or waits for one.
+        let opens_session = matches!(
+            message,
+            ProcessMessage::Monitor { .. }
+                | ProcessMessage::Link { .. }
+                | ProcessMessage::Exit { .. }
+        );
+        if cx.routes.awaits_session(node) && (opens_session || cx.routes.is_paused(node)) {
+            cx.on_demand(Step::Signal(node, Lane { channel, key }, message));
+            return true;
+        }
         if !cx.routes.orders_signals(node) {
             return send(cx, node, message);
         }
@@ -208,7 +219,7 @@ impl Processes {
         (sent, message): (Option<(u64, u64)>, ProcessMessage),
         settle: u64,
     ) -> bool {
-        if cx.routes.membership_connection(node).is_none() {
+        if cx.routes.control_connection(node).is_none() {
             return false;
         }
         if !self.order.detours.contains_key(&node) {
@@ -230,7 +241,7 @@ impl Processes {
         if !self.order.detours.contains_key(&node) {
             return;
         }
-        let Some(routes) = cx.routes.peer(node).cloned() else { return };
+        let Some(routes) = cx.routes.session(node).cloned() else { return };
         for lane in routes.connections().filter(|lane| *lane != routes.anchor) {
             if !self.order.sent.contains_key(&(node, lane)) {
                 self.order.begin_series(cx, node, lane);

@@ -22,7 +22,8 @@ impl Processes {
         match change {
             Change::PeerUp { instance, spec, .. } => self.node_up(cx, *instance, spec),
             Change::PeerDown { instance, spec, reason, .. } => {
-                self.node_down(cx, transport, *instance, spec, *reason);
+                self.end_watches(cx, transport, instance.node, Some(*reason));
+                self.tell_subscribers(cx, *instance, spec, *reason);
             }
             Change::LaneClosed { node, connection } => {
                 for (watcher, notice) in self.watchers.take_sent(*node, *connection) {
@@ -59,17 +60,52 @@ impl Processes {
         }
     }
 
-    /// Handles the end of a session. Monitors of the peer's processes end first, then monitors of
-    /// the peer, then links. Subscribers are notified last.
-    fn node_down(
+    /// A session on demand has begun.
+    pub(crate) fn on_sessions_changed(&mut self, cx: &mut Context<'_>) {
+        self.leasing.on_routes_changed(cx);
+    }
+
+    /// A session on demand has ended by agreement. The monitors and links that exist wait for the next one.
+    pub(crate) fn on_idle_end(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        self.order.forget(node);
+        self.watchers.forget(node);
+        self.leasing.on_routes_changed(cx);
+    }
+
+    /// Ends the monitors and links that have waited in vain for a session on demand.
+    pub(crate) fn on_unreachable(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
-        instance: Instance,
-        spec: &NodeSpec,
-        reason: CloseReason,
+        node: NodeId,
     ) {
-        let node = instance.node;
+        self.end_watches(cx, transport, node, None);
+    }
+
+    /// Tells the servers of the library that messages to or from a node may be lost.
+    pub(crate) fn tell_of_loss(&self, cx: &mut Context<'_>, node: NodeId) {
+        for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
+            cx.act(Action::Signal { process, signal: Signal::OnDemand(OnDemandNews::Lost(node)) });
+        }
+    }
+
+    /// Whether a monitor, a link or the leases need the session with a node.
+    pub(crate) fn needs_session(&self, node: NodeId) -> bool {
+        self.watches.has_node(node)
+            || self.watchers.has_node(node)
+            || self.links.has_node(node)
+            || self.voters().contains(&node)
+    }
+
+    /// Handles the end of a session. Monitors of the peer's processes end first, then monitors of
+    /// the peer, then links. The caller notifies subscribers last.
+    fn end_watches(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        node: NodeId,
+        reason: Option<CloseReason>,
+    ) {
         self.watchers.forget(node);
         self.order.forget(node);
         for (monitor, watched) in self.watches.take_node(node) {
@@ -79,13 +115,23 @@ impl Processes {
                     self.monitor_ended(cx, monitor);
                     Signal::Down { number, target, reason: ExitReason::NoConnection, tag }
                 }
-                Watched::Node(node) => Signal::NodeLost { number, node, reason: Some(reason) },
+                Watched::Node(node) => Signal::NodeLost { number, node, reason },
             };
             cx.act(Action::Signal { process, signal });
         }
         for (local, other) in self.links.take_node(node) {
             self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, true);
         }
+    }
+
+    /// Tells the subscribers that a session has left the overlay.
+    pub(crate) fn tell_subscribers(
+        &mut self,
+        cx: &mut Context<'_>,
+        instance: Instance,
+        spec: &NodeSpec,
+        reason: CloseReason,
+    ) {
         for process in self.subscriptions.down(instance, spec) {
             cx.act(Action::Signal { process, signal: Signal::NodeDown { instance, reason } });
         }
@@ -103,7 +149,10 @@ impl Processes {
             Some(false) => return,
             None => return self.kill(cx, transport, serial, ExitReason::SystemLimit),
         }
-        if cx.config.on_demand.enabled && self.is_of_library(serial) {
+        if cx.config.on_demand.enabled
+            && !cx.config.manager.is_full_mesh()
+            && self.is_of_library(serial)
+        {
             let signal = Signal::OnDemand(OnDemandNews::Enabled);
             cx.act(Action::Signal { process: serial, signal });
         }

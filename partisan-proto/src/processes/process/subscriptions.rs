@@ -78,6 +78,11 @@ impl Subscriptions {
         theirs.map(|(owner, _)| *owner).collect()
     }
 
+    /// The owners of the subscriptions to all nodes.
+    pub(super) fn to_all(&self) -> impl Iterator<Item = Serial> {
+        self.by_owner.iter().filter(|(_, tag)| tag.is_none()).map(|(owner, _)| *owner)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_owner.len()
     }

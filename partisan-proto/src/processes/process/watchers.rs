@@ -60,6 +60,11 @@ impl Watchers {
         true
     }
 
+    /// Whether a peer watches a process, or has yet to confirm the notice of its end.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        self.counts.contains_key(&node)
+    }
+
     fn uncount(&mut self, node: NodeId) {
         if let Some(count) = self.counts.get_mut(&node) {
             *count -= 1;

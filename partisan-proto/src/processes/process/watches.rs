@@ -85,6 +85,12 @@ impl Watches {
         taken
     }
 
+    /// Whether a node or one of its processes is watched.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        let first = MonitorId { owner: Serial(0), number: 0 };
+        self.by_node.range((node, first)..).next().is_some_and(|(other, _)| *other == node)
+    }
+
     /// The monitors of a process.
     pub(super) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
         let (first, last) = (0, u64::MAX);

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::{CloseReason, OpenError, Refusal};
+use super::{CloseReason, OpenError, ReachError, Refusal};
 use crate::types::{ConnectionId, HandlerId, LabelId, NodeId, ProcessName, Serial};
 
 /// Why a command failed.
@@ -32,7 +32,10 @@ pub enum CommandError {
     #[error("the join failed: {0}")]
     Join(#[from] JoinError),
     /// The node is neither a member nor connected.
-    #[error("node {0} is unknown here; join it or wait until it is a member")]
+    #[error(
+        "node {0} is unknown here; join it, wait until it is a member, or set `on_demand.enabled` to \
+         reach nodes that are no neighbors"
+    )]
     UnknownNode(NodeId),
     /// There has been no session with the node yet.
     #[error("node {0} is not connected yet; wait for its up event")]
@@ -40,8 +43,8 @@ pub enum CommandError {
     /// There was a session with the node, and there is none at present.
     #[error("node {0} is disconnected; this node dials it again while it is a member")]
     Disconnected(NodeId),
-    /// The lane is closed, and this node is dialing it again.
-    #[error("the connection for this key to node {0} is being re-opened; try again in a moment")]
+    /// The lane is closed and is dialed again, or a session on demand is being opened.
+    #[error("the connection for this key to node {0} is being opened; try again in a moment")]
     LaneDown(NodeId),
     /// The channel is not configured on this node.
     #[error("channel number {0} is not configured; use one of the configuration's channels")]
@@ -193,6 +196,14 @@ pub enum CommandError {
     /// sending node itself has not registered.
     #[error("node {0} has no such receiver; send to a running process or a registered name")]
     NoReceiver(NodeId),
+    /// A session on demand with the node did not open. Nothing was sent.
+    #[error("node {node} cannot be reached: {reason}")]
+    Unreachable {
+        /// The node.
+        node: NodeId,
+        /// Why the last attempt failed.
+        reason: ReachError,
+    },
 }
 
 /// Displays the failure, or "none yet".

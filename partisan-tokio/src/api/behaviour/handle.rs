@@ -19,9 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{
-    CallOptions, RequestError, RequestHandle, answer_of, decoded, log_unsent_cast,
-};
+use crate::api::calls::{CallOptions, RequestError, RequestHandle, answer_of, decoded};
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
 use crate::driver::connections;
@@ -161,7 +159,7 @@ impl<P: Protocol> ServerHandle<P> {
             Err(error) => Err(SendError::Encode(error)),
         };
         if let Err(error) = sent {
-            log_unsent_cast(self.server.target(), &error);
+            self.node.driver.on_cast_lost(self.server.target().node(), &error);
         }
     }
 

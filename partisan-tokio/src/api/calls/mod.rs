@@ -23,7 +23,6 @@ use serde::de::DeserializeOwned;
 
 use crate::api::Node;
 use crate::api::sending::SendOptions;
-use crate::types::error::SendError;
 
 /// How a call is made. By default the timeout is five seconds, as for `gen_server:call/2`, and the
 /// request goes on the default channel without a key. A [`Duration`] can be used as options with
@@ -202,7 +201,7 @@ impl Node {
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
         if let Err(error) = self.send_to(target.clone(), message, &SendOptions::default()).await {
-            log_unsent_cast(&target, &error);
+            self.driver.on_cast_lost(target.node(), &error);
         }
     }
 
@@ -216,14 +215,6 @@ impl Node {
         for node in nodes {
             self.cast((node, name.clone()), message).await;
         }
-    }
-}
-
-/// Casts return no errors. One that can never be sent is a fault of the program, so it is a warning.
-pub(crate) fn log_unsent_cast(target: &Target, error: &SendError) {
-    match error {
-        SendError::Encode(_) => tracing::warn!(?target, %error, "a cast was not sent"),
-        _ => tracing::debug!(?target, %error, "a cast was not sent"),
     }
 }
 

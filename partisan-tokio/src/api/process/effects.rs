@@ -76,7 +76,10 @@ impl EffectDriver for Performer<'_> {
                 Attempt::Blocked(Obstacle::Receiver)
             }
             Ok(false) => Attempt::Blocked(Obstacle::Connection),
-            Err(SendError::Command(error)) => Attempt::Refused(error),
+            Err(SendError::Command(error)) => {
+                count_if_lost(self.node(), &error);
+                Attempt::Refused(error)
+            }
             Ok(true) | Err(_) => Attempt::Done,
         }
     }
@@ -198,7 +201,13 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
     match effect {
         Effect::Send(send) => {
             let (to, payload, options) = (send.to, send.payload.clone(), options_of(send));
-            Box::pin(async move { done(node.send_bytes(to, payload, &options).await) })
+            Box::pin(async move {
+                let sent = node.send_bytes(to, payload, &options).await;
+                if let Err(SendError::Command(error)) = &sent {
+                    count_if_lost(&node, error);
+                }
+                done(sent)
+            })
         }
         Effect::Broadcast(broadcast) => {
             let broadcast = broadcast.clone();
@@ -209,6 +218,13 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
             Box::pin(async move { node.signal_room(peer).map(Ok).map(done).await })
         }
         _ => unreachable!("no other effect waits"),
+    }
+}
+
+/// Counts the message of an actor for a node that cannot be reached.
+fn count_if_lost(node: &Node, error: &CommandError) {
+    if let CommandError::Unreachable { node: to, .. } | CommandError::UnknownNode(to) = error {
+        node.driver.on_cast_lost(*to, &error.clone().into());
     }
 }
 

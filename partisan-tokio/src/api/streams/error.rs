@@ -43,9 +43,11 @@ impl StreamError {
     pub(super) fn of_call(error: CallError) -> Self {
         match error {
             CallError::NoConnection
-            | CallError::NotSent(CommandError::Disconnected(_) | CommandError::UnknownNode(_)) => {
-                Self::ConnectionLost
-            }
+            | CallError::NotSent(
+                CommandError::Disconnected(_)
+                | CommandError::UnknownNode(_)
+                | CommandError::Unreachable { .. },
+            ) => Self::ConnectionLost,
             CallError::Failed(Failure::Exited(_) | Failure::NoProcess) => Self::Dropped,
             error => Self::NotSent(error),
         }

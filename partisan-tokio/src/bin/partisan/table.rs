@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use partisan_tokio::program::harmless;
 use partisan_tokio::program::requests::{
-    CallRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
+    CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
 };
 
 /// Formats a table. Each column is as wide as its widest cell; the last one is not padded. No
@@ -27,6 +27,16 @@ fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String
         out.push('\n');
     }
     out
+}
+
+fn connections(rows: &[ConnectionRow]) -> String {
+    let row = |row: &ConnectionRow| {
+        let by = if row.dialled { "this node" } else { "the peer" };
+        let session = if row.on_demand { "on demand" } else { "overlay" };
+        let (peer, channel, lane) = (row.peer.clone(), row.channel.clone(), row.lane.to_string());
+        [peer, channel, lane, by.into(), yes_or_no(row.encrypted), session.into()]
+    };
+    table(["PEER", "CHANNEL", "LANE", "OPENED BY", "ENCRYPTED", "SESSION"], rows.iter().map(row))
 }
 
 fn members(members: &[MemberRow]) -> String {
@@ -122,14 +132,7 @@ pub(crate) fn render(reply: &Reply) -> String {
     match reply {
         Reply::Members(rows) => members(rows),
         Reply::Connections(connections) if connections.is_empty() => "no connections\n".into(),
-        Reply::Connections(connections) => table(
-            ["PEER", "CHANNEL", "LANE", "OPENED BY", "ENCRYPTED"],
-            connections.iter().map(|row| {
-                let by = if row.dialled { "this node" } else { "the peer" };
-                let lane = row.lane.to_string();
-                [row.peer.clone(), row.channel.clone(), lane, by.into(), yes_or_no(row.encrypted)]
-            }),
-        ),
+        Reply::Connections(rows) => connections(rows),
         Reply::Peers(peers) if peers.is_empty() => "no peers\n".into(),
         Reply::Peers(peers) => table(
             ["NAME", "CONNECTED", "ROUND TRIP", "FAILED DIALS", "LAST FAILURE", "ENCRYPTED"],

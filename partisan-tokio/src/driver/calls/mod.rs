@@ -22,7 +22,7 @@ use partisan_proto::processes::call::{
 };
 use partisan_proto::types::{Failure, ReplyTo, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
-use partisan_proto::{ProcessAct, Serial};
+use partisan_proto::{NodeId, ProcessAct, Serial};
 
 pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
@@ -34,6 +34,7 @@ use self::tables::Shard;
 use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
 use super::processes::{Sender, Stopped};
+use super::view::Published;
 
 impl Driver {
     /// Handles a frame of a call that has arrived. Returns it if only the event loop can handle it.
@@ -83,6 +84,23 @@ impl Driver {
             queued?;
         }
         Ok(true)
+    }
+
+    /// Publishes routes after the calls that have waited for them have left.
+    pub(super) fn publish_behind_calls(self: &Arc<Self>, published: Published) {
+        let _resuming = self.calls.resuming.lock();
+        let nodes: Vec<NodeId> = self.calls.main.table.lock().awaited_nodes().collect();
+        nodes.into_iter().for_each(|node| self.resume_calls(&published, node));
+        self.publish(published);
+    }
+
+    /// Sends or fails the calls that wait for a node, or asks for its session. The caller holds `resuming`.
+    fn resume_calls(self: &Arc<Self>, published: &Published, node: NodeId) {
+        if published.view.routes().awaits_session(node) {
+            return self.want_session(node);
+        }
+        let mut calls = Calls(Port::new(self).with(published));
+        while calls.resume_next(node) {}
     }
 
     /// See [`Calls::flush_followers`].

@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::driver::connections::{Admit, EnqueueError, Outgoing};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
+use crate::driver::view::Published;
 use crate::io::NodeActivity;
 
 /// Where the outcome of a call goes.
@@ -40,19 +41,41 @@ pub(super) struct Port<'a> {
     pub(super) actions: Option<&'a mut Vec<Action>>,
     /// The trace context of the call that is being made.
     trace: Option<TraceParent>,
+    /// The routes to use in place of the published ones.
+    routes: Option<&'a Published>,
 }
 
 impl<'a> Port<'a> {
     /// For the main table.
     #[inline]
     pub(super) fn new(driver: &'a Arc<Driver>) -> Self {
-        Self { driver, shard: &driver.calls.main, mailbox: None, actions: None, trace: None }
+        Self {
+            driver,
+            shard: &driver.calls.main,
+            mailbox: None,
+            actions: None,
+            trace: None,
+            routes: None,
+        }
     }
 
     /// For a call with this trace context.
     #[inline]
     pub(super) fn traced(self, trace: Option<TraceParent>) -> Self {
         Self { trace, ..self }
+    }
+
+    /// With routes that may not be published yet.
+    pub(super) fn with(self, routes: &'a Published) -> Self {
+        Self { routes: Some(routes), ..self }
+    }
+
+    #[inline]
+    fn published<R>(&self, read: impl FnOnce(&Published) -> R) -> R {
+        match self.routes {
+            Some(published) => read(published),
+            None => read(&self.driver.published.load()),
+        }
     }
 
     /// For this table.
@@ -136,15 +159,30 @@ impl CallDriver for Port<'_> {
     }
 
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
-        Ok(self.driver.published.load().lane(to, lane.channel, lane.key, bytes)?.id)
+        self.published(|it| match it.lane(to, lane.channel, lane.key, bytes) {
+            Ok(lane) => Ok(lane.id),
+            Err(error) => Err(it.view.routes().explain(error)),
+        })
+    }
+
+    #[inline]
+    fn awaits_session(&self, peer: NodeId) -> bool {
+        self.driver.config.on_demand.enabled
+            && self.published(|it| it.view.routes().awaits_session(peer))
+    }
+
+    fn on_parked(&mut self, peer: NodeId) {
+        // The session may have opened meanwhile.
+        let _resuming = self.driver.calls.resuming.lock();
+        self.driver.resume_calls(&self.driver.published.load_full(), peer);
     }
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {
-        self.driver.published.load().view.routes().reads_timeouts(peer)
+        self.published(|it| it.view.routes().reads_timeouts(peer))
     }
 
     fn reads_traces(&self, peer: NodeId) -> bool {
-        self.driver.published.load().view.routes().reads_traces(peer)
+        self.published(|it| it.view.routes().reads_traces(peer))
     }
 
     #[inline]
@@ -154,7 +192,8 @@ impl CallDriver for Port<'_> {
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
         let closed = || CommandError::NoSuchConnection(route.connection);
-        let published = self.driver.published.load();
+        let loaded = self.driver.published.load();
+        let published = self.routes.unwrap_or(&loaded);
         let connection = published.connections.get(&route.connection).ok_or_else(closed)?;
         let (bytes, most) = (frame.payload_frame_len(), connection.max_frame());
         if connection.is_cut() {
@@ -182,9 +221,10 @@ impl CallDriver for Port<'_> {
         let mut blocked = driver.calls.blocked.lock();
         if !blocked.contains(&route) {
             blocked.push(route);
-            if let Some(connection) = driver.published.load().connections.get(&route.connection) {
-                connection.queue.set_calls_waiting(true);
-            }
+            self.published(|it| {
+                let connection = it.connections.get(&route.connection);
+                connection.into_iter().for_each(|it| it.queue.set_calls_waiting(true));
+            });
         }
         drop(blocked);
         // The connection may have drained since it refused the frame.

@@ -8,7 +8,7 @@ use std::{array, iter};
 use partisan_proto::config::CallConfig;
 use partisan_proto::processes::call::{CallCounters, CallRoute, CallTable, Deadline};
 use partisan_proto::types::RequestId;
-use partisan_proto::{Instant, Serial};
+use partisan_proto::{Instant, NodeId, Serial};
 
 use super::Caller;
 use crate::types::sync::Mutex;
@@ -40,6 +40,8 @@ pub(crate) struct CallTables {
     is_ticking: AtomicBool,
     /// The connections on which senders are held back, because frames of calls wait there.
     pub(super) blocked: Mutex<Vec<CallRoute>>,
+    /// Held while the calls that have waited for sessions leave, and until the routes of those are published.
+    pub(super) resuming: Mutex<()>,
 }
 
 /// One table, on cache lines of its own.
@@ -63,6 +65,7 @@ impl CallTables {
             wake_at: AtomicU64::new(u64::MAX),
             is_ticking: AtomicBool::new(false),
             blocked: Mutex::default(),
+            resuming: Mutex::default(),
         }
     }
 
@@ -81,6 +84,15 @@ impl CallTables {
     /// Whether frames of calls wait for room.
     pub(crate) fn has_unsent(&self) -> bool {
         self.main.table.lock().blocked_routes().next().is_some()
+    }
+
+    pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {
+        self.main.table.lock().has_calls_with(peer)
+    }
+
+    /// Whether frames of calls wait for the session with a node.
+    pub(crate) fn has_parked(&self, peer: NodeId) -> bool {
+        self.main.table.lock().awaited_nodes().any(|node| node == peer)
     }
 
     /// Ends all calls, because the node has stopped.

@@ -31,6 +31,13 @@ pub(crate) enum Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
+    const fn has_payload(&self) -> bool {
+        match self {
+            Self::Frame(frame) => frame.has_payload(),
+            Self::App { .. } | Self::Encoded(..) => true,
+        }
+    }
+
     #[inline]
     pub(crate) fn share(&self) -> Share {
         match self {
@@ -74,6 +81,8 @@ pub(crate) struct Queue {
     load: AtomicUsize,
     /// Frames of calls wait for room here. Other senders must not overtake them.
     has_calls_waiting: AtomicBool,
+    /// The session ends by agreement, so the queue takes no messages. Read while the state is locked.
+    is_sealed: AtomicBool,
     state: Mutex<State>,
     /// Wakes the writer.
     ready: Notify,
@@ -90,6 +99,8 @@ struct State {
     /// The writer found nothing to write and waits.
     idle: bool,
     closed: bool,
+    /// Counts the frames with payloads, without signals. It wraps.
+    frames: u32,
     shares: LaneShares,
     app: Batch,
     control: Batch,
@@ -105,6 +116,7 @@ impl Queue {
         let state = State {
             idle: false,
             closed: false,
+            frames: 0,
             shares: LaneShares::new(limits.payload_bytes),
             app: Batch::default(),
             control: Batch::default(),
@@ -115,6 +127,7 @@ impl Queue {
         Self {
             load: AtomicUsize::new(0),
             has_calls_waiting: AtomicBool::new(false),
+            is_sealed: AtomicBool::new(false),
             state: Mutex::new(state),
             ready: Notify::new(),
             shares_changed: Notify::new(),
@@ -148,15 +161,30 @@ impl Queue {
         self.has_calls_waiting.store(are_waiting, Ordering::Release);
     }
 
+    pub(crate) fn set_sealed(&self, is_sealed: bool) {
+        self.is_sealed.store(is_sealed, Ordering::Relaxed);
+    }
+
+    /// A number that changes with each message and each frame of a call.
+    pub(crate) fn frames(&self) -> u64 {
+        self.state.lock().frames.into()
+    }
+
     /// Queues a frame. Every frame that leaves the node passes here. Returns whether there is a
     /// [`Queue::report`].
     pub(crate) fn enqueue(&self, frame: Outgoing<'_>, admit: Admit) -> Result<bool, EnqueueError> {
         let share = frame.share();
         let mut state = self.state.lock();
-        let State { closed, shares, app, control, gauge, .. } = &mut *state;
+        let State { closed, frames, shares, app, control, gauge, .. } = &mut *state;
         let (was_full, before) = (shares.is_full(share), app.bytes());
         match frame {
             _ if *closed => return Err(EnqueueError::Closed),
+            _ if self.is_sealed.load(Ordering::Relaxed)
+                && matches!(share, Share::Messages | Share::Library)
+                && frame.has_payload() =>
+            {
+                return Err(EnqueueError::Closed);
+            }
             _ if was_full && admit == Admit::IfRoom => return Err(EnqueueError::Full),
             Outgoing::App { header, payload } => app.put_app(header, payload),
             Outgoing::Encoded(encoded, _) => app.put_encoded(encoded),
@@ -174,6 +202,7 @@ impl Queue {
         }
         if let added @ 1.. = app.bytes() - before {
             shares.on_queued(share, added);
+            *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);
         }
         let (has_filled, has_report) = (shares.is_full(share) != was_full, shares.has_report());

@@ -147,7 +147,8 @@ fn connections(node: &Node) -> Vec<ConnectionRow> {
         .collect();
     let channels = &node.config().channels;
     let rows = view.connections.iter().map(|info| {
-        let peer = names.get(&info.peer).cloned();
+        let peer =
+            names.get(&info.peer).cloned().or_else(|| Some(node.name_of(info.peer)?.to_string()));
         let channel = channels.name(info.channel).map(ToString::to_string);
         ConnectionRow {
             peer: peer.unwrap_or_else(|| info.peer.to_string()),
@@ -155,6 +156,7 @@ fn connections(node: &Node) -> Vec<ConnectionRow> {
             lane: info.lane,
             dialled: info.connection.is_dialled(),
             encrypted: Some(node.is_encrypted(info.peer)),
+            on_demand: !view.is_connected(info.peer),
         }
     });
     rows.collect()

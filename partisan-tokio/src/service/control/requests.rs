@@ -197,6 +197,9 @@ pub struct ConnectionRow {
     /// `None` from a node that does not tell.
     #[serde(default)]
     pub encrypted: Option<bool>,
+    /// Whether its session is one on demand, and so no part of the overlay.
+    #[serde(default)]
+    pub on_demand: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

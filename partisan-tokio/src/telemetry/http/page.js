@@ -69,6 +69,7 @@ function showNumbers(state) {
   byId("partial").hidden = !view;
   const numbers = [
     ...known,
+    ...(state.on_demand === null ? [] : [["sessions on demand", count(state.on_demand)]]),
     ["joins under way", count(state.joins)], ["up for", span(state.uptime_ms)],
     ["messages in mailboxes", count(state.mailboxes.reduce((sum, kind) => sum + kind.messages, 0))],
   ];

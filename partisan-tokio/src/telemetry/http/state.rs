@@ -39,6 +39,8 @@ struct State<'a> {
     partial_view: Option<PartialView>,
     members: usize,
     connected: usize,
+    /// The sessions on demand. `None` if they are off.
+    on_demand: Option<usize>,
     joins: usize,
     peers: Vec<PeerRow<'a>>,
     /// How many peers are left out.
@@ -141,6 +143,11 @@ pub(super) async fn state(
         partial_view,
         members: sample.view.members.len(),
         connected: sample.connected(),
+        on_demand: sample
+            .config
+            .on_demand
+            .enabled
+            .then(|| sample.view.routes().on_demand().count()),
         joins: sample.status.as_ref().map_or(0, |status| status.joins),
         peers: peers.into_iter().map(|row| peer(sample, row)).collect(),
         more_peers,

@@ -132,6 +132,7 @@ fn kinds_in_control(message: &ControlMessage) -> Vec<Kind> {
         | ControlMessage::Lease(_)
         | ControlMessage::Certificate(_)
         | ControlMessage::Custom(_)
+        | ControlMessage::OnDemand(_)
         | ControlMessage::Silent { .. }
         | ControlMessage::ConfirmEither { .. } => {}
     }

@@ -40,7 +40,8 @@ impl LeaseServer {
         // Until a voter has told otherwise, a change of the voters may count on this node.
         let is_counted = now < begin && peers.is_counted != Some(false);
         let votes_from = (peers.options.is_voter(peers.me) || is_counted).then_some(begin);
-        let condition = Condition { votes_from, status: self.status(now) };
+        let voters = peers.quorum.nodes().to_vec();
+        let condition = Condition { votes_from, status: self.status(now), voters };
         if self.told.as_ref() != Some(&condition) {
             Order::Condition(condition.clone()).give(cx);
             self.told = Some(condition);

@@ -1,0 +1,317 @@
+//! The wait for a session on demand: its dials, its deadline, and the bound on such sessions.
+//!
+//! All senders share one wait. After a failure they fail at once for 1 to 4 s. Later waits for that node
+//! end with their first failed dial, so a dead node does not cost each sender the whole timeout.
+
+use alloc::boxed::Box;
+
+use super::{Standing, Users, send};
+use crate::connections::{Connections, Origin, Peer, Slot};
+use crate::interface::{Context, DialError, Gate, Step};
+use crate::types::{
+    CloseReason, ConnectionId, Duration, Instant, NodeId, OpenError, ReachError, Refusal,
+};
+use crate::wire::{DIALS_ON_DEMAND, DIALS_VOTER, OnDemandMessage};
+
+/// The most nodes for which senders wait, and the most whose failure the node remembers.
+const MAX_DEMANDS: usize = 4_096;
+/// How long senders fail at once after a first failure. It doubles with the next two.
+const FAILURE_TIME: Duration = Duration::from_secs(1);
+/// How long a wait for a node that has failed before outlasts the last question for it.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The pause after a first failed dial, and between two looks for room. The first grows up to 128 times this.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// The wait for one session.
+#[derive(Debug)]
+pub(super) struct Demand {
+    deadline: Instant,
+    next_dial: Instant,
+    failures: u32,
+    /// Why there is no session yet.
+    reason: ReachError,
+    /// Whether the known address has led to no such node.
+    doubts_address: bool,
+    /// Whether the peer was asked to dial the lanes of the present session.
+    has_asked_for_lanes: bool,
+}
+
+impl Demand {
+    pub(super) const fn dial_at(&mut self, at: Instant) {
+        (self.next_dial, self.doubts_address) = (at, false);
+    }
+
+    pub(super) fn on_session_ended(&mut self, now: Instant, is_agreed: bool) {
+        self.has_asked_for_lanes = false;
+        self.dial_at(if is_agreed { now } else { now + RETRY });
+    }
+}
+
+impl Connections {
+    /// Begins the wait for a session with a node, unless it has begun or is needless.
+    pub(crate) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let Some(state) = &mut self.on_demand else { return };
+        if state.demands.contains_key(&node) || !cx.routes.awaits_session(node) {
+            return;
+        }
+        cx.routes.set_gate(node, Some(Gate::Closed));
+        if state.demands.len() >= MAX_DEMANDS {
+            return cx.on_demand(Step::Failed(node, ReachError::TooManySessions));
+        }
+        if cx.me.stopping || node == cx.me.instance.node {
+            return cx.on_demand(Step::Failed(node, ReachError::NotFound));
+        }
+        let demand = Demand {
+            deadline: cx.now + cx.config.on_demand.timeout,
+            next_dial: cx.now,
+            failures: 0,
+            reason: ReachError::NotFound,
+            doubts_address: false,
+            has_asked_for_lanes: false,
+        };
+        state.demands.insert(node, demand);
+        self.cancel_end(cx, node);
+        cx.on_demand(Step::Poll(node));
+    }
+
+    /// Ends the wait for a node, and lets the senders go on or fail. Returns whether a failure is news.
+    pub(crate) fn end_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        failure: Option<ReachError>,
+    ) -> bool {
+        let Some(state) = &mut self.on_demand else { return false };
+        state.demands.remove(&node);
+        let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) else {
+            cx.routes.open_gate(node);
+            return false;
+        };
+        state.counters.failed += 1;
+        let failures = &mut state.addresses.entry(cx.config, node).failures;
+        let (is_news, pause) = (*failures == 0, FAILURE_TIME * (1 << (*failures).min(2)));
+        *failures = failures.saturating_add((reason != ReachError::TooManySessions).into());
+        if state.failed.len() >= MAX_DEMANDS
+            && let Some((other, _)) = state.failed.pop_first()
+        {
+            cx.routes.set_gate(other, None);
+            cx.on_demand(Step::Poll(other));
+        }
+        state.failed.insert(node, cx.now + pause);
+        cx.routes.set_gate(node, Some(Gate::Failed(reason)));
+        cx.on_demand(Step::Poll(node));
+        is_news
+    }
+
+    /// Lets senders wait again after a failure. Returns when that is due.
+    pub(super) fn poll_failure(&mut self, cx: &mut Context<'_>, node: NodeId) -> Option<Instant> {
+        let failed = &mut self.on_demand.as_mut()?.failed;
+        if *failed.get(&node)? <= cx.now {
+            failed.remove(&node);
+            cx.routes.set_gate(node, None);
+        }
+        failed.get(&node).copied()
+    }
+
+    /// Takes the next step toward a session. Returns when the one after it is due.
+    pub(super) fn poll_demand(
+        &mut self,
+        cx: &mut Context<'_>,
+        users: &impl Users,
+        node: NodeId,
+    ) -> Option<Instant> {
+        let (has_session, is_ending) = (self.live_session(node).is_some(), self.is_ending(node));
+        let demand = self.on_demand.as_mut()?.demands.get_mut(&node)?;
+        let (deadline, reason) = (demand.deadline, demand.reason);
+        if is_ending {
+            // The end has its own deadline.
+            demand.deadline = cx.now + cx.config.on_demand.timeout;
+            return None;
+        }
+        if has_session && (cx.routes.was_full(node) || deadline <= cx.now) {
+            cx.on_demand(Step::Opened(node));
+            return None;
+        }
+        if has_session {
+            if !core::mem::replace(&mut demand.has_asked_for_lanes, true) {
+                self.open_lanes(cx, node);
+            }
+            return Some(deadline);
+        }
+        let is_over = deadline <= cx.now || reason == ReachError::NotEnabled;
+        let next = if is_over { None } else { self.seek(cx, users, node) };
+        if next.is_none() {
+            let reason = self.on_demand.as_ref()?.demands.get(&node)?.reason;
+            cx.on_demand(Step::Failed(node, reason));
+        }
+        next.map(|next| next.min(deadline))
+    }
+
+    /// Dials a node, or asks for its address. Returns when to look again, or `None` to give up.
+    fn seek(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) -> Option<Instant> {
+        let peer = self.peers.get(node);
+        let is_busy = peer.is_some_and(|peer| peer.dialling.is_some() || peer.session.is_some());
+        let state = self.on_demand.as_mut()?;
+        let (demand, entry) =
+            (state.demands.get_mut(&node)?, state.addresses.entry(cx.config, node));
+        let can_dial = entry.known.as_ref().is_some_and(|(_, spec)| !spec.addresses().is_empty());
+        let mut next = demand.deadline;
+        if demand.doubts_address || !can_dial {
+            next = state.addresses.ask(cx, node);
+            let entry = state.addresses.entry(cx.config, node);
+            if entry.failures > 0 {
+                let answered = entry.asked_at.map(|at| at + ANSWER_TIME);
+                next = next.min(answered.filter(|at| *at > cx.now)?);
+            }
+        }
+        if is_busy || !can_dial {
+            // A dial of the manager may end without news.
+            return Some(next.min(cx.now + 8 * RETRY));
+        }
+        if demand.next_dial > cx.now {
+            return Some(next.min(demand.next_dial));
+        }
+        let is_voter = users.is_voter(node);
+        if !is_voter && !self.make_room(cx, users) {
+            self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
+            return Some(cx.now + RETRY);
+        }
+        self.dial_on_demand(cx, node, DIALS_ON_DEMAND | if is_voter { DIALS_VOTER } else { 0 });
+        Some(next.min(cx.now + 8 * RETRY))
+    }
+
+    /// `kind` holds the bits for the hello.
+    fn dial_on_demand(&mut self, cx: &mut Context<'_>, node: NodeId, kind: u32) {
+        let (epoch, slot) = (self.remembered_epoch(node), Slot::membership(node));
+        let Some(state) = &mut self.on_demand else { return };
+        let known = state.addresses.get(node).and_then(|entry| entry.known.clone());
+        let Some(((instance, spec), demand)) = known.zip(state.demands.get_mut(&node)) else {
+            return;
+        };
+        if matches!(demand.reason, ReachError::NotFound | ReachError::TooManySessions) {
+            demand.reason = ReachError::Open(OpenError::TimedOut);
+        }
+        // The node may have either of two secrets.
+        let secret = (demand.failures % 2) as u8;
+        let fresh = || Box::new(Peer { secret, ..Peer::new(spec.clone(), instance) });
+        let peer = self.peers.get_or_insert_with(node, fresh);
+        peer.last_epoch = peer.last_epoch.max(epoch);
+        let opened = self.open_to(cx, Origin::For(slot), spec.addresses().into());
+        self.set_dialling(slot, opened.ok());
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.dial_kind = kind;
+        }
+        if let Err(error) = opened {
+            self.on_demand_dial_failed(cx, node, DialError::Open(error));
+        }
+    }
+
+    /// A dial on demand has failed. The manager learns nothing of it.
+    pub(in crate::connections) fn on_demand_dial_failed(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        error: DialError,
+    ) {
+        self.set_dialling(Slot::membership(node), None);
+        match self.peers.get_mut(node).filter(|peer| peer.session.is_none()) {
+            Some(peer) if peer.kept || peer.probed => self.dial_unless_due(cx, node),
+            Some(_) => {
+                self.peers.remove(node);
+                cx.routes.forget(node);
+            }
+            None => {}
+        }
+        let demand = self.on_demand.as_mut().and_then(|state| state.demands.get_mut(&node));
+        let Some(demand) = demand.filter(|it| it.reason != ReachError::NotEnabled) else {
+            return cx.on_demand(Step::Poll(node));
+        };
+        let pause = RETRY * (1 << (2 * demand.failures).min(7));
+        demand.next_dial = cx.now + pause / 2 + self.random.up_to(pause / 2);
+        demand.failures += 1;
+        demand.reason = reason_of(error);
+        demand.doubts_address = !has_answered(error);
+        cx.on_demand(Step::Poll(node));
+    }
+
+    /// The hello of a dialed node shows that it takes no session on demand.
+    pub(in crate::connections) fn on_not_enabled(&mut self, node: NodeId) {
+        if let Some(demand) = self.on_demand.as_mut().and_then(|it| it.demands.get_mut(&node)) {
+            demand.reason = ReachError::NotEnabled;
+        }
+    }
+
+    /// Dials the lanes of a session, or asks the peer for that.
+    pub(super) fn open_lanes(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        let has_dialed = peer.session.as_ref().is_some_and(|session| session.dialled);
+        peer.lanes = true;
+        if has_dialed {
+            self.dial_missing_lanes(cx, node);
+        } else if self.shares_sessions(cx, node) {
+            send(cx, node, OnDemandMessage::Lanes);
+        }
+    }
+
+    /// Decides on the request of a peer.
+    pub(crate) fn on_demand_knock(
+        &mut self,
+        cx: &mut Context<'_>,
+        users: &impl Users,
+        connection: ConnectionId,
+        is_for_leases: bool,
+    ) {
+        if self.on_demand.as_ref().is_none_or(|state| state.has_left) {
+            return self.refuse(cx, connection, Refusal::NotWanted);
+        }
+        if is_for_leases || self.make_room(cx, users) {
+            return self.admit(cx, connection);
+        }
+        self.on_demand.iter_mut().for_each(|state| state.counters.refused += 1);
+        self.refuse(cx, connection, Refusal::TooMany);
+    }
+
+    /// How many sessions and dials count toward `max_sessions`.
+    pub(super) fn bounded_sessions(&self) -> usize {
+        let counts = |peer: &&Box<Peer>| match &peer.session {
+            Some(session) => session.standing != Standing::Inside && !session.is_for_leases,
+            None => peer.dial_kind == DIALS_ON_DEMAND,
+        };
+        self.peers.values().filter(counts).count()
+    }
+
+    /// Whether there is room for one more session. If not, idle ones begin to end.
+    fn make_room(&mut self, cx: &mut Context<'_>, users: &impl Users) -> bool {
+        let max = cx.config.on_demand.max_sessions;
+        if self.peers.len() < max || self.bounded_sessions() < max {
+            return true;
+        }
+        let Some(state) = self.on_demand.as_mut().filter(|it| it.next_eviction <= cx.now) else {
+            return false;
+        };
+        state.next_eviction = cx.now + RETRY;
+        let waiting = state.demands.values().filter(|it| it.reason == ReachError::TooManySessions);
+        let wanted = waiting.count().max(1);
+        self.evict(cx, users, self.bounded_sessions() + wanted - max);
+        false
+    }
+}
+
+/// Whether the dialed node itself has ended the attempt, so that its address is right.
+const fn has_answered(error: DialError) -> bool {
+    use Refusal::{AlreadyConnected, NoSession, SimultaneousDial, TooMany};
+    matches!(
+        error,
+        DialError::Closed(CloseReason::Refused(
+            AlreadyConnected | NoSession | SimultaneousDial | TooMany
+        ))
+    )
+}
+
+const fn reason_of(error: DialError) -> ReachError {
+    match error {
+        DialError::Open(error) => ReachError::Open(error),
+        DialError::Closed(CloseReason::Refused(Refusal::TooMany)) => ReachError::PeerIsFull,
+        DialError::Closed(reason) => ReachError::Closed(reason),
+    }
+}

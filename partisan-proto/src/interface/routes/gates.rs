@@ -1,0 +1,130 @@
+//! Which nodes a sender must wait for, because their sessions on demand open or end.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+
+use super::{PeerRoutes, Route, Routes};
+use crate::types::compact::Sorted;
+use crate::types::{CommandError, ConnectionId, NodeId, ReachError};
+use crate::wire::FEATURE_ON_DEMAND;
+
+/// The nodes to which nothing can be sent at present.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Gates {
+    /// In a full mesh, a member without a session is down.
+    is_full_mesh: bool,
+    nodes: Sorted<NodeId, Gate>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// Senders wait, so that none overtakes what waits already.
+    Closed,
+    /// Senders fail, because the last attempt did.
+    Failed(ReachError),
+}
+
+impl Routes {
+    /// The lanes to a peer, in the overlay or [on demand](crate::config::OnDemandConfig).
+    #[must_use]
+    pub fn session(&self, node: NodeId) -> Option<&Arc<PeerRoutes>> {
+        self.reachable(node).ok()
+    }
+
+    /// The lanes of all sessions, in the overlay or on demand, sorted by identifier.
+    pub fn sessions(&self) -> impl Iterator<Item = &Arc<PeerRoutes>> {
+        self.peers.values().filter_map(|route| match route {
+            Route::Up { routes, .. } => Some(routes),
+            Route::Awaited | Route::Lost => None,
+        })
+    }
+
+    /// The lanes of the sessions on demand, sorted by identifier.
+    pub fn on_demand(&self) -> impl Iterator<Item = &Arc<PeerRoutes>> {
+        self.sessions().filter(|routes| self.peer(routes.instance.node).is_none())
+    }
+
+    /// Whether a message for another node waits for a session on demand. A driver that sends without the
+    /// node then reports [`Event::SessionWanted`](crate::Event::SessionWanted), and waits for new routes.
+    #[inline]
+    #[must_use]
+    pub fn awaits_session(&self, node: NodeId) -> bool {
+        let Some(gates) = &self.gates else { return false };
+        let awaits = match (gates.nodes.get(node), self.peers.get(node)) {
+            (Some(gate), _) => *gate == Gate::Closed,
+            (None, None) => true,
+            (None, Some(Route::Awaited | Route::Lost)) => !gates.is_full_mesh,
+            (None, Some(Route::Up { features, was_full, .. })) => {
+                !was_full && u64::from(*features) & FEATURE_ON_DEMAND != 0
+            }
+        };
+        awaits && !self.is_partitioned(node)
+    }
+
+    /// Replaces an error for a missing session by the reason why it could not be opened. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn explain(&self, error: CommandError) -> CommandError {
+        use CommandError::{Disconnected, NotYetConnected, UnknownNode};
+        let (UnknownNode(node) | NotYetConnected(node) | Disconnected(node)) = error else {
+            return error;
+        };
+        match self.gate(node) {
+            Some(Gate::Failed(reason)) => CommandError::Unreachable { node, reason },
+            _ => error,
+        }
+    }
+
+    pub(crate) fn enable_on_demand(&mut self, is_full_mesh: bool) {
+        self.gates = Some(Box::new(Gates { is_full_mesh, nodes: Sorted::new() }));
+    }
+
+    /// As [`Routes::membership_connection`], for sessions of both kinds.
+    pub(crate) fn control_connection(&self, node: NodeId) -> Option<ConnectionId> {
+        match self.peers.get(node)? {
+            Route::Up { anchor, .. } => Some(*anchor),
+            Route::Awaited | Route::Lost => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn gate(&self, node: NodeId) -> Option<Gate> {
+        self.gates.as_ref()?.nodes.get(node).copied()
+    }
+
+    #[inline]
+    pub(crate) fn is_paused(&self, node: NodeId) -> bool {
+        self.gate(node) == Some(Gate::Closed)
+    }
+
+    pub(crate) fn set_gate(&mut self, node: NodeId, gate: Option<Gate>) {
+        let has_changed = self.gate(node) != gate;
+        let Some(gates) = self.gates.as_mut().filter(|_| has_changed) else { return };
+        self.version += 1;
+        match gate {
+            Some(gate) => gates.nodes.insert(node, gate),
+            None => _ = gates.nodes.remove(node),
+        }
+    }
+
+    /// Lets senders use the session with a node, whichever lanes it has.
+    pub(crate) fn open_gate(&mut self, node: NodeId) {
+        self.set_gate(node, None);
+        if let Some(Route::Up { was_full: was_full @ false, .. }) = self.peers.get_mut(node) {
+            *was_full = true;
+            self.version += 1;
+        }
+    }
+
+    /// Whether there is a session whose lanes have all been open.
+    pub(crate) fn was_full(&self, node: NodeId) -> bool {
+        matches!(self.peers.get(node), Some(Route::Up { was_full: true, .. }))
+    }
+
+    pub(crate) fn set_overlay(&mut self, node: NodeId, is_part: bool) {
+        if let Some(Route::Up { is_overlay, .. }) = self.peers.get_mut(node) {
+            *is_overlay = is_part;
+            self.version += 1;
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! What waits for a [session on demand](crate::config::OnDemandConfig), and what needs such a session.
+//!
+//! Messages, signals and calls for one node wait in one queue, so they keep their order. The session opens
+//! for other senders in the step in which that queue leaves.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+
+use super::parts::Parts;
+use super::services::{OptionalParts, Services};
+use crate::connections::Users;
+use crate::interface::{
+    Action, Answer, Broadcast, Change, Context, Lane, Notification, Send, SendReliable, Step, Timer,
+};
+use crate::types::ordered::OrderedMap;
+use crate::types::{
+    CloseReason, CommandError, Duration, HandlerId, HandlerName, Instance, Instant, NodeId,
+    ReachError, Ticket, write_whole,
+};
+use crate::wire::{ADDRESS_HANDLER, AddressNews, Frame, ProcessMessage};
+
+/// The node takes no more messages for a node while so many bytes wait for its session, or for all sessions.
+const NODE_BYTES_MAX: usize = 256 << 10;
+const TOTAL_BYTES_MAX: usize = 16 << 20;
+/// The bytes with which an entry counts besides its payload.
+const ENTRY_BYTES: usize = 64;
+/// The time between two looks at the sessions that leases and acknowledged messages wait for.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// All that waits for sessions.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    /// The queue of each node, and its bytes.
+    queues: OrderedMap<NodeId, (VecDeque<Entry>, usize)>,
+    bytes: usize,
+    /// Causal messages, with the time of their commands. Each depends on those before it, and its stamp
+    /// names the incarnation of its receiver. So all wait behind one whose receiver has no session.
+    causal: VecDeque<(Instant, Ticket, SendReliable)>,
+    causal_bytes: usize,
+}
+
+#[derive(Debug)]
+enum Entry {
+    Message(Send),
+    Signal(Lane, ProcessMessage),
+    /// The next request or answer that the table of calls keeps for this node.
+    Call,
+}
+
+impl Waiting {
+    pub(super) fn has_room(&self, node: NodeId) -> bool {
+        self.queues.get(&node).is_none_or(|(_, bytes)| *bytes < NODE_BYTES_MAX)
+    }
+
+    pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
+        self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
+        self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
+    }
+
+    fn push(&mut self, node: NodeId, entry: Entry) {
+        let size =
+            ENTRY_BYTES + if let Entry::Message(send) = &entry { send.payload.len() } else { 0 };
+        let (queue, bytes) = self.queues.entry(node).or_default();
+        queue.push_back(entry);
+        (*bytes, self.bytes) = (*bytes + size, self.bytes + size);
+    }
+
+    fn take(&mut self, node: NodeId) -> VecDeque<Entry> {
+        let (queue, bytes) = self.queues.remove(&node).unwrap_or_default();
+        self.bytes -= bytes;
+        queue
+    }
+
+    /// Drops the signals of the monitors and links that have ended with a session.
+    fn forget_signals(&mut self, node: NodeId) {
+        if let Some((queue, _)) = self.queues.get_mut(&node) {
+            queue.retain(|entry| match entry {
+                Entry::Signal(_, signal) => {
+                    matches!(signal, ProcessMessage::Exit { linked: false, .. })
+                }
+                Entry::Message(_) | Entry::Call => true,
+            });
+        }
+    }
+}
+
+impl Users for Services {
+    fn need(&self, node: NodeId) -> bool {
+        self.get().is_some_and(|OptionalParts { processes, calls, deliveries, waiting, .. }| {
+            processes.needs_session(node)
+                || deliveries.needs_session(node)
+                || waiting.queues.contains_key(&node)
+                || calls.table.has_calls_with(node)
+        })
+    }
+
+    fn is_voter(&self, node: NodeId) -> bool {
+        self.get().is_some_and(|parts| parts.processes.voters().contains(&node))
+    }
+}
+
+impl Parts<'_> {
+    /// Handles a change that concerns sessions on demand.
+    pub(super) fn on_demand(&mut self, cx: &mut Context<'_>, step: &Step) {
+        let Self { transport, broadcast, services } = self;
+        match step {
+            Step::Knock { connection, is_for_leases } => {
+                transport.connections.on_demand_knock(cx, *services, *connection, *is_for_leases);
+            }
+            Step::Up(peer) => {
+                let Some(parts) = services.get_mut() else { return };
+                parts.processes.on_sessions_changed(cx);
+                parts.deliveries.change(cx, transport, &peer.up());
+            }
+            Step::Down(peer, reason) => {
+                let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
+                broadcast.change(cx, &down);
+                let Some(parts) = services.get_mut() else { return };
+                if reason.is_some() {
+                    parts.change(cx, transport, &down);
+                    parts.processes.tell_of_loss(cx, peer.instance.node);
+                } else {
+                    parts.processes.on_idle_end(cx, peer.instance.node);
+                    parts.change_calls(cx, transport.connections, &down);
+                    parts.deliveries.change(cx, transport, &down);
+                }
+            }
+            Step::Released(peer) => {
+                let down = peer.down(CloseReason::NotWanted);
+                transport.manager.change(cx, &down);
+                broadcast.change(cx, &down);
+                let Some(parts) = services.get_mut() else { return };
+                parts.relay.change(cx, transport, &down);
+                parts.processes.tell_subscribers(
+                    cx,
+                    peer.instance,
+                    &peer.spec,
+                    CloseReason::NotWanted,
+                );
+            }
+            Step::Poll(node) => transport.connections.poll(cx, *services, *node),
+            Step::Opened(node) => self.end_wait(cx, *node, None),
+            Step::Failed(node, reason) => self.end_wait(cx, *node, Some(*reason)),
+            Step::Wanted(node) => self.demand(cx, *node),
+            Step::Call(node) => self.wait(cx, *node, Entry::Call),
+            Step::Signal(node, lane, signal) => {
+                self.wait(cx, *node, Entry::Signal(*lane, signal.clone()))
+            }
+            Step::Address(instance, spec) => {
+                _ = transport.connections.note_address(cx, *instance, spec)
+            }
+        }
+    }
+
+    /// Begins the wait for a session, if a sender would wait for it.
+    pub(super) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if !cx.routes.awaits_session(node) {
+            return;
+        }
+        let connections = &mut *self.transport.connections;
+        if let Some(member) =
+            self.transport.manager.member(node).filter(|_| !cx.routes.is_paused(node))
+        {
+            let instance = Instance { node, incarnation: member.incarnation };
+            connections.note_address(cx, instance, &member.spec);
+        }
+        connections.demand(cx, node);
+    }
+
+    /// Keeps a message until there is a session with its target.
+    pub(super) fn send_later(
+        &mut self,
+        cx: &mut Context<'_>,
+        send: Send,
+    ) -> Result<Answer, CommandError> {
+        let waiting = &self.services.get_or_create(cx).waiting;
+        if !waiting.has_room(send.to) || waiting.bytes >= TOTAL_BYTES_MAX {
+            self.demand(cx, send.to);
+            return Err(CommandError::QueueFull(send.to));
+        }
+        self.wait(cx, send.to, Entry::Message(send));
+        Ok(Answer::Done)
+    }
+
+    /// Sends an acknowledged message, or keeps a causal one behind those that wait.
+    pub(super) fn send_reliable(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        send: SendReliable,
+    ) {
+        let (config, parts) = (&cx.config.delivery, self.services.get_or_create(cx));
+        let Waiting { causal, causal_bytes, .. } = &mut parts.waiting;
+        if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
+            return parts.deliveries.send(cx, &mut self.transport, ticket, send);
+        }
+        if causal.len() >= config.max_outstanding {
+            return cx.reply(
+                ticket,
+                Err(CommandError::TooManyOutstanding { limit: config.max_outstanding }),
+            );
+        }
+        if *causal_bytes + send.payload.len() > config.max_outstanding_bytes {
+            let limit = config.max_outstanding_bytes;
+            return cx.reply(ticket, Err(CommandError::TooManyOutstandingBytes { limit }));
+        }
+        *causal_bytes += send.payload.len();
+        if awaits_session(cx, send.to) {
+            cx.on_demand(Step::Wanted(send.to));
+        }
+        causal.push_back((cx.now, ticket, send));
+    }
+
+    fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry) {
+        self.services.get_or_create(cx).waiting.push(node, entry);
+        match cx.routes.awaits_session(node) {
+            true => self.demand(cx, node),
+            false => self.release(cx, node),
+        }
+    }
+
+    fn end_wait(&mut self, cx: &mut Context<'_>, node: NodeId, failure: Option<ReachError>) {
+        // The session may have ended, or begun to, since this change was left.
+        let is_gone = failure.is_none() && cx.routes.session(node).is_none();
+        let is_over = failure.is_some() && !cx.routes.is_paused(node);
+        if is_gone || is_over || self.transport.connections.is_ending(node) {
+            return;
+        }
+        let is_news = self.transport.connections.end_wait(cx, node, failure);
+        if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
+            if is_news && !cx.me.stopping {
+                cx.notify(Notification::Unreachable { node, reason });
+                self.services.processes(cx).tell_of_loss(cx, node);
+            }
+            if let Some(parts) = self.services.get_mut() {
+                parts.processes.on_unreachable(cx, &mut self.transport, node);
+                parts.deliveries.on_unreachable(node, reason);
+            }
+        }
+        if self.services.get().is_some() {
+            self.release(cx, node);
+            self.want_sessions_soon(cx);
+        }
+    }
+
+    /// Sends or fails what has waited for a node.
+    fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let mut dropped = 0;
+        for entry in self.services.get_or_create(cx).waiting.take(node) {
+            match entry {
+                Entry::Message(Send { channel, key, destination, payload, .. }) => {
+                    // The node has accepted it, so it passes a full lane and a receiver that holds.
+                    let frame = Frame::App { destination, payload };
+                    match cx.routes.lane(node, channel, key, frame.payload_frame_len(), |_| 0) {
+                        Ok(lane) => cx.send_on(lane, frame),
+                        Err(_) => dropped += 1,
+                    }
+                }
+                Entry::Signal(lane, signal) => {
+                    _ = self.services.processes(cx).signal(cx, node, lane, signal)
+                }
+                Entry::Call => self.calls(cx, |calls| _ = calls.resume_next(node)),
+            }
+        }
+        if dropped > 0 {
+            self.transport.connections.count_dropped(dropped);
+            cx.notify(Notification::MessagesDropped { node, count: dropped });
+            self.services.processes(cx).tell_of_loss(cx, node);
+        }
+        self.drained(cx, node);
+        self.release_causal(cx);
+    }
+
+    fn release_causal(&mut self, cx: &mut Context<'_>) {
+        let parts = self.services.get_or_create(cx);
+        while let Some((since, ticket, mut send)) = parts.waiting.causal.pop_front() {
+            if awaits_session(cx, send.to) {
+                cx.on_demand(Step::Wanted(send.to));
+                return parts.waiting.causal.push_front((since, ticket, send));
+            }
+            parts.waiting.causal_bytes -= send.payload.len();
+            send.expires = send.expires.map(|expires| expires.saturating_sub(cx.now.since(since)));
+            parts.deliveries.send(cx, &mut self.transport, ticket, send);
+        }
+    }
+
+    fn want_sessions_soon(&self, cx: &mut Context<'_>) {
+        if cx.timers.due(Timer::WantSessions).is_none() && !cx.me.stopping {
+            cx.set_timer(Timer::WantSessions, RETRY);
+        }
+    }
+
+    /// Begins the waits that outlast a failure: for voters, and for the receivers of acknowledged messages.
+    pub(super) fn want_sessions(&mut self, cx: &mut Context<'_>) {
+        let Some(parts) = self.services.get() else { return };
+        let wanted = parts.processes.voters().iter().copied().chain(parts.deliveries.wanted());
+        let is_missing = |node: &NodeId| *node != cx.me.instance.node && !cx.routes.was_full(*node);
+        let missing: Vec<NodeId> = wanted.filter(is_missing).collect();
+        if missing
+            .iter()
+            .any(|node| cx.routes.gate(*node).is_some() || cx.routes.awaits_session(*node))
+        {
+            self.want_sessions_soon(cx);
+        }
+        missing.into_iter().for_each(|node| self.demand(cx, node));
+    }
+
+    /// Handles the broadcasts about addresses among the actions from `first` on. No driver gets them.
+    pub(super) fn take_address_news(&mut self, cx: &mut Context<'_>, first: usize) -> bool {
+        let is_broadcast = |action: &Action| matches!(action, Action::DeliverBroadcast(_));
+        if !cx.actions.get(first..).is_some_and(|actions| actions.iter().any(is_broadcast)) {
+            return false;
+        }
+        let handler = address_handler();
+        let is_news = |action: &mut Action| matches!(action, Action::DeliverBroadcast(it) if it.handler == handler);
+        let all: Vec<Action> = cx.actions.extract_if(first.., is_news).collect();
+        if let Some(parts) = self.services.get_mut() {
+            parts.calls.ordered = cx.actions.len();
+        }
+        for action in &all {
+            if let Action::DeliverBroadcast(message) = action
+                && message.id.origin.node != cx.me.instance.node
+                && let Ok(news) = postcard::from_bytes::<AddressNews>(&message.payload)
+            {
+                self.transport.connections.on_address_news(cx, message.id.origin, &news);
+            }
+        }
+        !all.is_empty()
+    }
+
+    pub(super) fn tell_address(&mut self, cx: &mut Context<'_>) {
+        let broadcasts = &mut *self.broadcast;
+        self.transport.connections.tell_address(cx, |cx, news| {
+            let (handler, payload) = (address_handler(), write_whole(news).unwrap_or_default());
+            broadcasts.send(cx, Broadcast { handler, key: Bytes::new(), payload }).is_ok()
+        });
+    }
+}
+
+impl OptionalParts {
+    /// A session of either kind may have been lost.
+    pub(super) fn change_waiting(&mut self, cx: &mut Context<'_>, change: &Change) {
+        if let Change::PeerDown { instance, .. } = change
+            && cx.config.on_demand.enabled
+            && !cx.me.stopping
+        {
+            self.waiting.forget_signals(instance.node);
+            cx.set_timer(Timer::WantSessions, Duration::ZERO);
+        }
+    }
+}
+
+fn awaits_session(cx: &Context<'_>, node: NodeId) -> bool {
+    node != cx.me.instance.node && cx.routes.awaits_session(node)
+}
+
+fn address_handler() -> HandlerId {
+    HandlerId::of(&HandlerName::new(ADDRESS_HANDLER).expect("the constant name is valid"))
+}

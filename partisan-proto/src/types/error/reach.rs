@@ -1,0 +1,31 @@
+//! Why a session on demand did not open.
+
+use super::{CloseReason, OpenError};
+
+/// Why a [session on demand](crate::config::OnDemandConfig) did not open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReachError {
+    /// No node answered the question for its address.
+    #[error(
+        "no node of the cluster answers to it; check that it runs, has joined and has `on_demand.enabled`"
+    )]
+    NotFound,
+    /// No connection to its address could be opened.
+    #[error("{0}")]
+    Open(OpenError),
+    /// The connection ended in its handshake.
+    #[error("{0}")]
+    Closed(CloseReason),
+    /// The node takes no sessions on demand.
+    #[error(
+        "it takes no sessions on demand; set `on_demand.enabled` there, which needs version 0.1.3"
+    )]
+    NotEnabled,
+    /// All sessions on demand of this node are in use.
+    #[error("all sessions on demand of this node are in use; raise `on_demand.max_sessions`")]
+    TooManySessions,
+    /// All sessions on demand of the other node are in use.
+    #[error("all its sessions on demand are in use; raise `on_demand.max_sessions` there")]
+    PeerIsFull,
+}

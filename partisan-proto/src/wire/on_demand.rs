@@ -1,0 +1,102 @@
+//! The messages of [sessions on demand](crate::config::OnDemandConfig).
+//!
+//! Two nodes have one session at most. So a session moves into and out of the overlay:
+//!
+//! ```text
+//! | Knock ------------------> |   the manager wants the peer; the peer's manager decides
+//! | <----- Admitted, Refused  |
+//! | Released ---------------> |   the manager has dropped the peer
+//! ```
+//!
+//! Outside the overlay it ends by agreement. Both sides do the same:
+//!
+//! ```text
+//! | Ending, and a marker on each lane --> |   the sender has paused its senders
+//! | Drained ----------------------------> |   all markers of the peer have arrived
+//! | Busy -------------------------------> |   in place of either: the session goes on
+//! ```
+//!
+//! A node closes the session when it has sent and received `Drained`. Each side has then handled all that
+//! the other has sent.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Bounded, Frame, ProcessMessage};
+use crate::types::{Incarnation, NodeId, NodeSpec, Refusal};
+
+/// The bit of [`Hello::features`](super::Hello::features) of nodes that have sessions on demand turned on.
+pub const FEATURE_ON_DEMAND: u64 = 1 << 10;
+/// The bit in the hello of a connector that asks for a session on demand.
+pub(crate) const DIALS_ON_DEMAND: u32 = 1 << 16;
+/// The bit in the hello of a connector that needs the acceptor as a voter of leases.
+pub(crate) const DIALS_VOTER: u32 = 1 << 17;
+
+/// The broadcast handler of [`AddressNews`].
+pub(crate) const ADDRESS_HANDLER: &str = "partisan.addresses";
+/// The most nodes that one broadcast asks for.
+pub(crate) const MAX_SOUGHT: usize = 256;
+
+/// A message about a session on demand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum OnDemandMessage {
+    /// The sender's manager asks for this session.
+    Knock {
+        /// As [`Confirm::known`](super::Confirm::known).
+        known: Option<Incarnation>,
+    },
+    /// The session is part of the overlay from now on.
+    Admitted,
+    /// The sender's manager refuses the session. It goes on outside the overlay.
+    Refused(Refusal),
+    /// The session is no part of the overlay from now on.
+    Released,
+    /// The sender needs the lanes, which only the receiver dials.
+    Lanes,
+    /// The sender has paused its senders, and proposes to end the session.
+    Ending {
+        /// Counts the proposals of this session that have failed.
+        round: u64,
+        /// The number of lanes on which a marker follows.
+        lanes: u16,
+        /// Whether the receiver should agree even if it has used the session lately.
+        is_urgent: bool,
+    },
+    /// The sender has received all markers, and does not need the session.
+    Drained {
+        /// The round of the proposal.
+        round: u64,
+    },
+    /// The proposal has failed.
+    Busy {
+        /// The round of the proposal.
+        round: u64,
+    },
+}
+
+/// The payload of a broadcast with which a node tells its address, and asks for those of others. Each of
+/// these nodes answers with its own. A reader ignores bytes behind it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AddressNews {
+    pub(crate) spec: Arc<NodeSpec>,
+    pub(crate) sought: Bounded<NodeId, MAX_SOUGHT>,
+}
+
+impl Frame {
+    /// The marker of a round of [`OnDemandMessage::Ending`]. It is a `Settle`, which has no other use on a
+    /// lane, and like every signal stays behind the messages there.
+    pub(crate) fn end_marker(round: u64) -> Self {
+        Self::Signal(Box::new(ProcessMessage::Settle { number: round }))
+    }
+
+    /// Whether no message may follow this frame on its lane, as long as
+    /// [`Routes::awaits_session`](crate::Routes::awaits_session) holds. For drivers whose threads send.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_end_marker(&self) -> bool {
+        matches!(self, Self::Signal(signal) if matches!(**signal, ProcessMessage::Settle { .. }))
+    }
+}

@@ -1,0 +1,142 @@
+//! Sessions on demand under the tokio driver, whose senders and calls pass no event loop.
+
+use std::error::Error;
+use std::time::Duration;
+
+use partisan_proto::CommandError;
+use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Never, Protocol};
+use partisan_tokio::{
+    CallOptions, Config, Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId,
+    SendError, SendOptions, SpawnOptions,
+};
+
+use crate::pass;
+
+const IDLE: Duration = Duration::from_millis(100);
+const NODES: usize = 8;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// HyParView with three neighbors for each node.
+async fn overlay(simulation: &Simulation, idle: Duration) -> Outcome<LocalCluster> {
+    let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+    let on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
+    let config = Config { manager, on_demand, ..Config::default() };
+    let cluster =
+        LocalCluster::builder(NODES).config(config).driver(simulation.driver()).start().await?;
+    for node in 1..NODES {
+        cluster.node(node).join(cluster.contact(node / 2)).await?;
+        pass(IDLE).await;
+    }
+    pass(Duration::from_secs(8)).await;
+    Ok(cluster)
+}
+
+fn strangers(cluster: &LocalCluster) -> (&Node, &Node) {
+    let (one, others) = cluster.nodes().split_first().unwrap();
+    (one, others.iter().find(|other| !one.is_connected(other.id())).unwrap())
+}
+
+#[test]
+fn messages_calls_and_signals_of_tasks_keep_their_order_across_idle_ends() {
+    let sweep = Sweep::new(tier::pick(0..1, 0..3));
+    sweep.run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, IDLE).await?;
+        let (here, there) = strangers(&cluster);
+        let mut server = there.attach(SpawnOptions::default()).await?;
+        let (target, plain) = (server.id(), SendOptions::default());
+        for number in 0..80u64 {
+            let call = here.send_request::<_, u64>(target, &number, CallOptions::default()).await?;
+            here.send_to(target, &number, &plain).await?;
+            let Some(Input::Request(request)) = server.receive().await else { panic!("{number}") };
+            request.reply(&number).await?;
+            let Some(Input::Message(message)) = server.receive().await else { panic!("{number}") };
+            assert_eq!((call.answer().await?, message.decode()?), (number, number));
+            pass(IDLE + Duration::from_millis(number)).await;
+            here.send_to(target, &number, &plain).await?;
+            let Some(Input::Message(message)) = server.receive().await else { panic!("{number}") };
+            assert_eq!(message.decode::<u64>()?, number);
+            pass(IDLE + Duration::from_millis(number)).await;
+        }
+        let mut monitor = here.monitor(target).await?;
+        assert!(tokio::time::timeout(50 * IDLE, monitor.down()).await.is_err());
+        drop(server);
+        assert!(monitor.down().await.reason.is_normal());
+        let counters = here.counters().protocol.on_demand;
+        assert!(counters.idle > 30 && counters.lost + counters.failed == 0, "{counters:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
+    Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, IDLE).await?;
+        let (node, nobody, began) = (cluster.node(0), NodeId::from_u64(7), simulation.elapsed());
+        let error = node.send(nobody, "lost", &SendOptions::default()).await.unwrap_err();
+        assert!(matches!(error, SendError::Command(CommandError::Unreachable { .. })), "{error}");
+        node.cast((nobody, "server".parse::<partisan_tokio::ProcessName>()?), "lost").await;
+        assert!(simulation.elapsed() - began < Duration::from_millis(5_100));
+        assert_eq!(node.counters().casts_lost, 1);
+        Ok(())
+    });
+}
+
+#[derive(Debug)]
+struct Room(NodeId);
+
+impl Protocol for Room {
+    type Call = ();
+    type Reply = NodeId;
+    type Cast = Never;
+}
+
+impl AsyncServer for Room {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> NodeId {
+        self.0
+    }
+}
+
+/// The node of the server of each key, on which all callers must agree.
+async fn owners(callers: &[Keyed<Room>]) -> Outcome<Vec<NodeId>> {
+    let mut owners = Vec::new();
+    for key in 0..40 {
+        let owner = callers[0].call(&key.to_string(), &()).await?;
+        assert_eq!(callers[key % callers.len()].call(&key.to_string(), &()).await?, owner);
+        owners.push(owner);
+    }
+    Ok(owners)
+}
+
+#[test]
+fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
+    Sweep::new(tier::pick(0..1, 0..3)).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, 10 * IDLE).await?;
+        let voters: Vec<_> = cluster.nodes()[..3].iter().map(|it| it.name().clone()).collect();
+        let options = KeyedOptions::new("rooms")?.idle(Duration::from_secs(3_600));
+        let mut callers = Vec::new();
+        for node in &cluster.nodes()[..NODES - 1] {
+            let (leases, id) = (node.leases(LeaseOptions::new(&voters)).await?, node.id());
+            let create = move |_| AsyncServerProcess::of_async(Room(id));
+            callers.push(Keyed::start(&leases, options.clone(), create).await?);
+        }
+        pass(Duration::from_secs(20)).await;
+        callers.insert(0, Keyed::client(cluster.node(NODES - 1), options).await?);
+        let before = owners(&callers).await?;
+        let has_keys = |node: &usize| before.contains(&cluster.node(*node).id());
+        assert!((0..NODES).filter(has_keys).count() > NODES / 2);
+        pass(Duration::from_secs(12)).await;
+        assert_eq!(owners(&callers).await?, before, "no shard moves without a reason");
+
+        let dead = (3..NODES).find(has_keys).unwrap();
+        simulation.network().crash(cluster.node(dead).id());
+        cluster.kill(dead).await;
+        callers.remove(dead + 1);
+        pass(Duration::from_secs(20)).await;
+        assert!(!owners(&callers).await?.contains(&cluster.node(dead).id()));
+        Ok(())
+    });
+}
