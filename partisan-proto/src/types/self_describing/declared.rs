@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::SelfDescribing;
 use crate::types::limited::DECLARED;
 
-/// Declares structs and enums that travel as [`SelfDescribing`](crate::SelfDescribing) does, without a
+/// Declares structs and enums that travel as [`SelfDescribing`] does, without a
 /// wrapper: they can gain and lose fields between the releases of your application.
 ///
 /// ```

@@ -336,7 +336,7 @@ mod declared {
 
         #[derive(Debug, PartialEq)]
         pub(super) struct Chain {
-            pub next: Option<Box<Chain>>,
+            pub next: Option<Box<Self>>,
         }
     }
 }

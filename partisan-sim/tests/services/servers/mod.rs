@@ -151,7 +151,7 @@ fn the_error_of_a_start_reaches_the_callers_and_the_starter() {
     });
 }
 
-/// The sweep compares two runs of each seed. With tokio's function, the servers answer in another order.
+/// The sweep compares two runs of each seed.
 #[test]
 fn work_that_blocks_repeats() {
     Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
