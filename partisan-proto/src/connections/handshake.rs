@@ -77,6 +77,7 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
         versions: VersionRange::OURS,
         features: FEATURE_LZ4
             | FEATURE_CUSTOM
+            | crate::wire::FEATURE_DIRECT_NEWS
             | FEATURE_FLOW
             | FEATURE_ORDER
             | FEATURE_LEASES

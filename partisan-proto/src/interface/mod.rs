@@ -18,6 +18,7 @@ mod question;
 mod room;
 mod routes;
 mod snapshot;
+mod spread;
 #[cfg(test)]
 pub(crate) mod testing;
 mod timers;
@@ -46,5 +47,6 @@ pub use room::{Room, Share};
 pub(crate) use routes::Gate;
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
+pub(crate) use spread::Spread;
 pub use timers::{BroadcastTimer, Timer, Timers};
 pub(crate) use transport::Transport;

@@ -227,6 +227,11 @@ impl Routes {
         }
     }
 
+    /// The connected nodes, and those with which this one wants a session.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.keys().copied()
+    }
+
     /// The lanes to all peers in the overlay, sorted by identifier.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<PeerRoutes>> {
         self.peers.values().filter_map(|route| match route {

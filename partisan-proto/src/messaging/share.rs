@@ -9,6 +9,8 @@ use crate::wire::{Destination, Frame, ProcessMessage};
 
 /// The identifier of [`GROUP_HANDLER`](crate::processes::groups::GROUP_HANDLER).
 const GROUPS: HandlerId = HandlerId::from_u64(0xFEBF_3178_BF14_ECB4);
+/// The identifier of the handler for the news that nodes before 0.1.3 do not read.
+const NEWS: HandlerId = HandlerId::from_u64(0xEF25_2CAF_D05F_51BE);
 
 impl Share {
     /// The share of a frame with a payload.
@@ -44,7 +46,7 @@ impl Share {
     /// The share of a broadcast that arrives with this number of hops.
     pub(crate) fn of_broadcast(handler: HandlerId, hops: u8) -> Self {
         match hops {
-            _ if handler == GROUPS => Self::Library,
+            _ if handler == GROUPS || handler == NEWS => Self::Library,
             ..=1 => Self::Broadcasts,
             _ => Self::Forwarded,
         }
@@ -54,13 +56,15 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::processes::groups::{GROUP_HANDLER, GROUP_SERVER};
+    use crate::processes::groups::{GROUP_HANDLER, GROUP_SERVER, NEWS_HANDLER};
     use crate::types::HandlerName;
 
     #[test]
     fn the_news_of_groups_take_the_share_of_the_library() {
-        let groups = HandlerId::of(&HandlerName::new(GROUP_HANDLER).unwrap());
-        assert_eq!(Share::of_broadcast(groups, 2), Share::Library);
+        for name in [GROUP_HANDLER, NEWS_HANDLER] {
+            let handler = HandlerId::of(&HandlerName::new(name).unwrap());
+            assert_eq!(Share::of_broadcast(handler, 2), Share::Library);
+        }
         let share = |name| Share::of_message(&Destination::name(name).unwrap(), b"news");
         assert_eq!([GROUP_SERVER, "groups"].map(share), [Share::Library, Share::Messages]);
     }

@@ -7,6 +7,10 @@ use bytes::{Buf, BufMut, Bytes};
 use super::DecodeError;
 use crate::types::{HandlerId, Incarnation, Instance, MessageId, NodeId};
 
+/// The bit of [`Hello::features`](super::Hello::features) of nodes that do not pass on a broadcast of the
+/// library that its origin has sent to all its peers.
+pub const FEATURE_DIRECT_NEWS: u64 = 1 << 12;
+
 /// The longest key of a broadcast message, in bytes.
 pub const MAX_KEY: usize = 255;
 /// The longest header. Senders subtract it from the frame limit to get the longest payload.

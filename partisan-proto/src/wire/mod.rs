@@ -57,7 +57,7 @@ mod varint;
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
-pub use broadcast::{BroadcastMessage, MAX_BROADCAST_HEADER, MAX_KEY};
+pub use broadcast::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_BROADCAST_HEADER, MAX_KEY};
 pub use call::{
     FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,
 };

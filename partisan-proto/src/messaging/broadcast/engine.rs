@@ -47,8 +47,10 @@ pub(super) struct Engine {
     pub(super) held: HeldHeartbeats,
     pub(super) sender: Sender,
     pub(super) streak: Streak,
-    /// When a message was last sent here or arrived for the first time, if ever.
+    /// When a message was last sent here or arrived for the first time, if ever. News do not count.
     pub(super) active: Option<Instant>,
+    /// Whether any [news](super::news) were sent here or have arrived.
+    pub(super) has_news: bool,
     pub(super) missing: Missing,
     /// The delay between a message's announcement and the message: first in the shared tree, then
     /// in senders' own trees.
@@ -95,6 +97,7 @@ impl Engine {
             sender: Sender::default(),
             streak: Streak::default(),
             active: None,
+            has_news: false,
             missing: Missing::default(),
             lags: [Lag::new(config.graft_timeout); 2],
             recent: VecDeque::new(),
@@ -212,9 +215,12 @@ impl Engine {
 
     /// Messages may have been lost with a lane. A neighbor that has no other link would learn of them
     /// only at the next comparison.
-    fn lane_closed(&self, cx: &mut Context<'_>, node: NodeId) {
+    fn lane_closed(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if self.links.contains(node) && !self.cache.is_empty() {
             self.send_holdings(cx, node, false);
+        }
+        if cx.neighbors.contains(node) {
+            self.look_for_lost_news(cx);
         }
     }
 
@@ -265,6 +271,7 @@ impl Engine {
         self.end_exchanges_with(cx, node);
         self.questions.forget_peer(node);
         self.held.forget_peer(node);
+        self.look_for_lost_news(cx);
         if self.links.remove(node) {
             self.missing.retract_all(node, cx.now);
             for id in self.tree_ids() {
@@ -406,7 +413,7 @@ pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId,
 
 impl Hash for Engine {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.sequence, self.active, &self.counters).hash(state);
+        (self.sequence, self.active, self.has_news, &self.counters).hash(state);
         (&self.seen, &self.cache, &self.links, &self.missing).hash(state);
         (&self.shared, &self.own, &self.lags, &self.congested).hash(state);
         (&self.root_state, &self.sender, &self.streak, &self.exchanges).hash(state);

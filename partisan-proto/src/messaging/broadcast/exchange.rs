@@ -32,6 +32,8 @@ pub(super) struct Exchanges {
     waiting: bool,
     /// How long neighbors may still keep messages that this node has given up.
     given_up_until: Option<Instant>,
+    /// Whether news may have been lost since the last comparison of caches.
+    may_lack_news: bool,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
@@ -47,13 +49,24 @@ struct Running {
 impl Engine {
     /// Whether there is anything to exchange: cached messages, given up ones that neighbors may
     /// keep, or handlers that store their messages.
-    fn has_something_to_exchange(&self, now: Instant) -> bool {
-        self.compares_caches(now) || self.handlers.keepers().next().is_some()
+    fn has_something_to_exchange(&self, cx: &Context<'_>) -> bool {
+        self.compares_caches(cx) || self.handlers.keepers().next().is_some()
     }
 
     /// Whether this node starts comparisons of caches.
-    fn compares_caches(&self, now: Instant) -> bool {
-        !self.cache.is_empty() || self.exchanges.given_up_until.is_some_and(|until| now < until)
+    fn compares_caches(&self, cx: &Context<'_>) -> bool {
+        let is_recent = |at| cx.now.since(at) <= cx.config.broadcast.cache.age;
+        (!self.cache.is_empty() && self.active.is_some_and(is_recent))
+            || self.exchanges.may_lack_news
+            || self.exchanges.given_up_until.is_some_and(|until| cx.now < until)
+    }
+
+    /// Plans one comparison of caches after the loss of a neighbor or a lane, if the cluster has news.
+    pub(super) fn look_for_lost_news(&mut self, cx: &mut Context<'_>) {
+        if self.has_news {
+            self.exchanges.may_lack_news = true;
+            self.start_exchanges_later(cx);
+        }
     }
 
     /// Notes that this node has given up a missing message. An exchange can find it again.
@@ -66,7 +79,7 @@ impl Engine {
     /// Sets the exchange timer if there are neighbors and something to exchange.
     pub(super) fn start_exchanges_later(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.broadcast.exchange;
-        let idle = cx.neighbors.is_empty() || !self.has_something_to_exchange(cx.now);
+        let idle = cx.neighbors.is_empty() || !self.has_something_to_exchange(cx);
         if config.enabled && !idle && !self.exchanges.waiting {
             self.exchanges.waiting = true;
             let after = config.interval / 2 + self.random.up_to(config.interval);
@@ -95,7 +108,7 @@ impl Engine {
     fn start_exchange(&mut self, cx: &mut Context<'_>, handler: Option<HandlerId>) {
         let most = match handler.and_then(|id| self.handlers.get(id)) {
             Some(handler) => handler.options.exchanges,
-            None if !self.compares_caches(cx.now) => return,
+            None if !self.compares_caches(cx) => return,
             None => 1,
         };
         let running = self.exchanges.running.iter();
@@ -116,6 +129,7 @@ impl Engine {
         let peer = peer.node;
         self.exchanges.running.push(Running { exchange, handler, peer, question, deadline });
         if handler.is_none() {
+            self.exchanges.may_lack_news = false;
             self.send_holdings(cx, peer, true);
         }
     }

@@ -6,8 +6,10 @@ use core::slice;
 
 use super::engine::Engine;
 use super::lazy::generation;
+use super::news::{has_reached, is_announced, is_direct, is_news};
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
+use super::tree::Tree;
 use crate::interface::{Action, Context, Merged, Question, Room, Routes, Share};
 use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
@@ -31,6 +33,14 @@ impl Engine {
             self.seen.extend(first.id, last.id.sequence);
         }
         is_new
+    }
+
+    /// Notes that a message of this handler was sent here, or has arrived for the first time.
+    pub(super) fn note_activity(&mut self, cx: &Context<'_>, handler: HandlerId) {
+        match is_news(handler) {
+            true => self.has_news = true,
+            false => self.active = Some(cx.now),
+        }
     }
 
     /// The connection on which a message with a frame of this length goes to a neighbor. All messages
@@ -80,7 +90,7 @@ impl Engine {
         from: NodeId,
         mut messages: &[Arc<BroadcastMessage>],
     ) {
-        let linked = self.accept(cx, from);
+        let linked = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
         while !messages.is_empty() {
             let (run, rest) = messages.split_at(self.plain_len(cx, messages).max(1));
             self.receive_run(cx, from, run, linked);
@@ -125,7 +135,7 @@ impl Engine {
     fn fresh(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
         let (message, last) = (&run[0], &run[run.len() - 1]);
         self.counters.received += run.len() as u64;
-        self.active = Some(cx.now);
+        self.note_activity(cx, message.handler);
         self.seen.note_content_hash(last.id, hash_content(last));
         self.forget_older_incarnations(message.id.origin);
         let tree = self.tree_of(message);
@@ -154,7 +164,9 @@ impl Engine {
                 self.optimize(cx, tree, (from, message.hops), (shortest.node, shortest.hops));
             }
         }
-        self.ensure_root_timer(cx);
+        if !is_news(message.handler) {
+            self.ensure_root_timer(cx);
+        }
         if self.seen.came_before(message.id) {
             // It was delivered then, but the cluster that this node has joined since may lack it.
             return self.pass_on(cx, run, Some(from), &known);
@@ -256,13 +268,21 @@ impl Engine {
         let (tree, origin) = (self.tree_of(&run[0]), run[0].id.origin);
         // A later incarnation of the origin does not have the messages of earlier ones.
         let has = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
+        let takes_young = is_news(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
         let mut onward: Option<Vec<_>> = None;
         for place in 0..self.links.len() {
             let node = self.links.at(place);
-            if via == Some(node) || has == Some(node) || known.contains(&node) {
+            let has_it = via == Some(node) || has == Some(node) || known.contains(&node);
+            if has_it || has_reached(&run[0], node) {
                 continue;
             }
-            let is_sent = self.tree(tree).is_some_and(|tree| tree.is_eager(node)) && {
+            let is_eager =
+                |tree: &Tree| tree.is_eager(node) || (takes_young && tree.is_young(node));
+            let is_eager = self.tree(tree).is_some_and(is_eager);
+            if !is_eager && !is_announced(&run[0]) {
+                continue;
+            }
+            let is_sent = is_eager && {
                 let onward = onward.get_or_insert_with(|| run.iter().map(one_hop_on).collect());
                 self.push(cx, node, onward)
             };
@@ -296,7 +316,7 @@ impl Engine {
         let tree = self.tree_of(message);
         if Self::is_shaped_by_messages(cx, tree) {
             self.prune(cx, from, tree, message.id);
-        } else {
+        } else if !is_news(message.handler) {
             self.prune_graft(cx, from, tree, message.id);
         }
     }
@@ -338,8 +358,11 @@ impl Engine {
         let via = self.cache.via(message);
         let Some(tree) = self.tree_mut(id) else { return };
         let by_another = match via {
+            // A neighbor sent the first copy.
             Some(Some(via)) => via != from && tree.is_eager(via),
+            // This node sent the message.
             Some(None) => own,
+            // The message has left the cache.
             None => false,
         };
         // If the link is already lazy here, a prune is under way to the other end.

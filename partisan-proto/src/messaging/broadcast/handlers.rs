@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::config::{BroadcastConfig, Config, HandlerOptions, StoreConfig};
-use crate::processes::groups::GROUP_HANDLER;
+use crate::processes::groups::{GROUP_HANDLER, NEWS_HANDLER};
 use crate::processes::keyed::HOST_HANDLER;
 use crate::types::{ChannelId, HandlerId, HandlerName};
 use crate::wire::ADDRESS_HANDLER;
@@ -29,7 +29,7 @@ pub(super) struct Handlers(Vec<Handler>);
 
 impl Handlers {
     pub(super) fn new(config: &Config) -> Self {
-        let always = [BroadcastConfig::DEFAULT_HANDLER, GROUP_HANDLER];
+        let always = [BroadcastConfig::DEFAULT_HANDLER, GROUP_HANDLER, NEWS_HANDLER];
         let always = always.map(|name| HandlerName::new(name).expect("the constant name is valid"));
         let mut all = config.broadcast.handlers.clone();
         let on_demand =

@@ -73,9 +73,7 @@ impl Engine {
     /// Called after this node has sent a message. Makes sure that the shared tree has a root, and
     /// creates a tree for this sender if it broadcasts repeatedly.
     pub(super) fn shape_after_send(&mut self, cx: &mut Context<'_>) {
-        if cx.config.broadcast.heartbeats && !self.has_live_root(cx) {
-            self.become_root(cx);
-        }
+        self.ensure_root(cx);
         self.ensure_root_timer(cx);
         let config = &cx.config.broadcast;
         let last = self.sender.last.replace(cx.now);
@@ -86,6 +84,13 @@ impl Engine {
         };
         if repeats && !self.root_state.is_root && !self.sender.renewing {
             self.grow_own_tree(cx);
+        }
+    }
+
+    /// Makes this node the broadcast root, unless there is a live one.
+    pub(super) fn ensure_root(&mut self, cx: &mut Context<'_>) {
+        if cx.config.broadcast.heartbeats && !self.has_live_root(cx) {
+            self.become_root(cx);
         }
     }
 

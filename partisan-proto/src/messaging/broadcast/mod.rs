@@ -16,6 +16,8 @@
 //! Consecutive messages of one sender are handled, kept and announced together, as a *run*. A sender
 //! of more than 100,000 messages a second goes only as fast as its neighbors confirm them ([`Pace`]).
 //!
+//! The broadcasts of the library's own servers are rare, and take cheaper ways: see `news.rs`.
+//!
 //! The state is allocated on first use, since one process may simulate a hundred thousand nodes.
 
 mod announcements;
@@ -30,6 +32,7 @@ mod lag;
 mod lazy;
 mod links;
 mod missing;
+mod news;
 mod parents;
 mod questions;
 mod reused_numbers;

@@ -7,6 +7,7 @@
 
 use alloc::sync::Arc;
 
+use super::news::is_news;
 use crate::types::MessageId;
 use crate::wire::BroadcastMessage;
 
@@ -14,7 +15,7 @@ use crate::wire::BroadcastMessage;
 pub(super) type Run = [Arc<BroadcastMessage>];
 
 /// Whether `message` belongs `distance` places after `first` in a run. Messages that handlers store
-/// form no runs, because the handler judges each of them.
+/// form no runs, because the handler judges each of them. Nor do news: each has a way of its own.
 pub(super) fn follows(
     first: &BroadcastMessage,
     distance: usize,
@@ -23,7 +24,7 @@ pub(super) fn follows(
     first.id.origin == message.id.origin
         && first.id.sequence.checked_add(distance as u64) == Some(message.id.sequence)
         && (first.handler, first.hops, first.own) == (message.handler, message.hops, message.own)
-        && !(first.stored || message.stored)
+        && !(first.stored || message.stored || is_news(first.handler))
 }
 
 /// The length of the run with which these messages begin.

@@ -21,6 +21,7 @@ use bytes::Bytes;
 
 use super::engine::Engine;
 use super::lazy::generation;
+use super::news::is_news;
 use super::run::{Run, id_after};
 use crate::config::Config;
 use crate::interface::{Action, Broadcast, Context, Routes};
@@ -152,7 +153,7 @@ impl Engine {
         if payload.len() > most {
             return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most });
         }
-        let own = self.has_ready_tree(cx);
+        let own = self.has_ready_tree(cx) && !is_news(handler);
         let id = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
         let message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
         let most = cx.config.connections.max_frame as usize;
@@ -160,6 +161,7 @@ impl Engine {
             return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most });
         }
         self.check_pressure(cx.routes, (id, handler), message.frame_len())?;
+        let message = self.send_directly(cx, message);
         self.spread(cx, &[Arc::new(message)]);
         Ok(id)
     }
@@ -184,14 +186,17 @@ impl Engine {
         let BroadcastMessage { handler, stored, .. } = *run[0];
         self.sequence += run.len() as u64;
         self.counters.sent += run.len() as u64;
-        self.active = Some(cx.now);
+        self.note_activity(cx, handler);
         self.see_run(cx, run);
         if !stored && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender) {
             self.counters.delivered += run.len() as u64;
             run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
         }
         self.pass_on(cx, run, None, &[]);
-        self.shape_after_send(cx);
+        match is_news(handler) {
+            true => self.shape_after_news(cx, &run[0]),
+            false => self.shape_after_send(cx),
+        }
         self.streak.on_sent(cx.now, handler, run.len());
     }
 
@@ -231,8 +236,8 @@ impl Engine {
         {
             return Pace::Wait { node, until };
         }
-        // A handler that stores its messages answers for each of them.
-        let is_single = self.streak.alike < MIN_STREAK || handler.keeps();
+        // A handler that stores its messages answers for each of them, and news form no runs.
+        let is_single = self.streak.alike < MIN_STREAK || handler.keeps() || is_news(handler.id);
         if is_single || self.check_pressure(routes, (first, handler.id), 0).is_err() {
             return Pace::Single;
         }

@@ -37,6 +37,8 @@ struct Branch {
     spare: bool,
     /// Whether it is eager because one end requested messages from the other.
     grafted: bool,
+    /// Whether the link was added after the last heartbeat.
+    is_young: bool,
     /// How many duplicates it has delivered since the last heartbeat or the graft.
     duplicates: u8,
     /// The distance from the other end to the root, according to its last heartbeat.
@@ -45,12 +47,20 @@ struct Branch {
 
 impl Branch {
     const fn new(node: NodeId, eager: bool) -> Self {
-        Self { node, eager, spare: false, grafted: false, duplicates: 0, hops: UNKNOWN }
+        Self {
+            node,
+            eager,
+            spare: false,
+            grafted: false,
+            is_young: true,
+            duplicates: 0,
+            hops: UNKNOWN,
+        }
     }
 
     /// Resets the fields that belong to one heartbeat, because a new one spreads.
     const fn forget(&mut self) {
-        (self.hops, self.duplicates) = (UNKNOWN, 0);
+        (self.hops, self.duplicates, self.is_young) = (UNKNOWN, 0, false);
     }
 }
 
@@ -89,6 +99,16 @@ impl Tree {
     /// messages must then be requested.
     pub(super) fn is_orphan(&self, me: Instance) -> bool {
         self.root.is_some_and(|root| root != me) && self.parent.is_none()
+    }
+
+    /// Whether a link was added after the last heartbeat.
+    pub(super) fn is_young(&self, node: NodeId) -> bool {
+        self.place(node).is_ok_and(|place| self.branches[place].is_young)
+    }
+
+    /// Whether this node's place in the tree has changed since the last heartbeat, or there was none.
+    pub(super) fn is_worn(&self, me: Instance) -> bool {
+        self.is_orphan(me) || self.branches.iter().any(|branch| branch.is_young || branch.grafted)
     }
 
     /// Makes a link eager. Links that were eager only for lack of another become lazy. Returns

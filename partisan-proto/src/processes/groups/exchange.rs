@@ -1,289 +1,335 @@
-//! How servers keep their records equal: broadcasts, comparisons, greetings and doubts.
+//! How servers keep their records equal: broadcasts of changes, and comparisons.
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
-use super::catch_up::CatchUp;
+use super::news::{MemberNews, NodeValues};
 use super::records::Outcome;
-use super::{GROUP_HANDLER, GroupNews, GroupServer, RecordPart, RecordState, ServerRun, values};
-use crate::interface::Broadcast;
+use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
+use crate::interface::{Broadcast, Spread};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
-use crate::types::{Duration, HandlerId, HandlerName, Incarnation, NodeId, Serial};
+use crate::types::{Duration, HandlerId, HandlerName, Instant, NodeId};
+use crate::wire::StableHasher;
 
 /// The time between two comparisons with a neighbor.
 pub(super) const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long changes are collected before they are broadcast together.
 pub(super) const COLLECT: Duration = Duration::from_millis(10);
-/// How long a server waits before it greets, so that one greeting serves for several new sessions.
-pub(super) const GREET_DELAY: Duration = Duration::from_millis(500);
-/// How long a node whose session has ended may take to show that it lives.
-const GRACE: Duration = Duration::from_secs(2);
-/// After the grace, the servers that noticed the end act one after the other: usually only the first
-/// has to broadcast it. This is the time between two of them, and the number of turns.
-const TURN: Duration = Duration::from_millis(50);
-const TURNS: u64 = 32;
-/// How many nodes answer the greeting of a server that they do not know.
-const GREETERS: usize = 3;
+/// The most broadcasts of values after one [`COLLECT`].
+const VALUE_BROADCASTS_MAX: usize = 16;
 
 /// What a timer is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
     Compare,
     Tell,
-    Greet,
+    /// Broadcast a new beat, for servers that doubt this one.
+    ShowLife,
     CatchUp,
-    AskValues,
+    Repair,
+    Greet,
+    SeekAgain,
+    /// Offer a comparison to a new server, if this one is among so many that follow it.
+    Welcome(NodeId, usize),
+    /// Send a new beat to a new peer, whose record this server has.
+    Introduce(NodeId),
+    /// Offer a comparison to a new peer, if this server still lacks its record.
+    Meet(NodeId),
+    /// Send a new beat to one peer.
+    HandOn,
+    Reassure,
+    /// Ask the node for a sign of life, if its server has shown no more than this.
+    Ask(RecordState),
     /// Give up the node if its server has shown no more life than this.
     Doubt(RecordState),
+    /// Tell a connected node that another server has given it up.
+    Warn(RecordState),
+    /// Believe the server that has given up a connected node.
+    Believe(RecordState),
     /// Senders wait no longer for this node to answer.
     Reach(NodeId),
 }
 
 impl GroupServer {
+    /// Sets a timer, unless one for the same task runs.
     pub(super) fn set(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
-        if matches!(task, Task::Doubt(_)) || self.timers.values().all(|other| *other != task) {
+        if !self.is_set(task) {
             let number = cx.send_after(after, cx.me(), Bytes::new());
             self.timers.insert(number, task);
         }
     }
 
-    pub(super) fn broadcast(cx: &mut ActorContext<'_>, news: &GroupNews) {
-        let name = HandlerName::new(GROUP_HANDLER);
-        if let (Ok(name), Ok(payload)) = (name, ServerRef::<Self>::write_cast(news)) {
-            let (handler, key) = (HandlerId::of(&name), Bytes::new());
-            cx.broadcast(Broadcast { handler, key, payload });
-        }
-    }
-
-    fn send(cx: &mut ActorContext<'_>, to: NodeId, news: &GroupNews) {
-        if let Ok(payload) = ServerRef::<Self>::write_cast(news) {
-            cx.relay(Self::on(to).target(), payload);
-        }
-    }
-
-    pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if self.connected.is_empty() && self.catch_up.is_none() {
-            self.begin_catch_up(cx);
-        }
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.on_node_up(cx, node);
-        }
-        self.connected.insert(node);
-        self.reach.on_heard(node);
-        self.set(cx, GREET_DELAY, Task::Greet);
-    }
-
-    pub(super) fn begin_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        self.catch_up = Some(CatchUp::new(cx.now()));
-        self.set(cx, Duration::ZERO, Task::CatchUp);
-    }
-
-    /// Asks the peers that have not answered: a few about all nodes, the others about themselves.
-    fn ask_awaited(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = &mut self.catch_up else { return };
-        let (pause, awaited) = (catch_up.next_pause(), catch_up.awaited().collect::<Vec<_>>());
-        self.set(cx, pause, Task::CatchUp);
-        for (place, node) in awaited.into_iter().enumerate() {
-            if place < GREETERS {
-                self.ask(cx, node, true);
-                continue;
-            }
-            let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
-            let unknown = RecordState { node, server, beat: 0, version: 0 };
-            let (from, known) = (cx.me().node, vec![self.records.state(node).unwrap_or(unknown)]);
-            Self::send(cx, node, &GroupNews::Compare { from, known, all: false, mutual: false });
-        }
-    }
-
-    /// Serves the requests that waited, as soon as the server knows the names of its cluster.
-    pub(super) fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx.now())) else { return };
-        for (call, caller) in catch_up.end(cx) {
-            let reply = self.serve(cx, call);
-            caller.reply(cx, &reply);
-        }
-    }
-
-    /// The session with a node has ended. Both greet, to show the others that they live.
-    pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        self.connected.remove(&node);
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.forget(cx, node);
-        }
-        self.set(cx, GREET_DELAY, Task::Greet);
-        if let Some(state) = self.records.state(node) {
-            self.reach.on_node_down(state);
-            let turn = (cx.me().node.as_u64() ^ node.as_u64()) % TURNS;
-            self.set(cx, GRACE + TURN * turn as u32, Task::Doubt(state));
-        }
+    pub(super) fn is_set(&self, task: Task) -> bool {
+        self.timers.values().any(|other| *other == task)
     }
 
     pub(super) fn on_timer(&mut self, cx: &mut ActorContext<'_>, task: Task) {
-        let me = cx.me().node;
         match task {
-            Task::Compare => {
-                self.set(cx, COMPARE_INTERVAL, Task::Compare);
-                self.records.beat(cx.now(), me);
-                let left = self.records.tidy(cx.now(), me);
-                self.follow(cx, left);
-                self.compare(cx);
-            }
-            Task::Tell => self.tell(cx),
+            Task::Compare => self.compare(cx),
+            Task::Tell => self.tell(cx, Spread::Usual),
+            Task::ShowLife => self.show_life(cx, Spread::Thorough),
             Task::CatchUp => self.ask_awaited(cx),
-            Task::AskValues => {
-                self.values.awaited().into_iter().for_each(|node| self.ask_values(cx, node));
-                if !self.values.awaited().is_empty() {
-                    self.set(cx, values::PAUSE_MIN, Task::AskValues);
-                }
-            }
-            Task::Greet => {
-                self.records.beat(cx.now(), me);
-                self.tell(cx);
-            }
+            Task::Repair => self.repair(cx, None),
+            Task::Greet => self.greet(cx),
+            Task::SeekAgain => self.seek_again(cx),
+            Task::Welcome(node, greeters) => self.welcome(cx, node, greeters),
+            Task::Introduce(node) => self.introduce(cx, node),
+            Task::Meet(node) => self.meet(cx, node),
+            Task::HandOn => self.hand_on(cx),
+            Task::Reassure => self.reassure(cx),
+            Task::Ask(state) => self.ask_for_life(cx, state),
+            Task::Doubt(state) => self.decide(cx, state),
+            Task::Warn(state) => self.warn(cx, state),
+            Task::Believe(state) => self.lose(cx, &state),
             Task::Reach(node) => self.reach.on_timeout(node),
-            Task::Doubt(doubted) => {
-                self.reach.on_decided(&doubted);
-                let is_silent = |state: &RecordState| {
-                    (state.server, state.beat) == (doubted.server, doubted.beat)
-                };
-                if self.records.state(doubted.node).as_ref().is_some_and(is_silent) {
-                    self.lose(cx, &doubted);
-                    Self::broadcast(cx, &GroupNews::Lost(doubted));
-                }
+        }
+    }
+
+    pub(super) fn on_news(&mut self, cx: &mut ActorContext<'_>, news: GroupNews) {
+        match news {
+            GroupNews::Record(part) => self.on_record(cx, part),
+            GroupNews::Lost(state) => self.on_lost(cx, state),
+            GroupNews::Compare { from, known, all: false, mutual: true } => {
+                self.on_offer(cx, from, &known);
+            }
+            GroupNews::Compare { from, known, all, mutual } => {
+                self.on_compare(cx, from, &known, (all, mutual));
+            }
+            GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
+        }
+    }
+
+    /// Broadcasts what servers of all releases read.
+    pub(super) fn broadcast(&self, cx: &mut ActorContext<'_>, news: &GroupNews, spread: Spread) {
+        self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread);
+    }
+
+    /// Broadcasts what servers since 0.1.3 read.
+    pub(super) fn broadcast_news(
+        &self,
+        cx: &mut ActorContext<'_>,
+        news: &MemberNews,
+        spread: Spread,
+    ) {
+        self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread);
+    }
+
+    /// A node that is alone sends nothing. The cache would keep it for later peers, to whom it is stale.
+    fn broadcast_to(
+        &self,
+        cx: &mut ActorContext<'_>,
+        handler: &str,
+        payload: Bytes,
+        spread: Spread,
+    ) {
+        if !self.connected.is_empty() {
+            cx.broadcast(Broadcast { handler: handler_id(handler), key: spread.key(), payload });
+        }
+    }
+
+    pub(super) fn send(cx: &mut ActorContext<'_>, to: NodeId, payload: Bytes) {
+        cx.relay(Self::on(to).target(), payload);
+    }
+
+    /// Counts a sign of life of this node, and returns its state.
+    pub(super) fn beat(&mut self, cx: &ActorContext<'_>) -> Option<RecordState> {
+        self.records.beat(cx.now(), cx.me().node);
+        self.records.state(cx.me().node)
+    }
+
+    /// Broadcasts a new beat, with what is still to be told.
+    pub(super) fn show_life(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+        self.beat(cx);
+        self.doubts.on_life_shown();
+        self.tell(cx, spread);
+    }
+
+    /// Lets the next broadcast begin at the start of the record and the values, as far as they fit into one
+    /// message each. Otherwise servers that lack them get them from their neighbors.
+    pub(super) fn retell(&mut self, me: NodeId) {
+        if self.records.is_short(me) {
+            self.told = 0;
+            if self.values.are_short() {
+                self.values_told = 0;
             }
         }
     }
 
-    fn lose(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
-        let left = self.records.lose(cx.now(), lost);
-        self.follow(cx, left);
+    /// Broadcasts the changes of this node that were not broadcast yet, or only that it lives. The values
+    /// follow their members. A greeting that is due will tell it all.
+    fn tell(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+        let me = cx.me().node;
+        let Some(part) = self.records.since(me, self.told).filter(|_| !self.is_set(Task::Greet))
+        else {
+            return;
+        };
+        let state = part.state;
+        self.told = state.version;
+        self.broadcast(cx, &GroupNews::Record(part), spread);
+        if self.records.state(me) != Some(state) {
+            return self.set(cx, COLLECT, Task::Tell);
+        }
+        for _ in 0..VALUE_BROADCASTS_MAX {
+            let Some(values) = self.values.news(&self.records, me, self.values_told) else {
+                return;
+            };
+            self.values_told = values.last;
+            self.broadcast_news(cx, &MemberNews::NewValues(values), spread);
+        }
+        self.set(cx, COLLECT, Task::Tell);
     }
 
-    /// Broadcasts the changes of this node that were not broadcast yet, or only that it lives.
-    fn tell(&mut self, cx: &mut ActorContext<'_>) {
-        if let Some(part) = self.records.since(cx.me().node, self.told) {
-            let more = self.records.state(part.state.node).map(|state| state.version);
-            self.told = part.state.version;
-            if more > Some(self.told) {
-                self.set(cx, COLLECT, Task::Tell);
-            }
-            Self::broadcast(cx, &GroupNews::Record(part));
+    /// Takes a part of a record, and notes what is missing. Returns whether the part had changes to take.
+    pub(super) fn take(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
+        let state = part.state;
+        if state.node == cx.me().node {
+            self.on_own_state(cx, &state);
+            return false;
+        }
+        let version = |known: Option<RecordState>| known.map(|it| (it.server, it.version));
+        let before = version(self.records.state(state.node));
+        let Outcome { changes, behind } = self.records.take(cx.now(), part);
+        self.follow(cx, changes);
+        let has_grown = version(self.records.state(state.node)) != before;
+        if behind || has_grown {
+            self.note_gap(cx, state, behind);
+        }
+        has_grown
+    }
+
+    fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
+        let node = part.state.node;
+        let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
+        self.take(cx, part);
+        self.repair_if_due(cx, node);
+        self.on_sign_of_life(cx, node);
+        if is_new {
+            self.on_new_server(cx, node);
+        }
+    }
+
+    /// Takes values. Returns whether this server has got further with them.
+    pub(super) fn take_values(&mut self, values: NodeValues) -> bool {
+        let is_remote = Some(values.node) != self.node;
+        let changed = is_remote.then(|| self.values.take(&self.records, values)).flatten();
+        changed.iter().flatten().for_each(|member| self.followers.on_change(member, true, true));
+        changed.is_some()
+    }
+
+    /// Another node tells what it knows of this one. It may be from before a restart.
+    pub(super) fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+        if self.records.outdo(state) {
+            self.retell(state.node);
+            self.set(cx, COLLECT, Task::ShowLife);
         }
     }
 
     /// Compares with the next connected server, or with one that is not connected if there is none.
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
+        self.set(cx, COMPARE_INTERVAL, Task::Compare);
+        self.beat(cx);
+        let left = self.records.tidy(cx.now(), me);
+        self.follow(cx, left);
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
-        let connected = others.clone().filter(|node| self.connected.contains(node));
-        let after = |node: &NodeId| Some(*node) > self.compared;
-        let next = connected.clone().find(after).or_else(|| connected.clone().next());
-        let next = next.or_else(|| others.clone().find(after)).or_else(|| others.clone().next());
-        if let Some(next) = next {
-            self.compared = Some(next);
-            self.ask(cx, next, true);
+        let next = next_in_turn(me, self.compared, self.neighbors(cx.now()));
+        let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
+        self.compared = Some(next);
+        match self.records.passes_on(next) {
+            true => self.send_beats(cx, next, false),
+            false => self.ask(cx, next, true),
         }
     }
 
-    fn ask(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
-        let (from, known) = (cx.me().node, self.records.states().collect());
-        Self::send(cx, node, &GroupNews::Compare { from, known, all: true, mutual });
+    /// The connected nodes whose records this server has.
+    pub(super) fn connected_servers(&self) -> impl Iterator<Item = NodeId> {
+        self.connected.keys().copied().filter(|node| self.records.state(*node).is_some())
     }
 
-    /// Asks a node for the news of its own record.
-    pub(super) fn ask_about_itself(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+    /// Those of [`GroupServer::connected_servers`] whose sessions are settled.
+    pub(super) fn neighbors(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        self.connected_servers().filter(move |node| self.is_settled(now, *node))
+    }
+
+    fn send_beats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
+        let roster = self.records.roster();
+        let numbers = self.records.states().map(|state| (state.beat, state.version)).collect();
+        Self::send(cx, to, MemberNews::Beats { roster, numbers, is_answer }.write());
+    }
+
+    /// Takes the short form of a comparison. If the two know different servers, it takes the long form.
+    pub(super) fn on_beats(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (from, is_answer): (NodeId, bool),
+        roster: u64,
+        numbers: Vec<(u64, u64)>,
+    ) {
+        if roster != self.records.roster() {
+            return self.ask(cx, from, true);
+        }
+        for (own, (beat, version)) in self.records.states().zip(numbers).collect::<Vec<_>>() {
+            if beat > own.beat || version > own.version {
+                self.take(cx, RecordPart::empty(RecordState { beat, version, ..own }));
+            }
+        }
+        if !is_answer {
+            self.send_beats(cx, from, true);
+        }
+        self.repair(cx, Some(from));
+    }
+
+    /// Asks a server for all that this one lacks.
+    pub(super) fn ask(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
+        let (from, known) = (cx.me().node, self.records.states().collect());
+        Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
+    }
+
+    /// Asks a server for the news of some records. They must be sorted.
+    pub(super) fn ask_about(&self, cx: &mut ActorContext<'_>, node: NodeId, records: &[NodeId]) {
         if self.catch_up.is_some() {
-            // An answer about one node would count as a whole comparison.
+            // An answer about some nodes would count as a whole comparison.
             return self.ask(cx, node, false);
         }
-        let (from, known) = (cx.me().node, self.records.state(node).into_iter().collect());
-        Self::send(cx, node, &GroupNews::Compare { from, known, all: false, mutual: false });
+        let known = records.iter().filter_map(|other| self.records.state(*other)).collect();
+        let from = cx.me().node;
+        Self::send(cx, node, GroupNews::Compare { from, known, all: false, mutual: false }.write());
     }
 
-    /// Takes news of a record. Returns whether news before them are missing.
-    fn take(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
-        if part.state.node == cx.me().node {
-            self.on_own_state(cx, &part.state);
-            return false;
+    fn on_compare(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        known: &[RecordState],
+        (all, mutual): (bool, bool),
+    ) {
+        let me = cx.me().node;
+        if let Some(own) = known.iter().find(|state| state.node == me) {
+            self.on_own_state(cx, own);
         }
-        let node = part.state.node;
-        let Outcome { changes, behind } = self.records.take(cx.now(), part);
-        self.follow(cx, changes);
-        self.ask_values(cx, node);
-        behind
-    }
-
-    /// Asks a node for its values, if it has newer ones.
-    pub(super) fn ask_values(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if let Some(question) = self.values.question(&self.records, cx.now(), node) {
-            cx.relay(Self::on(node).target(), question.write());
-            self.set(cx, values::PAUSE_MIN, Task::AskValues);
+        let (parts, more) = self.records.newer(known, all);
+        // Even an empty answer: the sender may wait for it.
+        Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
+        if let Some(catch_up) = &mut self.catch_up
+            && all
+            && !self.records.lacks_changes(known)
+        {
+            catch_up.on_compared(cx, from);
         }
-    }
-
-    fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
-        let (node, me) = (part.state.node, cx.me().node);
-        let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
-        if self.take(cx, part) {
-            self.ask_about_itself(cx, node);
-        }
-        // A server that has just started or come back knows nothing. The next ones in the order of
-        // all nodes answer it.
-        let nodes = self.records.states().map(|state| state.node);
-        let between = nodes.filter(|other| match node < me {
-            true => (node..me).contains(other),
-            false => *other >= node || *other < me,
-        });
-        if is_new && node != me && between.take(GREETERS + 1).count() <= GREETERS {
-            self.ask(cx, node, true);
+        self.tell_lost(cx, from, known);
+        if mutual && self.records.is_behind(known) {
+            self.ask(cx, from, false);
         }
     }
 
     /// Tells another server which of the nodes that it knows were lost.
     fn tell_lost(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
         for lost in self.records.lost_among(known) {
-            Self::send(cx, to, &GroupNews::Lost(lost));
-        }
-    }
-
-    /// Another node tells what it knows of this one. It may be from before a restart.
-    fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
-        if self.records.outdo(state) {
-            self.set(cx, COLLECT, Task::Greet);
-        }
-    }
-
-    pub(super) fn on_news(&mut self, cx: &mut ActorContext<'_>, news: GroupNews) {
-        let me = cx.me().node;
-        match news {
-            GroupNews::Record(part) => self.on_record(cx, part),
-            GroupNews::Lost(state) if state.node == me => {
-                self.on_own_state(cx, &state);
-                self.set(cx, COLLECT, Task::Greet);
-            }
-            GroupNews::Lost(state) => self.lose(cx, &state),
-            GroupNews::Compare { from, known, all, mutual } => {
-                if let Some(own) = known.iter().find(|state| state.node == me) {
-                    self.on_own_state(cx, own);
-                }
-                let (parts, more) = self.records.newer(&known, all);
-                // Even an empty answer: the sender may wait for it.
-                Self::send(cx, from, &GroupNews::Answer { from: me, parts, more });
-                if let Some(catch_up) = &mut self.catch_up
-                    && all
-                    && !self.records.lacks_changes(&known)
-                {
-                    catch_up.on_compared(cx, from);
-                }
-                self.tell_lost(cx, from, &known);
-                if mutual && self.records.is_behind(&known) {
-                    self.ask(cx, from, false);
-                }
-            }
-            GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
+            Self::send(cx, to, GroupNews::Lost(lost).write());
         }
     }
 
@@ -300,7 +346,13 @@ impl GroupServer {
         self.tell_lost(cx, from, &known);
         let is_news = self.records.lacks_changes(&known);
         for part in parts {
-            self.take(cx, part);
+            let node = part.state.node;
+            if self.take(cx, part) {
+                self.gaps.on_progress(cx.now(), node, more);
+            }
+        }
+        if is_news {
+            self.repair(cx, Some(from));
         }
         match &mut self.catch_up {
             Some(catch_up) if !more => catch_up.on_compared(cx, from),
@@ -316,4 +368,40 @@ impl GroupServer {
             self.ask(cx, from, false);
         }
     }
+}
+
+impl GroupNews {
+    /// The payload of a cast. These types always serialize.
+    pub(super) fn write(&self) -> Bytes {
+        ServerRef::<GroupServer>::write_cast(self).unwrap_or_default()
+    }
+}
+
+impl RecordPart {
+    /// A part that tells only the state of a record.
+    pub(super) const fn empty(state: RecordState) -> Self {
+        Self { state, after: state.version, anew: false, changes: vec![] }
+    }
+}
+
+pub(super) fn handler_id(name: &str) -> HandlerId {
+    HandlerId::of(&HandlerName::new(name).expect("the constant name is valid"))
+}
+
+/// The node whose turn comes after `last`. Each server has an order of its own, so no node is asked by all at
+/// once, and a beat spreads as fast as by random choice.
+pub(super) fn next_in_turn(
+    me: NodeId,
+    last: Option<NodeId>,
+    nodes: impl Iterator<Item = NodeId>,
+) -> Option<NodeId> {
+    let first = last.map_or(0, |last| rank(me, last).wrapping_add(1));
+    nodes.min_by_key(|node| rank(me, *node).wrapping_sub(first))
+}
+
+/// A number that looks random for each pair of a server and another node.
+pub(super) fn rank(me: NodeId, node: NodeId) -> u64 {
+    let mut hasher = StableHasher::default();
+    (me.as_u64(), node.as_u64()).hash(&mut hasher);
+    hasher.finish()
 }

@@ -47,15 +47,20 @@
 //! with one neighbor, so that whatever a broadcast missed arrives too. It works with every membership
 //! manager, because broadcasts and relayed messages reach nodes that are not connected.
 //!
+//! A start, a join or a crash costs a few broadcasts, and a server asks its neighbors for what it lacks.
+//! Servers before 0.1.3 broadcast for each session that begins or ends, and ask each owner.
+//!
 //! Only the server of a node changes its record, so nothing has to be merged. A node whose session
-//! ended is given up unless it shows new life within seconds, since in a partial view neighbors part
-//! without dying. The price: cluster names are always available, so two processes can have one for a
+//! broke is given up unless it shows new life within seconds. The price: cluster names are always available, so two processes can have one for a
 //! while.
 
 mod catch_up;
+mod doubts;
 mod exchange;
 mod fanout;
 mod followers;
+mod gaps;
+mod greetings;
 mod members;
 mod news;
 mod reach;
@@ -90,6 +95,10 @@ pub const GROUP_SERVER: &str = "partisan-groups";
 
 /// The broadcast handler of the group servers. Every node has it.
 pub const GROUP_HANDLER: &str = "partisan-groups";
+
+/// The broadcast handler for what servers before 0.1.3 must not get. Their nodes lack it, and only pass its
+/// messages on.
+pub(crate) const NEWS_HANDLER: &str = "partisan-news";
 
 /// The group of the servers for topics. It is left out of the lists and the counts of groups.
 pub(super) const TOPIC_GROUP: &str = "partisan.topics";

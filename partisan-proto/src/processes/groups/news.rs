@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Place, ServerRun, Value};
+use super::{Place, RecordState, ServerRun, Value};
 use crate::processes::description::{Meaning, MessageKind};
 use crate::processes::marked::Mark;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
@@ -22,6 +22,7 @@ const MARK: Mark = Mark::new(*b"gn");
 const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const COURIER_PREFIX: &str = "partisan.courier.";
+const PASSES_ON_SUFFIX: &str = ".all";
 
 /// A message to a group server. Variants are appended, and never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,35 @@ pub(super) enum MemberNews {
     Offer { group: ProcessName, reply_to: ProcessId, payload: Vec<u8> },
     /// A courier of the same node runs.
     CourierStarted(ProcessName, Serial),
+    /// The short form of a comparison, between servers that know the same servers. This and the following
+    /// messages go only to servers with a [`passes_on_name`], or to the handler that only those have.
+    Beats {
+        /// Stands for the servers that the sender knows.
+        roster: u64,
+        /// The beat and the version of each, in the order of their nodes.
+        numbers: Vec<(u64, u64)>,
+        is_answer: bool,
+    },
+    /// The sender wants the values of these nodes.
+    AskValuesOf(Vec<(NodeId, ValuesAsked)>),
+    /// The answer, for those of them of which the sender has more.
+    ValuesOf(Vec<NodeValues>),
+    /// A broadcast of the sender's values.
+    NewValues(NodeValues),
+    /// A broadcast: this server must show that it lives.
+    Doubt(RecordState),
+    /// A broadcast: so many servers should offer the sender a comparison.
+    Seek { state: RecordState, greeters: u8 },
+}
+
+/// The values of one node that were set after `asked.after`, up to the change `last`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct NodeValues {
+    pub(super) node: NodeId,
+    pub(super) asked: ValuesAsked,
+    pub(super) last: u64,
+    /// Each value with its number. That is zero in the answer of a server of 0.1.2.
+    pub(super) values: Vec<(u64, MemberValue)>,
 }
 
 /// A question about the values of one node.
@@ -55,6 +85,14 @@ pub(super) struct MemberValue {
     /// The change by which the member joined.
     pub(super) joined: u64,
     pub(super) value: Value,
+}
+
+impl NodeValues {
+    /// The answer for a server of 0.1.2.
+    pub(super) fn without_numbers(self) -> MemberNews {
+        let values = self.values.into_iter().map(|(_, value)| value).collect();
+        MemberNews::Values { asked: self.asked, last: self.last, values }
+    }
 }
 
 impl MemberNews {
@@ -84,6 +122,18 @@ pub(in crate::processes) fn is_announcement(name: &str) -> bool {
 /// The server of this node takes [`MemberNews::Offer`].
 pub(super) fn offers_name(node: NodeId) -> Place {
     name(&format!("{OFFERS_PREFIX}{node}"))
+}
+
+/// The server of this node passes on the values of others, and takes all [`MemberNews`]. This name is the
+/// first change of its record.
+pub(super) fn passes_on_name(node: NodeId) -> Place {
+    name(&format!("{OFFERS_PREFIX}{node}{PASSES_ON_SUFFIX}"))
+}
+
+/// Whether a place looks like a [`passes_on_name`].
+pub(super) fn is_passes_on_name(place: &Place) -> bool {
+    let Place::Name(name) = place else { return false };
+    name.as_str().starts_with(OFFERS_PREFIX) && name.as_str().ends_with(PASSES_ON_SUFFIX)
 }
 
 /// Members of this node have values. Its server takes the name anew with each new value.

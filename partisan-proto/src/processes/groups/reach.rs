@@ -81,7 +81,7 @@ impl GroupServer {
         let is_unasked = |node: &NodeId| self.doubt_about(*node) == Some(Doubt::Unasked);
         for node in self.sizes.nodes(&group).filter(is_unasked).collect::<Vec<_>>() {
             self.reach.doubted.entry(node).and_modify(|(_, doubt)| *doubt = Doubt::Asked);
-            self.ask_about_itself(cx, node);
+            self.ask_about(cx, node, &[node]);
             self.set(cx, PATIENCE, Task::Reach(node));
         }
         self.reach.waiting.push((MemberRequest::Reachable { group, is_offer }, caller));

@@ -1,10 +1,14 @@
 //! What a node knows of all groups: the record of each node, and the processes of each group.
 
 use alloc::vec::Vec;
+use core::hash::Hasher;
+use core::ops::Bound::{Excluded, Unbounded};
 
+use super::news::is_passes_on_name;
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
+use crate::wire::StableHasher;
 
 /// How long a server may be silent. Its signs of life pass from neighbor to neighbor, which takes a
 /// minute in large clusters.
@@ -249,6 +253,24 @@ impl Records {
         self.by_node.get(&node).filter(|record| !record.lost).map(|record| record.state)
     }
 
+    /// Whether the record of a node, lost or not, shows more life of its server than this state.
+    pub(super) fn shows_more_life(&self, state: &RecordState) -> bool {
+        self.by_node.get(&state.node).is_some_and(|it| !shows_no_more_life(&it.state, state))
+    }
+
+    /// Whether the server of a node is known to pass on the values of others, as those since 0.1.3 do.
+    pub(super) fn passes_on(&self, node: NodeId) -> bool {
+        let Some(record) = self.by_node.get(&node) else { return false };
+        record.changes.get(&1).is_some_and(|(first, _)| {
+            first.process == record.state.server.serial && is_passes_on_name(&first.place)
+        })
+    }
+
+    /// Whether the record of a node fits into one message.
+    pub(super) fn is_short(&self, node: NodeId) -> bool {
+        self.by_node.get(&node).is_some_and(|record| record.changes.len() < MAX_CHANGES)
+    }
+
     /// Raises the term of this node's server above that of a state that would hide its record: one of an
     /// earlier run, or a damaged one. Returns whether that was necessary.
     pub(super) fn outdo(&mut self, other: &RecordState) -> bool {
@@ -272,6 +294,23 @@ impl Records {
     /// How much is known of each node.
     pub(super) fn states(&self) -> impl Iterator<Item = RecordState> + Clone {
         self.by_node.values().filter(|record| !record.lost).map(|record| record.state)
+    }
+
+    /// A hash of the servers in [`Records::states`], which is the same on every machine.
+    pub(super) fn roster(&self) -> u64 {
+        let mut hasher = StableHasher::default();
+        for RecordState { node, server, .. } in self.states() {
+            let numbers = [node.as_u64(), server.term, server.birth.0, server.serial.0];
+            numbers.iter().for_each(|number| hasher.write_u64(*number));
+        }
+        hasher.finish()
+    }
+
+    /// The other nodes that are not lost, in a ring that begins after this one.
+    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        let ring =
+            self.by_node.range((Excluded(node), Unbounded)).chain(self.by_node.range(..node));
+        ring.filter(|(_, record)| !record.lost).map(|(other, _)| *other)
     }
 
     /// What another server lacks: of all nodes, or only of those that it lists, sorted by node.

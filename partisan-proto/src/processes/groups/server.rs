@@ -6,9 +6,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::catch_up::CatchUp;
-use super::exchange::{COLLECT, COMPARE_INTERVAL, GREET_DELAY, Task};
+use super::doubts::Doubts;
+use super::exchange::{COLLECT, COMPARE_INTERVAL, Task, handler_id};
 use super::followers::Followers;
-use super::news::{GroupDigest, MemberNews, courier_name, offers_name};
+use super::gaps::Gaps;
+use super::greetings::Greetings;
+use super::news::{GroupDigest, MemberNews, NodeValues, courier_name, offers_name, passes_on_name};
 use super::reach::Reach;
 use super::reading::Sizes;
 use super::records::{Change, Records};
@@ -16,10 +19,10 @@ use super::sending::{Couriers, offer_to_all};
 use super::values::{Member, Values};
 use super::{
     GROUP_HANDLER, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, MAX_JOINED,
-    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, Place, RecordState,
-    ServerRun, Value,
+    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER, Place,
+    RecordState, ServerRun, Value,
 };
-use crate::interface::{NodeFilter, Signal};
+use crate::interface::{NodeFilter, Signal, Spread};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
@@ -29,8 +32,7 @@ use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, ExitReason, HandlerId, HandlerName, Instant, NodeId, ProcessId, ProcessName,
-    ReplyTo, Serial,
+    ChannelId, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
 };
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
@@ -50,14 +52,19 @@ pub struct GroupServer {
     /// The number of entries that processes of this node have in groups.
     entries: usize,
     pub(super) watchers: OrderedSet<(ProcessName, Serial)>,
-    pub(super) connected: OrderedSet<NodeId>,
-    /// The last change of this node that was broadcast.
+    /// The peers, each with the beginning of its session.
+    pub(super) connected: OrderedMap<NodeId, Instant>,
+    /// The last change of this node that was broadcast, and the number of the last such value.
     pub(super) told: u64,
+    pub(super) values_told: u64,
     pub(super) timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
     pub(super) compared: Option<NodeId>,
     pub(super) catch_up: Option<CatchUp>,
     pub(super) reach: Reach,
+    pub(super) greetings: Greetings,
+    pub(super) doubts: Doubts,
+    pub(super) gaps: Gaps,
 }
 
 /// A process of this node that uses groups.
@@ -198,16 +205,27 @@ impl GroupServer {
         let me = cx.me();
         match news {
             MemberNews::AskValues(asked) => {
-                if let Some(answer) = self.values.answer(&self.records, me.node, asked) {
-                    cx.relay(Self::on(from).target(), answer.write());
+                if let Some(answer) = self.values.answer(&self.records, me.node, asked, &mut 0) {
+                    Self::send(cx, from, answer.without_numbers().write());
                 }
             }
-            MemberNews::Values { asked, last, values } if from != me.node => {
-                for member in self.values.take(&self.records, from, (asked, last), values) {
-                    self.followers.on_change(&member, true, true);
-                }
-                self.ask_values(cx, from);
+            MemberNews::Values { asked, last, values } => {
+                let values = values.into_iter().map(|value| (0, value)).collect();
+                self.on_values(cx, from, vec![NodeValues { node: from, asked, last, values }]);
             }
+            MemberNews::AskValuesOf(all) => {
+                let answers = self.values.answers(&self.records, all);
+                if !answers.is_empty() {
+                    Self::send(cx, from, MemberNews::ValuesOf(answers).write());
+                }
+            }
+            MemberNews::ValuesOf(all) => self.on_values(cx, from, all),
+            MemberNews::NewValues(values) => self.on_new_values(cx.now(), values),
+            MemberNews::Beats { roster, numbers, is_answer } => {
+                self.on_beats(cx, (from, is_answer), roster, numbers);
+            }
+            MemberNews::Doubt(state) => self.on_doubt(cx, &state),
+            MemberNews::Seek { state, greeters } => self.on_seek(cx, &state, greeters),
             MemberNews::Offer { group, reply_to, payload } => {
                 let message = Offer::new(me.serial, from, channel, payload.into());
                 let group = Place::Group(group);
@@ -223,7 +241,6 @@ impl GroupServer {
                     self.announce_courier(cx, &group, courier, true);
                 }
             }
-            MemberNews::Values { .. } => {}
         }
     }
 
@@ -450,13 +467,12 @@ impl GenServer for GroupServer {
         let own = RecordState { node, server, beat: 1, version: 0 };
         self.node = Some(node);
         self.records.begin(cx.now(), own);
-        if let Ok(name) = HandlerName::new(GROUP_HANDLER) {
-            cx.subscribe(HandlerId::of(&name));
-        }
+        let first = Change { place: passes_on_name(node), process: cx.me(), joined: true };
+        self.records.change(cx.now(), &first);
+        [GROUP_HANDLER, NEWS_HANDLER].into_iter().for_each(|name| cx.subscribe(handler_id(name)));
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
         self.begin_catch_up(cx);
-        self.set(cx, GREET_DELAY, Task::Greet);
         self.set(cx, COMPARE_INTERVAL, Task::Compare);
         Init::Run(Next::Wait)
     }
@@ -529,7 +545,7 @@ impl GenServer for GroupServer {
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.couriers.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
-            Self::broadcast(cx, &GroupNews::Lost(state));
+            self.broadcast(cx, &GroupNews::Lost(state), Spread::Usual);
         }
     }
 
@@ -548,11 +564,15 @@ impl GenServer for GroupServer {
                     self.announce_courier(cx, &group, courier, false);
                 }
             }
-            Info::Signal(Signal::Members { members, .. }) => {
+            Info::Signal(Signal::Members { version, members, .. }) => {
                 self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
+                self.greetings.members = members;
+                cx.await_members(Some(version));
             }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
-            Info::Signal(Signal::NodeDown { instance, .. }) => self.on_node_down(cx, instance.node),
+            Info::Signal(Signal::NodeDown { instance, reason }) => {
+                self.on_node_down(cx, instance.node, reason);
+            }
             Info::Message { from, channel, payload } => {
                 if let Some(news) = MemberNews::read(&payload) {
                     self.on_member_news(cx, (from, channel), news);

@@ -1,25 +1,22 @@
-//! The values of members, and how a server fetches those of other nodes.
+//! The values of members.
 //!
-//! A record cannot carry values, since nodes of 0.1.1 pass it on. So it only shows that
-//! a node has new ones: its server takes the name [`values_name`] anew, and the number of that
-//! change is the number of the value. A server that sees a greater number than it has asks the
-//! owner, until it gets an answer or the record is lost. A value is removed together with its
-//! member and only so, so a removed value cannot return.
+//! A record cannot carry values, since nodes of 0.1.1 pass it on. So it only shows that a node has new ones:
+//! its server takes the name [`values_name`] anew, and the number of that change is the number of the value.
+//! The server broadcasts the values behind the changes. A server that sees a greater number than it has got
+//! asks for them: see `gaps.rs`. A value is removed together with its member and only so, so a removed value
+//! cannot return.
 //!
-//! The price: a value arrives one round trip after its member, and its node answers each other
-//! node.
+//! Servers of 0.1.2 broadcast no values and tell no numbers. Each other server asks them directly, and they
+//! ask each owner.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::news::{MemberNews, MemberValue, ValuesAsked, values_name};
+use super::news::{MemberValue, NodeValues, ValuesAsked, values_name};
 use super::records::{Change, Records};
 use super::{MAX_VALUE_BYTES, Place, Value};
-use crate::types::{Duration, Instant, NodeId, ProcessId, ProcessName};
+use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
-/// The first and the longest pause before a question is repeated.
-pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// An answer ends with the value that takes it beyond this length, in bytes.
 const ANSWER_BYTES: usize = 32 << 10;
 
@@ -29,15 +26,15 @@ pub(super) type Member = (ProcessName, ProcessId);
 /// The values of the members of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    /// Each value with its number, which is zero for members of other nodes.
+    /// Each value with its number, which is zero if its server did not tell it.
     by_member: BTreeMap<Member, (Value, u64)>,
-    /// The members of this node, by the number of their value.
-    own: BTreeMap<u64, Member>,
+    /// The members by their node and the number of their value.
+    by_number: BTreeMap<(NodeId, u64), Member>,
+    /// This node, once it has had a value, and the length of its values.
+    own: Option<NodeId>,
     own_bytes: usize,
     /// The number up to which the values of each other node are known.
     known: BTreeMap<NodeId, u64>,
-    /// The open questions: when each is repeated, and the pause before that.
-    open: BTreeMap<NodeId, (Instant, Duration)>,
 }
 
 impl Values {
@@ -65,16 +62,28 @@ impl Values {
         value: Value,
     ) {
         let number = records.renew(now, values_name(server.node), server);
-        self.remove(&member);
+        self.own = Some(server.node);
         self.own_bytes += value.len();
-        self.own.insert(number, member.clone());
+        self.insert(member, value, number);
+    }
+
+    /// Whether the values of this node fit into about one message.
+    pub(super) const fn are_short(&self) -> bool {
+        self.own_bytes <= ANSWER_BYTES
+    }
+
+    fn insert(&mut self, member: Member, value: Value, number: u64) {
+        self.remove(&member);
+        if number > 0 {
+            self.by_number.insert((member.1.node, number), member.clone());
+        }
         self.by_member.insert(member, (value, number));
     }
 
     fn remove(&mut self, member: &Member) {
-        if let Some((value, number)) = self.by_member.remove(member)
-            && self.own.remove(&number).is_some()
-        {
+        let Some((value, number)) = self.by_member.remove(member) else { return };
+        self.by_number.remove(&(member.1.node, number));
+        if self.own == Some(member.1.node) {
             self.own_bytes -= value.len();
         }
     }
@@ -92,89 +101,96 @@ impl Values {
         }
     }
 
-    /// The question for a node that has newer values, unless an earlier one is still open.
-    pub(super) fn question(
-        &mut self,
+    /// The question for the values of another node, if its record shows newer ones.
+    pub(super) fn question(&self, records: &Records, node: NodeId) -> Option<ValuesAsked> {
+        question(records, node, self.known.get(&node).copied().unwrap_or(0))
+    }
+
+    /// The values of this node after a number, for a broadcast.
+    pub(super) fn news(&self, records: &Records, me: NodeId, after: u64) -> Option<NodeValues> {
+        let asked = self.own.and_then(|_| question(records, me, after))?;
+        let news = self.answer(records, me, asked, &mut 0)?;
+        // A server that has all values may not know that it has them up to a later change.
+        Some(NodeValues { last: news.last.min(newest(records, me)?), ..news })
+    }
+
+    /// The answers to questions about several nodes, as far as they fit into one message.
+    pub(super) fn answers(
+        &self,
         records: &Records,
-        now: Instant,
-        node: NodeId,
-    ) -> Option<MemberNews> {
-        let after = self.known.get(&node).copied().unwrap_or(0);
-        let is_behind = records.announced(node, &values_name(node)).is_some_and(|it| it.1 > after);
-        let Some(state) = records.state(node).filter(|_| is_behind) else {
-            self.open.remove(&node);
-            return None;
-        };
-        let pause = match self.open.get(&node) {
-            Some((due, _)) if now < *due => return None,
-            Some((_, pause)) => (*pause * 2).min(PAUSE_MAX),
-            None => PAUSE_MIN,
-        };
-        self.open.insert(node, (now + pause, pause));
-        let asked = ValuesAsked { server: state.server, known: state.version, after };
-        Some(MemberNews::AskValues(asked))
+        all: Vec<(NodeId, ValuesAsked)>,
+    ) -> Vec<NodeValues> {
+        let mut bytes = 0;
+        let numbered = all.into_iter().filter(|(node, _)| records.passes_on(*node));
+        let answers =
+            numbered.filter_map(|(node, asked)| self.answer(records, node, asked, &mut bytes));
+        answers.filter(|answer| answer.last > answer.asked.after).collect()
     }
 
-    /// The nodes that have not answered.
-    pub(super) fn awaited(&self) -> Vec<NodeId> {
-        self.open.keys().copied().collect()
-    }
-
-    /// The answer to a question. It ends before the first member that the other server does not
-    /// know yet; that server asks again when it does.
+    /// The answer to a question about one node, in a message that has `bytes` so far. It ends before the first
+    /// member that the other server does not know yet; that server asks again when it does.
     pub(super) fn answer(
         &self,
         records: &Records,
-        me: NodeId,
+        node: NodeId,
         asked: ValuesAsked,
-    ) -> Option<MemberNews> {
-        let state = records.state(me).filter(|state| state.server == asked.server)?;
-        let (mut last, mut values, mut bytes) = (state.version, Vec::new(), 0);
-        for (number, member) in self.own.range(asked.after.saturating_add(1)..) {
+        bytes: &mut usize,
+    ) -> Option<NodeValues> {
+        let state = records.state(node).filter(|state| state.server == asked.server)?;
+        let is_own = self.own == Some(node);
+        let mut last = if is_own { state.version } else { *self.known.get(&node)? };
+        let (first, mut values) = ((node, asked.after.saturating_add(1)), Vec::new());
+        for ((_, number), member) in self.by_number.range(first..=(node, u64::MAX)) {
             let (group, process) = member.clone();
             let joined = records.joined_by(Place::Group(group.clone()), process)?;
-            if joined > asked.known || bytes >= ANSWER_BYTES {
+            if joined > asked.known || *bytes >= ANSWER_BYTES {
                 last = number - 1;
                 break;
             }
             let value = self.get(member)?.clone();
-            bytes += size_of::<MemberValue>() + group.as_str().len() + value.len();
-            values.push(MemberValue { group, process: process.serial, joined, value });
+            *bytes += size_of::<MemberValue>() + group.as_str().len() + value.len();
+            values.push((*number, MemberValue { group, process: process.serial, joined, value }));
         }
-        Some(MemberNews::Values { asked, last, values })
+        Some(NodeValues { node, asked, last, values })
     }
 
-    /// Takes an answer. Returns the members whose values have changed.
-    pub(super) fn take(
-        &mut self,
-        records: &Records,
-        node: NodeId,
-        (asked, last): (ValuesAsked, u64),
-        values: Vec<MemberValue>,
-    ) -> Vec<Member> {
-        let is_current = records.state(node).is_some_and(|state| {
-            state.server == asked.server
-                && state.version >= asked.known
-                && asked.after == self.known.get(&node).copied().unwrap_or(0)
-        });
-        let mut changed = Vec::new();
-        if !is_current || last <= asked.after || !self.open.contains_key(&node) {
-            return changed;
-        }
-        self.open.remove(&node);
+    /// Takes values of another node. Returns the members whose values have changed, or `None` if these are not
+    /// the next values.
+    pub(super) fn take(&mut self, records: &Records, news: NodeValues) -> Option<Vec<Member>> {
+        let NodeValues { node, asked, last, values } = news;
+        let next = self.question(records, node)?;
         // A damaged number must not hide later values.
-        let version = records.state(node).map_or(0, |state| state.version);
-        self.known.insert(node, last.min(version));
-        for MemberValue { group, process: serial, joined, value } in values {
+        let last = last.min(next.known);
+        // A value without a number may be older than one that is here, unless it answers the present question.
+        let has_numbers = values.iter().all(|(number, _)| *number > 0);
+        let follows = asked.after == next.after || (has_numbers && asked.after < next.after);
+        if asked.server != next.server || asked.known > next.known || !follows || last <= next.after
+        {
+            return None;
+        }
+        self.known.insert(node, last);
+        let mut changed = Vec::new();
+        for (number, MemberValue { group, process: serial, joined, value }) in values {
             let process = ProcessId { node, birth: asked.server.birth, serial };
+            let is_next = number == 0 || (next.after < number && number <= last);
             // The member may have left since, and joined again.
-            if records.joined_by(Place::Group(group.clone()), process) == Some(joined)
-                && self.get(&(group.clone(), process)) != Some(&value)
-            {
-                self.by_member.insert((group.clone(), process), (value, 0));
-                changed.push((group, process));
+            if is_next && records.joined_by(Place::Group(group.clone()), process) == Some(joined) {
+                let member = (group, process);
+                changed.extend((self.get(&member) != Some(&value)).then(|| member.clone()));
+                self.insert(member, value, number);
             }
         }
-        changed
+        Some(changed)
     }
+}
+
+/// The number of the newest value that the record of a node shows.
+fn newest(records: &Records, node: NodeId) -> Option<u64> {
+    records.announced(node, &values_name(node)).map(|(_, number)| number)
+}
+
+/// The question for the values of a node after a number, if its record shows any.
+fn question(records: &Records, node: NodeId, after: u64) -> Option<ValuesAsked> {
+    let state = records.state(node).filter(|_| newest(records, node) > Some(after))?;
+    Some(ValuesAsked { server: state.server, known: state.version, after })
 }

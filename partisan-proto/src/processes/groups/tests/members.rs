@@ -11,7 +11,7 @@ use super::{Server, ask, at, catch_up, change, name, process, records};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::groups::followers::Followers;
 use crate::processes::groups::news::{
-    GroupDigest, MemberNews, MemberValue, ValuesAsked, courier_name, values_name,
+    GroupDigest, MemberNews, MemberValue, NodeValues, ValuesAsked, courier_name, values_name,
 };
 use crate::processes::groups::records::{Change, Records};
 use crate::processes::groups::sending::{Courier, Couriers, offer_to_all};
@@ -71,15 +71,20 @@ impl Side {
         }
     }
 
-    fn ask(&mut self, owner: &Self) -> Option<MemberNews> {
-        let me = NodeId::from_u64(1);
-        let MemberNews::AskValues(asked) = self.1.question(&self.0, at(0), me)? else { panic!() };
-        owner.1.answer(&owner.0, me, asked)
+    /// Asks the owner as a server of 0.1.2 is asked: the answer has no numbers.
+    fn ask(&self, owner: &Self) -> Option<NodeValues> {
+        let mut answer = self.ask_neighbor(owner)?;
+        answer.values.iter_mut().for_each(|(number, _)| *number = 0);
+        Some(answer)
     }
 
-    fn take(&mut self, answer: Option<MemberNews>) {
-        let Some(MemberNews::Values { asked, last, values }) = answer else { panic!() };
-        self.1.take(&self.0, NodeId::from_u64(1), (asked, last), values);
+    fn ask_neighbor(&self, neighbor: &Self) -> Option<NodeValues> {
+        let owner = NodeId::from_u64(1);
+        neighbor.1.answer(&neighbor.0, owner, self.1.question(&self.0, owner)?, &mut 0)
+    }
+
+    fn take(&mut self, answer: Option<NodeValues>) {
+        self.1.take(&self.0, answer.unwrap());
     }
 
     fn values(&self) -> Vec<(u64, String)> {
@@ -138,7 +143,6 @@ fn a_value_is_fetched_once_and_only_for_a_known_member() {
     owner.set(7, "new");
     owner.set(8, "later");
     let answer = other.ask(&owner);
-    assert_eq!(other.ask(&owner), None, "the question is open");
     other.take(answer);
     assert_eq!(other.values(), [(7, "new".into())]);
     assert_eq!(other.ask(&owner), None, "its record shows nothing newer");
@@ -181,15 +185,47 @@ fn the_values_of_a_lost_node_are_fetched_again_in_several_answers() {
 }
 
 #[test]
-fn a_question_is_repeated_and_a_node_that_announces_nothing_gets_none() {
-    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+fn a_node_that_announces_no_values_gets_no_question() {
+    let (mut owner, mut other) = (Side::new(1), Side::new(2));
     owner.0.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
     assert_eq!(other.ask(&owner), None);
     owner.set(7, "now");
     other.learn_members(&owner);
     assert!(other.ask(&owner).is_some());
-    assert!(other.1.question(&other.0, at(1), me).is_some());
+}
+
+#[test]
+fn a_neighbor_passes_on_values_and_never_one_that_is_older() {
+    let [mut owner, mut behind, mut other] = [1, 2, 3].map(Side::new);
+    owner.set(7, "old");
+    owner.set(8, "stays");
+    behind.learn_members(&owner);
+    behind.take(behind.ask_neighbor(&owner));
+    owner.set(7, "new");
+    other.learn_members(&owner);
+    let (old, new) = (other.ask_neighbor(&behind), other.ask_neighbor(&owner));
+    other.take(old.clone());
+    assert_eq!(other.values(), behind.values());
+    other.take(new);
+    other.take(old);
+    assert_eq!((other.values(), other.ask_neighbor(&owner)), (owner.values(), None));
+}
+
+#[test]
+fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() {
+    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+    owner.set(7, "first");
+    let first = owner.1.news(&owner.0, me, 0);
+    owner.set(8, "second");
+    let second = owner.1.news(&owner.0, me, first.as_ref().unwrap().last);
+    assert_eq!(owner.1.news(&owner.0, me, second.as_ref().unwrap().last), None);
+    other.take(first.clone());
+    other.learn_members(&owner);
+    other.take(second.clone());
+    assert_eq!(other.values(), []);
+    [first, second].into_iter().for_each(|news| other.take(news));
+    assert_eq!((other.values(), other.ask(&owner)), (owner.values(), None));
 }
 
 #[test]
@@ -391,13 +427,17 @@ fn the_messages_between_servers_never_change() {
     let offer = MemberNews::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
     let news = [
         MemberNews::AskValues(asked),
-        MemberNews::Values { asked, last: 7, values: vec![member] },
+        MemberNews::Values { asked, last: 7, values: vec![member.clone()] },
         offer,
     ];
     assert!(news.iter().all(|news| MemberNews::read(&news.write()).as_ref() == Some(news)));
     let [ask, values, offer] = news.map(|news| news.write());
     let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
     assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
+    let numbered = NodeValues { node, asked, last: 7, values: vec![(9, member)] };
+    let state = RecordState { node, server, beat: 10, version: 11 };
+    let beats =
+        MemberNews::Beats { roster: records(1).roster(), numbers: vec![(2, 3)], is_answer: true };
     let mut bench = Bench::new();
     bench.full.insert(Serial(8));
     let (members, message) = ([7, 8, 9].map(|it| process(1, it)), Bytes::new());
@@ -415,6 +455,13 @@ fn the_messages_between_servers_never_change() {
         ("name for values", text(values_name(node))),
         // It ends with the first 32 digits of `printf a | sha256sum`.
         ("name of a courier", text(courier_name(node, GroupDigest::of(&a)))),
+        ("name for passing on", text(news::passes_on_name(node))),
+        ("beats", beats.write()),
+        ("ask values of", MemberNews::AskValuesOf(vec![(node, asked)]).write()),
+        ("values of", MemberNews::ValuesOf(vec![numbered.clone()]).write()),
+        ("new values", MemberNews::NewValues(numbered).write()),
+        ("doubt", MemberNews::Doubt(state).write()),
+        ("seek", MemberNews::Seek { state, greeters: 3 }.write()),
     ];
     assert_golden(include_str!("../../../../../tests/vectors/presence.txt"), &payloads);
 }

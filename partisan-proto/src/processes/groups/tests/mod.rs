@@ -1,7 +1,9 @@
 //! Tests of the records and of one server. The simulator tests many servers with faults.
 
+mod earlier;
 mod members;
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -188,6 +190,16 @@ fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
     ServerRef::<GroupServer>::read_reply(&reply).unwrap()
 }
 
+fn instance(node: u64) -> crate::Instance {
+    crate::Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) }
+}
+
+fn connect(server: &mut Server, node: u64) {
+    let spec = crate::connections::tests::net::spec(0, &crate::Config::default()).into();
+    server.signal(crate::Signal::NodeUp { instance: instance(node), spec });
+    server.run();
+}
+
 /// The changes that the server sent to processes.
 fn told(server: &mut Server) -> Vec<Change> {
     let effects = server.take_effects().into_iter();
@@ -245,6 +257,8 @@ fn an_answer_about_a_lost_node_is_corrected_before_more_is_asked_for() {
 fn changes_at_the_same_time_are_broadcast_together() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
+    connect(&mut server, 9);
+    server.advance(Duration::from_secs(1));
     for group in ["a", "b", "c"] {
         ask(&mut server, &GroupCall::Join(name(group), other));
     }
@@ -253,6 +267,30 @@ fn changes_at_the_same_time_are_broadcast_together() {
     let effects = server.take_effects();
     let broadcasts = effects.iter().filter(|effect| matches!(effect, Effect::Broadcast(_)));
     assert_eq!(broadcasts.count(), 1);
+}
+
+#[test]
+fn servers_begin_their_comparisons_at_different_nodes_and_leave_none_out() {
+    let nodes = || (1..=100_u64).map(|it| NodeId::from_u64(it.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+    let firsts: Vec<_> = nodes().map(|me| exchange::next_in_turn(me, None, nodes())).collect();
+    let most = nodes().map(|node| firsts.iter().filter(|it| **it == Some(node)).count()).max();
+    assert!(most <= Some(6), "{most:?}");
+    let next = |last: &NodeId| exchange::next_in_turn(NodeId::from_u64(7), Some(*last), nodes());
+    let round: BTreeSet<_> = core::iter::successors(firsts[0], next).take(100).collect();
+    assert_eq!(round.len(), 100);
+}
+
+#[test]
+fn few_servers_have_the_first_turn_however_many_notice_an_end() {
+    for peers in [5, 30, 1_000] {
+        let node = |number: u64| NodeId::from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let firsts = (0..20).map(|dead| {
+            let turn = |me| doubts::turn(exchange::rank(node(100 + me), node(dead)), peers);
+            let turns: Vec<_> = (0..peers as u64).map(turn).collect();
+            turns.iter().filter(|turn| Some(*turn) == turns.iter().min()).count()
+        });
+        assert!(firsts.sum::<usize>() <= 30, "{peers}");
+    }
 }
 
 #[test]
@@ -308,10 +346,7 @@ fn a_node_has_as_many_places_and_watches_as_stated() {
 #[test]
 fn requests_about_names_wait_for_a_silent_cluster_within_bounds() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    let config = crate::Config::default();
-    let spec = alloc::sync::Arc::new(crate::connections::tests::net::spec(0, &config));
-    let instance = crate::Instance { node: spec.id(), incarnation: Incarnation(1) };
-    server.signal(crate::Signal::NodeUp { instance, spec });
+    connect(&mut server, 9);
     let whereis = GroupCall::Whereis(name("leader"));
     let payload = ServerRef::<GroupServer>::write_call(&whereis).unwrap();
     let waiting: Vec<_> = (0..MAX_WAITING).map(|_| server.request(payload.clone())).collect();
