@@ -108,7 +108,7 @@ fn a_former_peer_gets_a_sign_of_life_also_after_an_orderly_end() {
     server.signal(Signal::NodeDown { instance: instance(5), reason: CloseReason::NotWanted });
     server.advance(SECOND / 4);
     greet(&mut server, &mut old);
-    let life = GroupNews::Record(RecordPart::empty(own(&server, 3))).write();
+    let life = GroupNews::Record(RecordPart::empty(own(&server, 2))).write();
     assert_eq!(sent(&mut server, SECOND / 10).1, [life]);
     assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not given up");
 }
