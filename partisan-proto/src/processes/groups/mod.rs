@@ -51,8 +51,8 @@
 //! Servers before 0.1.3 broadcast for each session that begins or ends, and ask each owner.
 //!
 //! Only the server of a node changes its record, so nothing has to be merged. A node whose session
-//! broke is given up unless it shows new life within seconds. The price: cluster names are always available, so two processes can have one for a
-//! while.
+//! broke is given up unless it shows new life within seconds. The price: cluster names are always
+//! available, so two processes can have one for a while.
 
 mod catch_up;
 mod doubts;
