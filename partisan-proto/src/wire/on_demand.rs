@@ -100,3 +100,24 @@ impl Frame {
         matches!(self, Self::Signal(signal) if matches!(**signal, ProcessMessage::Settle { .. }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::types::{Channels, NodeName, write_whole};
+
+    #[test]
+    fn the_news_of_an_address_keep_their_bytes() {
+        let (name, address) = (NodeName::new("a").unwrap(), "10.0.0.1:7".parse().unwrap());
+        let spec =
+            Arc::new(NodeSpec::new(name, vec![address], &Channels::default(), vec![]).unwrap());
+        let sought = Bounded::from_first([NodeId::from_u64(5)]);
+        let bytes = write_whole(&AddressNews { spec, sought }).unwrap();
+        assert_eq!(
+            &bytes[..],
+            b"\x01a\x01\0\0\x0a\0\0\x01\x07\x02\x07default\x01\x0amembership\x01\0\x01\x05"
+        );
+    }
+}

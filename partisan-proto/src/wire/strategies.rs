@@ -461,9 +461,7 @@ fn control() -> BoxedStrategy<ControlMessage> {
                 ControlMessage::ConfirmEither { confirm, previous }
             }),
             any::<(u64, u16, bool)>().prop_map(|(round, lanes, is_urgent)| {
-                ControlMessage::OnDemand(
-                    super::OnDemandMessage::Ending { round, lanes, is_urgent }.into(),
-                )
+                ControlMessage::OnDemand(OnDemandMessage::Ending { round, lanes, is_urgent }.into())
             }),
             process_message().prop_map(|message| ControlMessage::Process(Box::new(message))),
             acknowledgement().prop_map(|told| ControlMessage::Acknowledge(Box::new(told))),

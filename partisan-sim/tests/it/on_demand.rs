@@ -2,7 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use partisan_proto::config::{HyParViewConfig, ManagerConfig, OnDemandConfig, StaticConfig};
+use partisan_proto::config::{
+    HyParViewConfig, ManagerConfig, OnDemandConfig, PluggableConfig, ScampConfig, StaticConfig,
+    StrategyConfig,
+};
 use partisan_proto::connections::OnDemandCounters;
 use partisan_proto::interface::{SendReliable, Server};
 use partisan_proto::processes::{Actor, ActorContext, Input};
@@ -365,4 +368,111 @@ fn causal_messages_keep_their_order_while_one_waits_for_a_session() {
     assert_eq!(sessions(&world, 0), 1, "the second has waited, and names the first");
     world.run_for(SOON);
     assert!(tickets.iter().all(|it| world.reply(0, *it) == Some(&Ok(Answer::Acknowledged))));
+}
+
+#[test]
+fn what_waits_for_a_session_is_bounded_and_a_call_times_out_there() {
+    let mut config = config();
+    config.calls.max_waiting_bytes = 64 << 10;
+    let mut world = row(0, vec![config; 3]);
+    let (target, _) = probe(&mut world, 2, |_| {});
+    world.crash_as(2, Death::Machine);
+    let results = [(); 3].map(|()| {
+        let ticket = world.send(0, 2, ChannelId::DEFAULT, None, vec![0; 200 << 10]);
+        world.reply(0, ticket).unwrap().clone()
+    });
+    assert_eq!(
+        results,
+        [Ok(Answer::Done), Ok(Answer::Done), Err(CommandError::QueueFull(target.node))]
+    );
+    let (_, log) = probe(&mut world, 0, move |cx| {
+        (0..2).for_each(|_| _ = cx.call(target.into(), vec![0; 100 << 10].into(), Some(IDLE)));
+    });
+    world.run_for(SOON);
+    let error = |input: &Input| match input {
+        Input::Signal(Signal::Answer { result, .. }) => result.clone().err(),
+        _ => None,
+    };
+    let errors: Vec<_> = log.lock().unwrap().iter().filter_map(error).collect();
+    assert_eq!(
+        errors,
+        [CallError::Failed(partisan_proto::types::Failure::Overloaded), CallError::Timeout]
+    );
+}
+
+/// Sends a number from each live node to another, and calls there. Returns the logs of the callers.
+fn talk(world: &mut World, round: u8, seed: u64) -> Vec<Log> {
+    let live: Vec<usize> = world.live().collect();
+    let talk = |(place, from): (usize, &usize)| {
+        let to = live[(place + 1 + (seed as usize + usize::from(round / 2)) % (live.len() - 1))
+            % live.len()];
+        let (server, _) = probe(world, to, |_| {});
+        _ = send(world, *from, to, round);
+        let ask = move |cx: &mut ActorContext<'_>| {
+            _ = cx.call(server.into(), vec![].into(), Some(4 * TIMEOUT))
+        };
+        probe(world, *from, ask).1
+    };
+    live.iter().enumerate().map(talk).collect()
+}
+
+#[test]
+fn faults_reorder_nothing_and_leave_nothing_behind() {
+    const NODES: usize = 10;
+    let strategy = StrategyConfig::ScampV2(ScampConfig::default());
+    let scamp = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
+    let hyparview = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+    let managers = [hyparview, scamp, ManagerConfig::default()];
+    for seed in tier::pick(0..3, 0..12) {
+        let config = Config { manager: managers[seed as usize % 3].clone(), ..config() }.into();
+        let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
+        check::watch(&mut world);
+        world.add_nodes(NODES);
+        let mut logs = Vec::new();
+        (1..NODES).for_each(|node| _ = world.join(node, node / 2));
+        for round in 0..60u8 {
+            logs.extend(talk(&mut world, round, seed));
+            let dice = (seed + u64::from(round) + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
+            let (one, other) = (1 + dice as usize % (NODES - 1), (dice >> 8) as usize % NODES);
+            world.run_for(Duration::from_micros((dice >> 12) % 8_000));
+            match (dice >> 32) % 12 {
+                _ if one == other => {}
+                0..3 => world.cut(
+                    one,
+                    other,
+                    [Cut::Reset, Cut::Silent, Cut::OneSide][round as usize % 3],
+                ),
+                3..6 => world.cut_one((one, other), round.into(), Cut::Reset),
+                6 => _ = world.join(one, other),
+                7 => _ = [world.leave(one), world.join(one, 0)],
+                8 => {
+                    world.crash(one);
+                    world.restart(one, Restart { keep_state: true, new_address: round % 2 == 0 });
+                    world.join(one, 0);
+                }
+                _ => {}
+            }
+            world.run_for(IDLE + Duration::from_millis((dice >> 24) % 300));
+        }
+        world.run_for(30 * TIMEOUT);
+        assert!(logs.iter().all(|log| log.lock().unwrap().len() <= 1));
+        let last = talk(&mut world, 60, seed);
+        world.run_for(4 * TIMEOUT);
+        for log in last {
+            let log = log.lock().unwrap();
+            assert!(
+                matches!(log[..], [Input::Signal(Signal::Answer { result: Ok(_), .. })]),
+                "seed {seed}: {log:?}"
+            );
+        }
+        for node in 0..NODES {
+            assert!(
+                (0..NODES).all(|from| received(&world, from, node).is_sorted_by(|a, b| a < b)),
+                "seed {seed}"
+            );
+            let core = world.hosts()[node].node().unwrap();
+            assert_eq!((sessions(&world, node), core.calls()), (0, (0, 0)), "seed {seed}");
+        }
+        assert_eq!(world.violations(), [], "seed {seed}");
+    }
 }

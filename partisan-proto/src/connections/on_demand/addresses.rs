@@ -189,3 +189,36 @@ impl Connections {
         cx.on_demand(Step::Poll(node));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::interface::Neighbors;
+    use crate::interface::testing::{TestNode, id};
+
+    #[test]
+    fn the_questions_for_one_node_become_rarer() {
+        let (mut node, mut addresses) =
+            (TestNode::new(0, &Config::default()), Addresses::default());
+        node.neighbors = Neighbors::of([id(1)]);
+        let mut pauses = Vec::new();
+        for _ in 0..6 {
+            let next = addresses.ask(&mut node.context(), id(2));
+            assert!(addresses.sought.remove(&id(2)));
+            assert_eq!(
+                (addresses.ask(&mut node.context(), id(2)), addresses.sought.len()),
+                (next, 0)
+            );
+            pauses.push(next.since(core::mem::replace(&mut node.now, next)).as_secs());
+        }
+        assert_eq!(pauses, [1, 2, 4, 8, 10, 10]);
+    }
+
+    #[test]
+    fn the_oldest_address_makes_room() {
+        let (mut config, mut addresses) = (Config::default(), Addresses::default());
+        config.on_demand.max_addresses = 2;
+        (0..3).for_each(|node| _ = addresses.entry(&config, id(node)));
+        assert_eq!([0, 1, 2].map(|node| addresses.get(id(node)).is_some()), [false, true, true]);
+    }
+}

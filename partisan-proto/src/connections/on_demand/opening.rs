@@ -273,11 +273,11 @@ impl Connections {
 
     /// How many sessions and dials count toward `max_sessions`.
     pub(super) fn bounded_sessions(&self) -> usize {
-        let counts = |peer: &&Box<Peer>| match &peer.session {
+        let counts = |peer: &Peer| match &peer.session {
             Some(session) => session.standing != Standing::Inside && !session.is_for_leases,
             None => peer.dial_kind == DIALS_ON_DEMAND,
         };
-        self.peers.values().filter(counts).count()
+        self.peers.values().filter(|peer| counts(peer)).count()
     }
 
     /// Whether there is room for one more session. If not, idle ones begin to end.

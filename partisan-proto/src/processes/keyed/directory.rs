@@ -89,6 +89,10 @@ impl Listing {
 impl Directory {
     pub(super) fn start(cx: &mut ActorContext<'_>, name: ProcessName) -> Self {
         cx.subscribe(handler());
+        Self::new(name, cx.now())
+    }
+
+    fn new(name: ProcessName, started: Instant) -> Self {
         Self {
             name,
             listed: BTreeMap::new(),
@@ -96,7 +100,7 @@ impl Directory {
             listed_at: None,
             asked_at: None,
             ask_at: None,
-            started: cx.now(),
+            started,
             alarm: Alarm::default(),
         }
     }
@@ -119,7 +123,10 @@ impl Directory {
 
     /// Notes what a router has said about itself. Returns whether that is new.
     pub(super) fn note(&mut self, now: Instant, presence: Presence) -> bool {
-        self.merge(now, Listing { presence, is_dead: false }, false)
+        let node = presence.router.node;
+        let is_replaced = self.get(node).is_some_and(|known| known.router != presence.router);
+        (is_replaced && self.on_dead(now, node, true))
+            | self.merge(now, Listing { presence, is_dead: false }, false)
     }
 
     /// Notes a change of this router, and tells it if it concerns the hosts.
@@ -156,11 +163,16 @@ impl Directory {
             NewsKind::Changes => {}
             NewsKind::Question => _ = self.asked_at.get_or_insert(now),
             NewsKind::List => {
-                (self.listed_at, self.asked_at, self.ask_at) = (Some(now), None, None)
+                self.ask_at = None;
+                self.on_list(now);
             }
         }
         let is_wrong = match mine {
-            Some(it) if it.presence.router == me.router && it.rank() > own.rank() => {
+            Some(it) if it.presence.router != me.router => {
+                self.news.extend(it.is_host().then_some(Listing { is_dead: true, ..it }));
+                own.is_host()
+            }
+            Some(it) if it.rank() > own.rank() => {
                 me.version = it.presence.version.saturating_add(1);
                 true
             }
@@ -196,11 +208,15 @@ impl Directory {
         }
         if self.list_due(cx.me().node).is_some_and(|at| self.alarm.is_due(cx, at)) {
             let now = cx.now();
-            self.listed.retain(|_, (it, since)| it.is_host() || now.since(*since) < KEEP);
-            (self.listed_at, self.asked_at) = (Some(now), None);
+            self.on_list(now);
             self.broadcast(cx, NewsKind::List, self.listed.values().map(|(it, _)| *it).collect());
             self.alarm.is_due(cx, now + LIST_PAUSE);
         }
+    }
+
+    fn on_list(&mut self, now: Instant) {
+        (self.listed_at, self.asked_at) = (Some(now), None);
+        self.listed.retain(|_, (it, since)| it.is_host() || now.since(*since) < KEEP);
     }
 
     /// When this router tells the list, unless another does before. `None` if it is no host.
@@ -226,6 +242,10 @@ impl Directory {
             self.listed.retain(|_, (it, _)| it.is_host());
         }
         let is_new = match self.listed.get(&node) {
+            // The later router of a node has the lower rank if the clock went back.
+            Some((known, _)) if known.presence.router != listing.presence.router => {
+                listing.is_host() && (!known.is_host() || known.rank() < listing.rank())
+            }
             Some((known, _)) => known.rank() < listing.rank(),
             None => (is_news || listing.is_host()) && self.listed.len() < MAX_LISTED,
         };
@@ -248,4 +268,85 @@ impl Directory {
 
 fn handler() -> HandlerId {
     HandlerId::of(&HandlerName::new(HOST_HANDLER).expect("the constant name is valid"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Incarnation, ProcessId, Serial};
+
+    const NOW: Instant = Instant::ZERO;
+
+    fn host(node: u64, birth: u64) -> Presence {
+        let router = ProcessId {
+            node: NodeId::from_u64(node),
+            birth: Incarnation(birth),
+            serial: Serial(3),
+        };
+        Presence { router, version: Presence::FIRST_VERSION, role: Role::Host }
+    }
+
+    fn news(kind: NewsKind, listings: &[(Presence, bool)]) -> Bytes {
+        let listings = listings.iter().map(|&(presence, is_dead)| Listing { presence, is_dead });
+        MARK.write(&HostNews {
+            router: "r".parse().unwrap(),
+            kind,
+            listings: Bounded::from_first(listings),
+        })
+    }
+
+    fn directory(me: Presence) -> Directory {
+        let mut directory = Directory::new("r".parse().unwrap(), NOW);
+        directory.note(NOW, me);
+        directory
+    }
+
+    #[test]
+    fn a_host_contradicts_the_news_of_its_death_and_a_list_without_it() {
+        let mut me = host(1, 1);
+        let (mut own, mut other) = (directory(me), directory(host(2, 1)));
+        let death = news(NewsKind::Changes, &[(me, true)]);
+        own.on_message(NOW, &mut me, &death);
+        for payload in [&death, &news(NewsKind::Changes, &[(me, false)]), &death] {
+            other.on_message(NOW, &mut host(2, 1), payload);
+        }
+        assert_eq!(other.get(me.router.node), Some(me));
+        own.on_message(NOW, &mut me, &news(NewsKind::List, &[]));
+        assert_eq!(own.news, [Listing { presence: me, is_dead: false }; 2]);
+    }
+
+    #[test]
+    fn an_old_list_brings_no_dead_host_back_and_a_router_with_an_earlier_birth_follows_it() {
+        let (mut me, dead, next) = (host(1, 1), host(2, 9), host(2, 5));
+        let mut directory = directory(me);
+        directory.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(dead, true)]));
+        directory.on_message(NOW, &mut me, &news(NewsKind::List, &[(dead, false)]));
+        assert_eq!(directory.get(dead.router.node), None);
+        directory.on_message(
+            NOW,
+            &mut me,
+            &news(NewsKind::Changes, &[(next, false), (dead, true)]),
+        );
+        assert_eq!(directory.get(dead.router.node), Some(next));
+    }
+
+    #[test]
+    fn hosts_take_turns_at_the_list_and_it_is_bounded() {
+        let mut me = host(2, 1);
+        let (mut directory, node) = (directory(me), me.router.node);
+        assert_eq!(directory.list_due(node), Some(NOW + LIST_PAUSE));
+        directory.on_message(NOW, &mut me, &news(NewsKind::Question, &[(host(1, 1), false)]));
+        assert_eq!(directory.list_due(node), Some(NOW + TURN));
+        (0..MAX_LISTED as u64 + 9).for_each(|node| _ = directory.note(NOW, host(node, 1)));
+        assert_eq!(directory.all().count(), MAX_LISTED);
+    }
+
+    #[test]
+    fn the_news_of_hosts_keep_their_bytes() {
+        let bytes = news(NewsKind::List, &[(host(5, 2), true)]);
+        assert_eq!(
+            &bytes[..],
+            b"\xffkh\x01\x9d\xc4\xe7\xb1\x01r\x02\x01\x05\x02\x03\x80\x80\x80\x80\x10\0\x01"
+        );
+    }
 }

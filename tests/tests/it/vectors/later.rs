@@ -5,7 +5,7 @@
 use partisan_proto::types::RequestId;
 use partisan_proto::wire::{
     Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
-    ReceiverId, RenewedCertificate, RequestHeader, Role, ServerAt,
+    OnDemandMessage, ReceiverId, RenewedCertificate, RequestHeader, Role, ServerAt,
 };
 use partisan_proto::{Duration, Incarnation, NodeId, Refusal, Serial};
 
@@ -96,5 +96,29 @@ pub(super) fn vectors() -> Vec<Vector> {
             "refused: one node requires encryption",
             Frame::Refuse(Refusal::Unencrypted.into()),
         ),
+    ]
+}
+
+/// The messages of sessions on demand.
+pub(super) fn on_demand() -> Vec<Vector> {
+    use OnDemandMessage::{Admitted, Busy, Drained, Ending, Knock, Lanes, Refused, Released};
+    let of = |message| control(ControlMessage::OnDemand(Box::new(message)));
+    vec![
+        (
+            "on_demand_knock",
+            "the manager asks for a session",
+            of(Knock { known: Some(Incarnation(3)) }),
+        ),
+        ("on_demand_admitted", "the session is part of the overlay", of(Admitted)),
+        ("on_demand_refused", "the manager refuses it", of(Refused(Refusal::TooMany))),
+        ("on_demand_released", "the session leaves the overlay", of(Released)),
+        ("on_demand_lanes", "the sender needs the lanes", of(Lanes)),
+        (
+            "on_demand_ending",
+            "a proposal to end it",
+            of(Ending { round: 300, lanes: 2, is_urgent: true }),
+        ),
+        ("on_demand_drained", "all markers have arrived", of(Drained { round: 300 })),
+        ("on_demand_busy", "the session goes on", of(Busy { round: 300 })),
     ]
 }

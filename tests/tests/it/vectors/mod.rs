@@ -92,6 +92,7 @@ fn vectors() -> Vec<Vector> {
         processes::process(),
         processes::call(),
         later::vectors(),
+        later::on_demand(),
     ];
     groups.into_iter().flatten().collect()
 }
