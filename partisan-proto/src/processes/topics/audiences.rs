@@ -14,7 +14,7 @@ use core::hash::Hasher;
 
 use bytes::Bytes;
 
-use super::news::{CourierNews, Run, Stamp, Way};
+use super::news::{Batch, Choices, CourierNews, Run, Stamp, Way};
 use super::{CopyWay, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
@@ -125,6 +125,12 @@ impl Audiences {
             receiver.when_full = when_full;
             *digest ^= receiver.digest(*key);
         }
+    }
+
+    /// Notes the next interests of a server.
+    pub(super) fn take(&mut self, server: ProcessId, batch: Batch, choices: Choices) {
+        batch.changes.into_iter().for_each(|(topic, courier)| self.set(server, topic, courier));
+        choices.into_iter().for_each(|(topic, when_full)| self.choose(server, &topic, when_full));
     }
 
     /// A hash of the couriers of a server. Zero if it has none.

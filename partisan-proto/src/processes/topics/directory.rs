@@ -25,6 +25,8 @@ use crate::types::{
 
 /// How long a server waits for an answer before it asks again.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a server waits for the lanes of a new session.
+const OPENING: Duration = Duration::from_millis(200);
 
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]
@@ -32,9 +34,9 @@ pub(super) struct Directory {
     connected: BTreeMap<NodeId, Incarnation>,
     /// The connected nodes that must say whether they have a server.
     unidentified: BTreeMap<NodeId, Question>,
-    /// The members of the group.
+    /// The members of the group of all topic servers.
     listed: BTreeSet<ProcessId>,
-    /// The monitor on the group server, while this server takes itself for a member of the group.
+    /// The monitor on the group server. It is set from the request to join until that server ends or refuses.
     monitor: Option<u64>,
     /// The calls that join and watch the group.
     calls: Vec<Pending<GroupReply>>,
@@ -62,6 +64,11 @@ impl Directory {
         self.connected.contains_key(&node)
     }
 
+    /// The connected nodes, in ascending order.
+    pub(super) fn connected(&self) -> impl Iterator<Item = NodeId> {
+        self.connected.keys().copied()
+    }
+
     /// The run of a connected node.
     pub(super) fn run_of(&self, node: NodeId) -> Option<Incarnation> {
         self.connected.get(&node).copied()
@@ -84,6 +91,13 @@ impl Directory {
     pub(super) fn is_awaited(&self, now: Instant) -> bool {
         let mut unknown = self.unidentified.values().filter(|it| it.server.process().is_none());
         unknown.any(|question| now.since(question.since) < NODE_PATIENCE)
+    }
+
+    /// Whether the lanes to a node may not be open yet. A message for it would then be relayed over every
+    /// link. Its answer to the first call shows that they are.
+    pub(super) fn is_opening(&self, now: Instant, node: NodeId) -> bool {
+        let question = self.unidentified.get(&node).filter(|it| it.server.process().is_none());
+        question.is_some_and(|question| now.since(question.since) < OPENING)
     }
 
     pub(super) const fn has_joined(&self) -> bool {

@@ -3,7 +3,9 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::news::Batch;
+use serde::{Deserialize, Serialize};
+
+use super::news::{Batch, Choices};
 use super::{TopicName, WhenFull};
 use crate::types::Serial;
 
@@ -21,11 +23,52 @@ pub(super) struct Interests {
     ends: VecDeque<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Change {
     Added(Serial),
     Chosen(WhenFull),
     Ended,
+}
+
+/// The changes that follow `after`, up to `last`. Each has its number, so they serve every server that
+/// knows some of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Changes {
+    after: u64,
+    pub(super) last: u64,
+    pub(super) has_more: bool,
+    numbered: Vec<(u64, TopicName, Change)>,
+}
+
+impl Changes {
+    /// False if they leave a gap to a change, or end before it.
+    pub(super) const fn follow(&self, known: u64) -> bool {
+        self.after <= known && known <= self.last
+    }
+
+    /// Those that follow a change.
+    pub(super) fn after(self, known: u64) -> Option<(Batch, Choices)> {
+        let (is_next, Self { last, has_more, numbered, .. }) = (self.follow(known), self);
+        let (mut changes, mut choices) = (Vec::new(), Vec::new());
+        for (_, topic, change) in numbered.into_iter().filter(|(number, ..)| *number > known) {
+            match change {
+                Change::Added(courier) => changes.push((topic, Some(courier))),
+                Change::Ended => changes.push((topic, None)),
+                Change::Chosen(when_full) => choices.push((topic, when_full)),
+            }
+        }
+        let batch = Batch { after: known, last, has_more, changes };
+        is_next.then_some((batch, choices))
+    }
+
+    /// About their length in a message.
+    pub(super) fn bytes(&self) -> usize {
+        self.numbered.iter().map(|(_, topic, _)| bytes_of(topic)).sum()
+    }
+}
+
+fn bytes_of(topic: &TopicName) -> usize {
+    topic.as_str().len() + 2 * size_of::<Serial>()
 }
 
 impl Interests {
@@ -58,12 +101,14 @@ impl Interests {
         }
     }
 
-    /// Forgets the ends up to a change that all servers know.
-    pub(super) fn forget_ends(&mut self, known: u64) {
+    /// Forgets the ends up to a change that all servers know. Returns whether there were any.
+    pub(super) fn forget_ends(&mut self, known: u64) -> bool {
+        let before = self.ends.len();
         while let Some(end) = self.ends.front().filter(|end| **end <= known) {
             self.changes.remove(end);
             self.ends.pop_front();
         }
+        self.ends.len() < before
     }
 
     /// The newest end that must be forgotten to keep at most `max` of them.
@@ -77,31 +122,23 @@ impl Interests {
         added.map(|(topic, _)| topic)
     }
 
-    /// The choices that belong to a batch.
-    pub(super) fn choices(&self, batch: &Batch) -> Vec<(TopicName, WhenFull)> {
-        let choice = |(topic, change): &(TopicName, Change)| match change {
-            Change::Chosen(when_full) => Some((topic.clone(), *when_full)),
-            Change::Added(_) | Change::Ended => None,
-        };
-        self.between(batch.after, batch.last).filter_map(choice).collect()
-    }
-
-    pub(super) fn batch(&self, after: u64) -> Batch {
-        let mut batch = Batch { after, last: self.version, has_more: false, changes: Vec::new() };
+    /// The next changes, as many as fit into a batch.
+    pub(super) fn changes(&self, after: u64) -> Changes {
+        let mut next = Changes { after, last: self.version, has_more: false, numbered: Vec::new() };
         let mut bytes = 0;
         for (number, (topic, change)) in self.after(after) {
             if bytes >= BATCH_BYTES {
-                (batch.last, batch.has_more) = (number - 1, true);
+                (next.last, next.has_more) = (number - 1, true);
                 break;
             }
-            bytes += topic.as_str().len() + 2 * size_of::<Serial>();
-            match change {
-                Change::Added(courier) => batch.changes.push((topic.clone(), Some(*courier))),
-                Change::Ended => batch.changes.push((topic.clone(), None)),
-                Change::Chosen(_) => {}
-            }
+            bytes += bytes_of(topic);
+            next.numbered.push((*number, topic.clone(), *change));
         }
-        batch
+        next
+    }
+
+    pub(super) fn batch(&self, after: u64) -> Option<(Batch, Choices)> {
+        self.changes(after).after(after)
     }
 
     fn between(&self, after: u64, last: u64) -> impl Iterator<Item = &(TopicName, Change)> {

@@ -20,11 +20,10 @@
 //!
 //! - A publication goes once to each node that has a subscriber. Other nodes carry it only where
 //!   the two are not connected.
-//! - The publications of one publisher on one channel arrive in their order, and at most once.
+//! - The publications of one publisher to one topic on one channel arrive in their order, and at most once.
 //! - A subscription is answered when every node with topics has confirmed it or is gone, and at once
 //!   if its node has the topic already. Later publications of these nodes arrive. The answer waits
-//!   [`NODE_PATIENCE`] for a connected node and 300 ms for any other. A node that has published and
-//!   confirms later causes a gap.
+//!   at most [`NODE_PATIENCE`] for a node. One that has published and confirms later causes a gap.
 //! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`] without
 //!   progress they pass it over, unless a subscriber there chose [`WhenFull::Wait`].
 //! - Other nodes relay publications to a node only while its server answers.
@@ -36,8 +35,9 @@
 //! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
 //!   chose [`WhenFull::Wait`].
 //!
-//! Nodes before 0.1.2 have no topics. They relay publications like any message. A node of 0.1.2 does
-//! not tell what its subscribers chose, so publishers wait for it while it is connected.
+//! Nodes before 0.1.2 have no topics. Each gets one call at the start of a session, and relays publications
+//! like any message. A node of 0.1.2 does not tell what its subscribers chose, so publishers wait for it
+//! while it is connected.
 //!
 //! # How it works
 //!
@@ -55,20 +55,23 @@
 //! subscriber cannot tell a crash from a cut, and a node that is cut off can publish to any topic. To
 //! announce each new topic first would not help: its publisher would have to wait for the cut to end.
 //!
-//! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. The price: a new
-//! topic costs a message to each node with topics, and under a partial view most of them are relayed.
+//! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. Connected servers
+//! send each other their changes. To many others a server broadcasts them, and the confirmations come
+//! back together. So a new topic costs about three frames for each node, under every overlay.
 
 mod absent;
 mod audiences;
 mod courier;
 mod directory;
 mod draft;
+mod gathering;
 mod interests;
 mod news;
 mod peer;
 mod progress;
 mod record;
 mod restarts;
+mod rounds;
 mod server;
 mod subscriptions;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use core::hash::Hasher;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::rounds::{LinkDigest, Report, Round};
 use super::{TopicName, WhenFull};
 use crate::processes::marked::Mark;
 use crate::types::{ChannelId, Incarnation, ProcessId, Serial};
@@ -21,6 +22,24 @@ const MARK: Mark = Mark::new(*b"tn");
 /// Servers since 0.1.3 number their links from here on, and earlier ones from 1. So the first message
 /// of a server shows whether it reads [`ServerNews::SyncWith`].
 pub(super) const FIRST_LINK: u64 = 1 << 32;
+
+/// A server's number for its new links. It grows when the server gives up a link.
+#[derive(Debug, Default)]
+pub(super) struct LinkNumbers(u64);
+
+impl LinkNumbers {
+    pub(super) const fn present(&self) -> u64 {
+        FIRST_LINK + 1 + self.0
+    }
+
+    pub(super) const fn advance(&mut self) -> u64 {
+        self.0 += 1;
+        self.present()
+    }
+}
+
+/// What the subscribers of some topics chose.
+pub(super) type Choices = Vec<(TopicName, WhenFull)>;
 
 /// A message to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +62,12 @@ pub(super) enum ServerNews {
     PreviousRun(Incarnation),
     /// As `Sync`, for a server whose number for the link is at least [`FIRST_LINK`].
     SyncWith(Link, Option<Batch>, Details),
+    /// A broadcast that stands in for a `SyncWith` on each link.
+    Round(Round),
+    /// Answers to a round, for its sender or on their way there.
+    Report(Report),
+    /// A broadcast that stands in for a `Goodbye` without tallies on each of these links.
+    Farewell { from: ProcessId, has_published: bool, links: Vec<LinkDigest> },
 }
 
 /// What servers since 0.1.3 add to the state of a link.
@@ -50,7 +75,7 @@ pub(super) enum ServerNews {
 pub(super) struct Details {
     /// The changes of the batch about what subscribers chose: [`WhenFull::Wait`] if any of them did.
     /// They follow its other changes. A new topic begins with [`WhenFull::Miss`].
-    pub(super) choices: Vec<(TopicName, WhenFull)>,
+    pub(super) choices: Choices,
     /// A hash of the receiver's interests, as the sender knows them.
     #[serde(with = "postcard::fixint::le")]
     pub(super) digest: u64,

@@ -7,8 +7,9 @@
 //! A damaged message can make the two servers disagree. The one that notices it begins the link anew.
 
 use super::interests::Interests;
-use super::news::{Batch, FIRST_LINK, Link};
+use super::news::{Batch, Choices, FIRST_LINK, Link};
 use super::progress::{NODE_PATIENCE, Progress};
+use super::rounds::Attendance;
 use crate::types::{Duration, Instant, ProcessId};
 
 /// The first and the longest pause before a message is repeated.
@@ -29,7 +30,7 @@ pub(super) struct Peer {
     /// The change of this server's interests up to which it knows them.
     pub(super) confirmed: Option<u64>,
     /// The change of its interests up to which this server knows them.
-    known: Option<u64>,
+    pub(super) known: Option<u64>,
     /// Whether this server has known all of its interests at some time.
     pub(super) is_known: bool,
     /// When the unanswered message is repeated, and the pause before that.
@@ -41,6 +42,7 @@ pub(super) struct Peer {
     /// Whether the link must begin anew.
     pub(super) is_damaged: bool,
     pub(super) progress: Progress,
+    pub(super) attendance: Attendance,
 }
 
 /// What follows from a message of the other server.
@@ -63,7 +65,35 @@ impl Peer {
     /// Begins the link anew. That is no progress, so nothing waits longer for the server.
     pub(super) fn renew(&mut self, number: u64) {
         let (lacks_since, progress) = (self.lacks_since, core::mem::take(&mut self.progress));
-        *self = Self { lacks_since, progress, ..Self::new(number) };
+        let attendance = self.attendance.renewed();
+        *self = Self { lacks_since, progress, attendance, ..Self::new(number) };
+    }
+
+    /// The other server has begun the link with this number.
+    pub(super) fn begin(&mut self, number: u64) {
+        self.renew(self.numbers.0);
+        self.numbers.1 = number;
+    }
+
+    /// Whether this server knows the other's number for the link.
+    pub(super) const fn is_linked(&self) -> bool {
+        self.numbers.1 > 0
+    }
+
+    pub(super) const fn may_read_rounds(&self) -> bool {
+        !self.is_linked() || self.has_details()
+    }
+
+    /// Whether a round can stand in for the message that is due.
+    pub(super) const fn suits_round(&self) -> bool {
+        self.may_read_rounds()
+            && self.attendance.can_be_asked()
+            && !(self.is_awaited() || self.progress.is_asked() || self.outdated.is_some())
+    }
+
+    /// Whether this server waits for it to speak first.
+    pub(super) const fn is_held(&self) -> bool {
+        self.attendance.held_until.is_some() && !self.progress.is_asked()
     }
 
     /// Whether it reads and sends [`Details`](super::news::Details).
@@ -102,12 +132,14 @@ impl Peer {
             return heard;
         }
         if link.number > self.numbers.1 {
-            self.renew(self.numbers.0);
-            (self.numbers.1, heard.is_anew) = (link.number, true);
+            self.begin(link.number);
+            heard.is_anew = true;
         }
-        self.is_silent = false;
+        (self.is_silent, self.attendance.held_until) = (false, None);
+        self.attendance.on_heard();
         heard.needs_answer = batch.is_some() || link.peer_number != self.numbers.0;
         if link.peer_number != self.numbers.0 {
+            self.attendance.end_question();
             return heard;
         }
         self.is_damaged |= link.known > Some(version);
@@ -126,10 +158,14 @@ impl Peer {
         let known = self.known.unwrap_or(0);
         heard.batch = batch.filter(|batch| batch.after == known && batch.last >= known);
         if let Some(batch) = &heard.batch {
-            self.known = Some(batch.last);
-            self.is_known |= !batch.has_more;
+            self.on_batch(batch);
         }
         heard
+    }
+
+    pub(super) const fn on_batch(&mut self, batch: &Batch) {
+        self.known = Some(batch.last);
+        self.is_known |= !batch.has_more;
     }
 
     /// The other server is asked again, and its answer shows whether this message was only late.
@@ -147,12 +183,14 @@ impl Peer {
 
     /// The session with its node has begun or ended, so the next message does not wait for its pause.
     pub(super) const fn on_other_way(&mut self) {
-        self.repeat = None;
+        (self.repeat, self.attendance.held_until) = (None, None);
+        self.attendance.end_question();
     }
 
     fn end_repeats(&mut self, version: u64) {
         if !self.needs_message(version) {
             self.repeat = None;
+            self.attendance.end_question();
         }
     }
 
@@ -162,16 +200,22 @@ impl Peer {
 
     /// Whether the other server lacks interests or owes a sign of life, and it is time to send.
     pub(super) fn is_due(&self, now: Instant, interests: &Interests) -> bool {
-        self.needs_message(interests.version) && (!self.is_awaited() || self.is_overdue(now))
+        self.needs_message(interests.version)
+            && (!self.is_awaited() || self.is_overdue(now))
+            && (!self.attendance.is_asked() || self.progress.is_asked())
     }
 
     /// Returns the batch to send now. There is none before both know the numbers of the link.
-    pub(super) fn next_batch(&mut self, now: Instant, interests: &Interests) -> Option<Batch> {
+    pub(super) fn next_batch(
+        &mut self,
+        now: Instant,
+        interests: &Interests,
+    ) -> Option<(Batch, Choices)> {
         let pause = self.repeat.map_or(PAUSE_MIN, |(_, pause)| (pause * 2).min(PAUSE_MAX));
         self.repeat = Some((now + pause, pause));
         self.is_silent |= pause > PAUSE_MIN * 2;
         self.note_lack(now, interests);
-        (self.numbers.1 > 0).then(|| interests.batch(self.confirmed.unwrap_or(0)))
+        self.is_linked().then(|| interests.batch(self.confirmed.unwrap_or(0)))?
     }
 
     /// Notes since when the other server lacks interests.

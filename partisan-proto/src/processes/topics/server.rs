@@ -1,5 +1,6 @@
 //! The server of a node for topics.
 
+mod far;
 mod links;
 mod publishing;
 
@@ -8,14 +9,16 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use self::links::{Departed, MAX_TALLIES};
+use self::links::Departed;
 use self::publishing::Queue;
 use super::absent::Absent;
 use super::audiences::Audiences;
 use super::directory::Directory;
-use super::news::{Run, ServerNews};
+use super::gathering::Gathering;
+use super::news::{LinkNumbers, Run, ServerNews};
 use super::peer::Peer;
 use super::restarts::Restarts;
+use super::rounds::Rounds;
 use super::subscriptions::Subscriptions;
 use super::{
     MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
@@ -26,11 +29,12 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
+use crate::processes::marked::Mark;
 use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo};
 
-/// How long publications wait for the interests of connected nodes that are not late: after the start of
+/// How long publications wait for the interests of nodes that are not late: after the start of
 /// the server, and after its node was alone.
 const CATCH_UP: Duration = Duration::from_secs(3);
 /// The time between two looks at the feeds. The last publications of a server that is gone have as
@@ -49,10 +53,11 @@ pub struct TopicServer {
     subscriptions: Subscriptions,
     directory: Directory,
     peers: BTreeMap<ProcessId, Peer>,
-    /// How many links this server has begun.
-    links: u64,
-    /// The servers that are gone, by the number of their link.
-    departed: BTreeMap<u64, Departed>,
+    link_numbers: LinkNumbers,
+    rounds: Rounds,
+    gathering: Gathering,
+    /// The servers that are gone, each with the number of its link.
+    departed: BTreeMap<(ProcessId, u64), Departed>,
     absent: Absent,
     restarts: Restarts,
     /// The end of the time in which publications wait for connected nodes. `None` until the server
@@ -116,6 +121,9 @@ impl TopicServer {
             TopicCall::Subscribe(topic, process, when_full) => {
                 let request = (topic, process, when_full);
                 self.subscriptions.subscribe(cx, &mut self.audiences, request, caller)?;
+                if self.subscriptions.has_unconfirmed() {
+                    self.release_held(cx.now());
+                }
                 self.sync_all(cx);
             }
             TopicCall::Publish(publication) => self.queue.push(publication, caller)?,
@@ -153,6 +161,15 @@ impl TopicServer {
             Some(ServerNews::Goodbye(link, tallies)) if link.from.node == from => {
                 self.on_goodbye(cx, &link, tallies);
             }
+            Some(ServerNews::Round(round)) if round.from.node == from => self.on_round(cx, round),
+            Some(ServerNews::Report(report)) if !is_local => {
+                self.on_report(cx, (from, payload.len()), report);
+            }
+            Some(ServerNews::Farewell { from: server, has_published, links })
+                if server.node == from =>
+            {
+                self.on_farewell(cx, (server, has_published), &links);
+            }
             Some(ServerNews::AskPreviousRun) => self.restarts.on_question(cx, from),
             Some(ServerNews::PreviousRun(run)) => {
                 self.subscriptions.tell_gap_if(cx, self.restarts.on_previous(from, Some(run)));
@@ -180,14 +197,7 @@ impl TopicServer {
                 self.on_tick(cx);
             }
             Signal::Timer { number, .. } if self.repeat.take_if(|it| it == number).is_some() => {
-                self.sync_all(cx);
-                self.directory.ask(cx);
-                self.sweep(cx);
-                if self.queue.is_watched {
-                    self.publish_all_queued(cx);
-                }
-                let has_gap = self.restarts.ask(cx, &self.directory);
-                self.subscriptions.tell_gap_if(cx, has_gap);
+                self.on_repeat(cx);
             }
             Signal::Down { number, .. } => {
                 self.directory.on_down(*number);
@@ -217,6 +227,22 @@ impl TopicServer {
         }
     }
 
+    fn on_repeat(&mut self, cx: &mut ActorContext<'_>) {
+        if self.rounds.has_newcomers {
+            self.release_held(cx.now());
+        }
+        self.sync_all(cx);
+        self.send_receipt(cx);
+        self.gathering.take_due(cx.now()).into_iter().for_each(|report| self.pass_on(cx, report));
+        self.directory.ask(cx);
+        self.sweep(cx);
+        if self.queue.is_watched {
+            self.publish_all_queued(cx);
+        }
+        let has_gap = self.restarts.ask(cx, &self.directory);
+        self.subscriptions.tell_gap_if(cx, has_gap);
+    }
+
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
         self.directory.join(cx);
         if !self.audiences.is_sweeping() {
@@ -229,12 +255,17 @@ impl TopicServer {
         // A server that lags this far begins anew, so that the ends do not pile up.
         let excess = interests.excess_end(MAX_TOPICS);
         for peer in self.peers.values_mut().filter(|it| it.confirmed < excess || it.is_damaged) {
-            peer.renew(links::next_number(&mut self.links));
+            peer.renew(self.link_numbers.advance());
         }
         // A server that does not know this link yet has got no batch.
-        let linked = self.peers.values().filter(|peer| peer.numbers.1 > 0);
+        let linked =
+            self.peers.values().filter(|peer| peer.is_linked() || peer.attendance.is_asked());
         let known = linked.map(|peer| peer.confirmed.unwrap_or(0)).min();
-        interests.forget_ends(known.unwrap_or(u64::MAX));
+        if interests.forget_ends(known.unwrap_or(u64::MAX)) {
+            // A server without a link may know these topics from an earlier round.
+            self.link_numbers.advance();
+        }
+        self.release_held(cx.now());
         self.sync_all(cx);
     }
 
@@ -250,7 +281,10 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            !peer.is_known && !peer.is_late(cx.now()) && directory.is_connected(server.node)
+            let is_asked = self.rounds.has_newcomers || peer.attendance.is_asked();
+            !peer.is_known
+                && !peer.is_late(cx.now())
+                && (is_asked || directory.is_connected(server.node))
         };
         let is_ready = cx.now() >= catch_up
             || !(directory.is_awaited(cx.now()) || self.peers.iter().any(is_awaited));
@@ -270,10 +304,12 @@ impl TopicServer {
                 || self.audiences.is_sweeping()
                 || self.restarts.has_questions()
                 || self.queue.is_watched
-                || self
-                    .peers
-                    .values()
-                    .any(|it| it.is_awaited() || it.progress.is_relaying(cx.now())))
+                || self.rounds.has_newcomers
+                || self.rounds.owed.is_some()
+                || self.gathering.is_waiting()
+                || self.peers.values().any(|it| {
+                    it.is_awaited() || it.attendance.is_asked() || it.progress.is_relaying(cx.now())
+                }))
         {
             self.repeat = Some(cx.send_after(REPEAT, cx.me(), Bytes::new()));
         }
@@ -283,7 +319,8 @@ impl TopicServer {
             && self.queue.count == 0
             && self.subscriptions.interests.excess_end(0).is_none()
             && self.directory.has_joined();
-        if self.tick.is_none() && (!is_idle || self.peers.values().any(|peer| peer.is_damaged)) {
+        let needs_tick = |peer: &Peer| peer.is_damaged || peer.is_held();
+        if self.tick.is_none() && (!is_idle || self.peers.values().any(needs_tick)) {
             self.tick = Some(cx.send_after(TICK, cx.me(), Bytes::new()));
         }
     }
@@ -302,6 +339,7 @@ impl GenServer for TopicServer {
         self.audiences.run = Run::of(cx.me());
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
+        cx.subscribe(far::handler());
         self.directory.join(cx);
         Init::Run(Next::Wait)
     }
@@ -330,6 +368,12 @@ impl GenServer for TopicServer {
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         match info {
+            // A broadcast of groups.
+            Info::Message { from, payload, .. }
+                if from != cx.me().node && !Mark::is_on(&payload) =>
+            {
+                return Next::Wait;
+            }
             Info::Message { from, payload, .. } => self.on_message(cx, from, &payload),
             Info::Signal(signal) => self.on_signal(cx, &signal),
         }
@@ -344,17 +388,9 @@ impl GenServer for TopicServer {
         overview.topics = Some(topics);
     }
 
-    /// Tells the other servers how many publications their couriers must have got.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.is_ready = false;
-        let mut unconfirmed = self.audiences.unconfirmed();
-        for (server, peer) in &self.peers {
-            let tallies = unconfirmed.remove(server).unwrap_or_default();
-            if tallies.len() <= MAX_TALLIES {
-                let link = peer.link(cx.me(), self.audiences.has_published());
-                cx.relay(&(*server).into(), ServerNews::Goodbye(link, tallies).write());
-            }
-        }
+        self.say_goodbye(cx);
         self.subscriptions.end_all(cx, &mut self.audiences);
     }
 }

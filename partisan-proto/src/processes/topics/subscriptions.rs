@@ -261,8 +261,8 @@ impl Subscriptions {
         }
     }
 
-    /// Sends news to the couriers of some topics: those that the changes `after + 1..=last` of the
-    /// interests have added.
+    /// Sends news to the couriers of some topics: those that were added after the change `after` of the
+    /// interests, up to the change `last`.
     pub(super) fn tell(
         &self,
         cx: &mut ActorContext<'_>,

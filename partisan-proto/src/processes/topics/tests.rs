@@ -324,17 +324,18 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
 #[test]
 fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known() {
     let mut interests = Interests::default();
+    let batch = |interests: &Interests, after| interests.batch(after).unwrap().0;
     let first = interests.add(topic("t"), Serial(5));
     interests.remove(first);
     interests.add(topic("t"), Serial(6));
     let again = (topic("t"), Some(Serial(6)));
-    assert_eq!(interests.batch(first).changes, [(topic("t"), None), again.clone()]);
+    assert_eq!(batch(&interests, first).changes, [(topic("t"), None), again.clone()]);
     assert_eq!((interests.excess_end(0), interests.excess_end(1)), (Some(2), None));
     interests.forget_ends(2);
-    assert_eq!(interests.batch(0).changes, [again]);
+    assert_eq!(batch(&interests, 0).changes, [again]);
     (0..3_000).for_each(|number| _ = interests.add(topic(number), Serial(7)));
-    let one = interests.batch(3);
-    let two = interests.batch(one.last);
+    let one = batch(&interests, 3);
+    let two = batch(&interests, one.last);
     assert_eq!((one.has_more, two.has_more, two.last), (true, false, interests.version));
     assert_eq!(one.changes.len() + two.changes.len(), 3_000);
 }

@@ -10,21 +10,18 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::{TICK, TopicServer};
+use super::{TICK, TopicServer, far};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::processes::topics::absent::{Absence, Loss};
-use crate::processes::topics::audiences::Audiences;
 use crate::processes::topics::directory::{Directory, Found};
-use crate::processes::topics::interests::Interests;
-use crate::processes::topics::news::{
-    Batch, CourierNews, Details, FIRST_LINK, Link, Run, ServerNews, Stamp,
-};
+use crate::processes::topics::news::{Batch, CourierNews, Details, Link, Run, ServerNews, Stamp};
 use crate::processes::topics::peer::Peer;
+use crate::processes::topics::rounds::{LinkDigest, ROUND_MIN};
 use crate::types::{Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial};
 
 /// A server with more unconfirmed feeds to one node says no goodbye to it.
-pub(super) const MAX_TALLIES: usize = 1 << 14;
+const MAX_TALLIES: usize = 1 << 14;
 /// The most servers of one node that are kept. A node has one, but the next may be known before the
 /// end of the last, and on a node before 0.1.3 any process can pose as one.
 const MAX_SERVERS_OF_NODE: usize = 4;
@@ -35,8 +32,7 @@ const MAX_SERVERS: usize = 1 << 14;
 /// A server that is gone, and whose subscribers on this node were not told yet.
 #[derive(Debug)]
 pub(super) struct Departed {
-    server: ProcessId,
-    peer_number: u64,
+    pub(super) peer_number: u64,
     due: Instant,
     /// The change of this server's interests up to which it knew them.
     confirmed: u64,
@@ -55,7 +51,11 @@ impl TopicServer {
             if self.departed.len() >= MAX_SERVERS {
                 self.settle_departed(cx, cx.now() + TICK);
             }
-            self.peers.insert(server, Peer::new(next_number(&mut self.links)));
+            let mut peer = Peer::new(self.link_numbers.present());
+            if !self.directory.is_connected(server.node) {
+                peer.attendance.held_until = Some(self.rounds.on_met(cx.now(), server));
+            }
+            self.peers.insert(server, peer);
             self.on_back(cx, server.node, Some(server));
         }
     }
@@ -87,19 +87,21 @@ impl TopicServer {
                 return true;
             }
             self.audiences.forget(*server);
+            self.link_numbers.advance();
+            self.rounds.on_given_up(*server);
             self.directory.doubt(now, Self::on(server.node));
             let (server, (number, peer_number), due) = (*server, peer.numbers, now + TICK);
             let (confirmed, tallies) = (peer.confirmed.unwrap_or(0), None);
             let gaps = (0, self.subscriptions.interests.version);
-            let departed = Departed { server, peer_number, due, confirmed, gaps, tallies };
-            self.departed.insert(number, departed);
+            let departed = Departed { peer_number, due, confirmed, gaps, tallies };
+            self.departed.insert((server, number), departed);
             false
         });
     }
 
     /// Tells the subscribers what they may have missed of the servers that are due by this time.
     pub(super) fn settle_departed(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
-        self.departed.retain(|_, Departed { server, due, gaps, tallies, .. }| {
+        self.departed.retain(|(server, _), Departed { due, gaps, tallies, .. }| {
             if until < *due {
                 return true;
             }
@@ -117,19 +119,47 @@ impl TopicServer {
         });
     }
 
+    /// Sends the messages that are due on all links.
     pub(super) fn sync_all(&mut self, cx: &mut ActorContext<'_>) {
         let (now, interests) = (cx.now(), &self.subscriptions.interests);
-        for (server, peer) in &mut self.peers {
+        let (mut alone, mut far, mut is_delayed) = (Vec::new(), Vec::new(), false);
+        for (server, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_held()) {
             if peer.is_overdue(now) {
                 // The server may have ended while its node goes on.
                 self.directory.doubt(now, ServerRef::new(*server));
             }
             peer.progress.ask_if_due(now);
             peer.note_lack(now, interests);
-            if peer.is_due(now, interests) {
-                sync(cx, (*server, peer), (interests, &self.audiences));
+            peer.attendance.end_question_if_due(now);
+            is_delayed |= peer.attendance.delays_next();
+            if peer.is_due(now, interests) && !self.directory.is_opening(now, server.node) {
+                match peer.suits_round() && !self.directory.is_connected(server.node) {
+                    true => far.push((peer.confirmed.unwrap_or(0), *server)),
+                    false => alone.push(*server),
+                }
             }
         }
+        alone.into_iter().for_each(|server| self.sync(cx, server));
+        if !is_delayed {
+            self.sync_far(cx, far);
+        }
+    }
+
+    /// Sends the state of a link, with a batch if one is due.
+    pub(super) fn sync(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        let Some(peer) = self.peers.get_mut(&server) else { return };
+        let interests = &self.subscriptions.interests;
+        let is_due = peer.is_due(cx.now(), interests);
+        let (batch, choices) =
+            is_due.then(|| peer.next_batch(cx.now(), interests)).flatten().unzip();
+        let link = peer.link(cx.me(), self.audiences.has_published());
+        let news = if peer.has_details() {
+            let (choices, digest) = (choices.unwrap_or_default(), self.audiences.digest(server));
+            ServerNews::SyncWith(link, batch, Details { choices, digest })
+        } else {
+            ServerNews::Sync(link, batch)
+        };
+        cx.relay(&server.into(), news.write());
     }
 
     pub(super) fn on_sync(
@@ -139,12 +169,32 @@ impl TopicServer {
         batch: Option<Batch>,
         details: Option<Details>,
     ) {
+        let needs_answer = self.take_sync(cx, link, batch, details);
+        let is_due = |peer: &Peer| peer.is_due(cx.now(), &self.subscriptions.interests);
+        if needs_answer || self.peers.get(&link.from).is_some_and(is_due) {
+            self.sync(cx, link.from);
+        }
+    }
+
+    /// Takes the state of a link. Returns whether the other server needs an answer.
+    pub(super) fn take_sync(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        link: &Link,
+        batch: Option<Batch>,
+        details: Option<Details>,
+    ) -> bool {
         let (server, version) = (link.from, self.subscriptions.interests.version);
         if !self.peers.contains_key(&server) {
             self.on_stranger(cx, server);
         }
-        let Some(peer) = self.peers.get_mut(&server) else { return };
+        let Some(peer) = self.peers.get_mut(&server) else { return false };
         self.directory.on_heard(server);
+        let later = peer.numbers.0 + 1..=self.link_numbers.present();
+        if link.number >= peer.numbers.1 && later.contains(&link.peer_number) {
+            // The other server has begun the link with the number in a round.
+            peer.renew(link.peer_number);
+        }
         let heard = peer.on_sync(cx.now(), (link, batch), version);
         if heard.is_anew {
             self.audiences.forget(server);
@@ -153,20 +203,12 @@ impl TopicServer {
             && link.known == Some(version)
             && details.as_ref().is_some_and(|it| it.digest != self.audiences.digest(cx.me()));
         if let Some(batch) = heard.batch {
-            for (topic, courier) in batch.changes {
-                self.audiences.set(server, topic, courier);
-            }
-            for (topic, when_full) in details.into_iter().flat_map(|it| it.choices) {
-                self.audiences.choose(server, &topic, when_full);
-            }
+            self.audiences.take(server, batch, details.unwrap_or_default().choices);
         }
         if let Some(learned) = heard.learned.filter(|_| link.has_published) {
             self.subscriptions.tell(cx, learned, &CourierNews::Gap);
         }
-        let interests = &self.subscriptions.interests;
-        if heard.needs_answer || peer.is_due(cx.now(), interests) {
-            sync(cx, (server, peer), (interests, &self.audiences));
-        }
+        heard.needs_answer
     }
 
     /// A server without a link has sent a message.
@@ -181,6 +223,31 @@ impl TopicServer {
         }
     }
 
+    /// Tells the other servers how many publications their couriers must have got.
+    pub(super) fn say_goodbye(&self, cx: &mut ActorContext<'_>) {
+        let (from, has_published) = (cx.me(), self.audiences.has_published());
+        let mut unconfirmed = self.audiences.unconfirmed();
+        unconfirmed.retain(|_, tallies| !tallies.is_empty());
+        let (mut far, mut alone): (Vec<_>, Vec<_>) = self.peers.iter().partition(|(it, peer)| {
+            peer.has_details()
+                && !self.directory.is_connected(it.node)
+                && !unconfirmed.contains_key(*it)
+        });
+        if far.len() < ROUND_MIN {
+            alone.append(&mut far);
+        } else {
+            let links = far.iter().map(|(it, peer)| LinkDigest::of(**it, peer.numbers)).collect();
+            far::broadcast(cx, &ServerNews::Farewell { from, has_published, links });
+        }
+        for (server, peer) in alone {
+            let tallies = unconfirmed.remove(server).unwrap_or_default();
+            if tallies.len() <= MAX_TALLIES {
+                let goodbye = ServerNews::Goodbye(peer.link(from, has_published), tallies);
+                cx.relay(&(*server).into(), goodbye.write());
+            }
+        }
+    }
+
     pub(super) fn on_goodbye(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -191,8 +258,8 @@ impl TopicServer {
         tallies.shrink_to_fit();
         self.directory.on_goodbye(link.from.node);
         self.part(cx.now(), |server, _| server == link.from);
-        if let Some(departed) = self.departed.get_mut(&link.peer_number)
-            && (departed.server, departed.peer_number) == (link.from, link.number)
+        if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_number))
+            && departed.peer_number == link.number
         {
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.gaps.1 = self.subscriptions.interests.version;
@@ -200,7 +267,7 @@ impl TopicServer {
             // Its last messages may have come after its end in the group. It never knew the links that
             // those have begun.
             self.departed
-                .retain(|number, it| it.server != link.from || *number <= link.peer_number);
+                .retain(|(server, number), _| *server != link.from || *number <= link.peer_number);
             let ProcessId { node, birth, .. } = link.from;
             let run = self.directory.run_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
@@ -252,6 +319,7 @@ impl TopicServer {
             self.subscriptions.tell_gap_if(cx, has_gap);
         }
         self.directory.on_node_down(node);
+        self.gathering.remove_child(node);
         self.part(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
         for (server, peer) in self.peers.range_mut(on(node)) {
             peer.is_silent = true;
@@ -263,30 +331,6 @@ impl TopicServer {
         self.publish_all_queued(cx);
         self.sync_all(cx);
     }
-}
-
-/// Sends the state of a link, with a batch if one is due.
-fn sync(
-    cx: &mut ActorContext<'_>,
-    (server, peer): (ProcessId, &mut Peer),
-    (interests, audiences): (&Interests, &Audiences),
-) {
-    let is_due = peer.is_due(cx.now(), interests);
-    let batch = is_due.then(|| peer.next_batch(cx.now(), interests)).flatten();
-    let link = peer.link(cx.me(), audiences.has_published());
-    let news = if peer.has_details() {
-        let choices = batch.as_ref().map(|batch| interests.choices(batch)).unwrap_or_default();
-        ServerNews::SyncWith(link, batch, Details { choices, digest: audiences.digest(server) })
-    } else {
-        ServerNews::Sync(link, batch)
-    };
-    cx.relay(&server.into(), news.write());
-}
-
-/// Counts a new link, and returns its number.
-pub(super) const fn next_number(links: &mut u64) -> u64 {
-    *links += 1;
-    FIRST_LINK + *links
 }
 
 /// All processes of a node.

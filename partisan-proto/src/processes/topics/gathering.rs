@@ -1,0 +1,100 @@
+//! How the answers to a [round](super::rounds) travel together.
+//!
+//! The *parent* of a server is the connected server with the smallest identifier, if that is smaller
+//! than its own. So parents form no circle, and no message is needed to choose them. A server waits for
+//! the answers of its children, and sends them to its parent with its own. Only a server without a
+//! parent needs a relay: one in six, with five neighbors each.
+//!
+//! A server knows a child by its last report, and forgets it when it has waited in vain.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::mem;
+
+use super::rounds::Report;
+use crate::types::{Duration, Instant, NodeId, ProcessId};
+
+/// How long a server waits for its children.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// Answers of this many bytes go on at once.
+const REPORT_BYTES: usize = 32 << 10;
+/// The most rounds whose answers wait. Those of further ones go on at once.
+const MAX_ROUNDS: usize = 1 << 10;
+
+/// The answers that wait in one server.
+#[derive(Debug, Default)]
+pub(super) struct Gathering {
+    children: BTreeSet<NodeId>,
+    rounds: BTreeMap<(ProcessId, u64), Waiting>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    report: Report,
+    bytes: usize,
+    /// The nodes that have not reported, this one among them.
+    awaited: BTreeSet<NodeId>,
+    until: Instant,
+}
+
+/// A report of this node or of a child.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pub(super) from: NodeId,
+    pub(super) report: Report,
+    pub(super) bytes: usize,
+    /// If false, this server has answered the round already, or will not.
+    pub(super) may_begin: bool,
+}
+
+impl Gathering {
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.rounds.is_empty()
+    }
+
+    pub(super) fn add_child(&mut self, node: NodeId) {
+        self.children.insert(node);
+    }
+
+    pub(super) fn remove_child(&mut self, node: NodeId) {
+        self.children.remove(&node);
+    }
+
+    /// Returns the report that must go on now. It may be empty, since the parent waits for one.
+    pub(super) fn add(&mut self, now: Instant, me: NodeId, arrival: Arrival) -> Option<Report> {
+        let Arrival { from, mut report, bytes, may_begin } = arrival;
+        let key = (report.to, report.round);
+        if !self.rounds.contains_key(&key) && (!may_begin || self.rounds.len() >= MAX_ROUNDS) {
+            return (!report.answers.is_empty()).then_some(report);
+        }
+        let answers = mem::take(&mut report.answers);
+        let waiting = self.rounds.entry(key).or_insert_with(|| {
+            let children = self.children.iter().copied().filter(|child| *child != key.0.node);
+            let awaited = children.chain([me]).collect();
+            Waiting { report, bytes: 0, awaited, until: now + PATIENCE }
+        });
+        waiting.awaited.remove(&from);
+        waiting.report.answers.extend(answers);
+        waiting.bytes += bytes;
+        if waiting.awaited.is_empty() {
+            return self.rounds.remove(&key).map(|waiting| waiting.report);
+        }
+        (waiting.bytes >= REPORT_BYTES).then(|| {
+            waiting.bytes = 0;
+            Report { answers: mem::take(&mut waiting.report.answers), ..waiting.report }
+        })
+    }
+
+    /// Returns the reports that have waited long enough.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Report> {
+        let mut due = Vec::new();
+        self.rounds.retain(|_, Waiting { report, awaited, until, .. }| {
+            if *until <= now {
+                self.children.retain(|child| !awaited.contains(child));
+                due.push(Report { answers: mem::take(&mut report.answers), ..*report });
+            }
+            now < *until
+        });
+        due
+    }
+}

@@ -1,0 +1,237 @@
+//! How a server sends and answers [rounds](crate::processes::topics::rounds).
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{TopicServer, links};
+use crate::interface::Broadcast;
+use crate::processes::ActorContext;
+use crate::processes::groups::GROUP_HANDLER;
+use crate::processes::topics::gathering::Arrival;
+use crate::processes::topics::interests::Changes;
+use crate::processes::topics::news::{Details, Link, ServerNews};
+use crate::processes::topics::peer::Peer;
+use crate::processes::topics::rounds::{
+    Answer, HOLD, LinkDigest, ROUND_MIN, Receipt, Report, Round,
+};
+use crate::types::{HandlerId, HandlerName, Instant, NodeId, ProcessId};
+
+/// Rounds share the handler of groups, whose servers ignore them in every release.
+pub(super) fn handler() -> HandlerId {
+    HandlerId::of(&HandlerName::new(GROUP_HANDLER).expect("the constant name is valid"))
+}
+
+pub(super) fn broadcast(cx: &mut ActorContext<'_>, news: &ServerNews) {
+    cx.broadcast(Broadcast { handler: handler(), key: Bytes::new(), payload: news.write() });
+}
+
+impl TopicServer {
+    /// Ends the wait for servers to speak first: if their time is over, if a subscription needs them, or
+    /// if they are so many that this server is the new one.
+    pub(super) fn release_held(&mut self, now: Instant) {
+        let strangers = self.peers.values().filter(|peer| peer.confirmed.is_none()).count();
+        let is_new = self.rounds.has_newcomers && 2 * strangers >= self.peers.len();
+        let is_needed = self.subscriptions.has_unconfirmed();
+        self.rounds.has_newcomers = false;
+        for peer in self.peers.values_mut() {
+            let goes_first = is_needed || (is_new && peer.confirmed.is_none());
+            peer.attendance.held_until.take_if(|until| goes_first || *until <= now);
+        }
+    }
+
+    /// Tells these servers what they lack: by a round if they are many, else one by one.
+    pub(super) fn sync_far(&mut self, cx: &mut ActorContext<'_>, mut due: Vec<(u64, ProcessId)>) {
+        due.sort_unstable();
+        // The few that lag most would make the round long for all.
+        let after = due.get(ROUND_MIN - 1).map(|(confirmed, _)| *confirmed);
+        let (alone, asked) =
+            due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));
+        alone.iter().for_each(|(_, server)| self.sync(cx, *server));
+        let Some(after) = after else { return };
+        let mut is_repeat = true;
+        for (_, server) in asked {
+            let Some(peer) = self.peers.get_mut(server) else { continue };
+            is_repeat &= peer.attendance.attempts() > 0 && peer.is_linked();
+            peer.attendance.on_asked(cx.now());
+        }
+        let only = asked.iter().filter(|_| is_repeat).map(|(_, server)| server.node).collect();
+        self.send_round(cx, Some(self.subscriptions.interests.changes(after)), only);
+        if !is_repeat {
+            self.rounds.last_for_all = self.rounds.last;
+        }
+    }
+
+    /// Confirms the offers that no later round has confirmed.
+    pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
+        if self.rounds.is_receipt_due(cx.now()) {
+            self.send_round(cx, None, Vec::new());
+        }
+    }
+
+    fn send_round(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        changes: Option<Changes>,
+        only: Vec<NodeId>,
+    ) {
+        let round = self.rounds.last_for_all;
+        let receipt = self.rounds.owed.take().map(|(_, has_published)| {
+            self.link_numbers.advance();
+            let lacking = self
+                .peers
+                .iter()
+                .filter(|(_, peer)| peer.may_read_rounds() && peer.attendance.answered < round);
+            Receipt { round, except: lacking.map(|(it, _)| it.node).collect(), has_published }
+        });
+        self.rounds.last += 1;
+        let (from, number, link) = (cx.me(), self.rounds.last, self.link_numbers.present());
+        broadcast(cx, &ServerNews::Round(Round { from, number, link, receipt, changes, only }));
+    }
+
+    pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
+        let (Round { from, number, link, receipt, changes, only }, me) = (round, cx.me());
+        let peer = self.peers.get_mut(&from).filter(|peer| peer.attendance.heard.0 < number);
+        let Some(peer) = peer else { return };
+        let is_meant = only.is_empty() || only.contains(&me.node);
+        let changes = changes.filter(|it| is_meant && it.follow(peer.known.unwrap_or(0)));
+        if changes.is_some() && !peer.is_linked() {
+            // The other server may have taken a number from a round too.
+            peer.renew(self.link_numbers.present());
+            peer.begin(link);
+            self.audiences.forget(from);
+        }
+        peer.attendance.heard = (number, cx.now());
+        if let Some(Receipt { round, except, has_published }) = receipt
+            && let Some((first, last)) = peer.attendance.offered
+            && peer.confirmed.is_none()
+            && first <= round
+            && !except.contains(&me.node)
+        {
+            let (peer_number, number) = peer.numbers;
+            let link = Link { from, number, peer_number, known: Some(last), has_published };
+            self.take_sync(cx, &link, None, None);
+            self.sync_all(cx);
+        }
+        let Some(changes) = changes else { return };
+        self.take_changes(from, changes);
+        let answers = Vec::from_iter(self.answer(cx, from, number));
+        let bytes = answers.iter().flat_map(|it| &it.offer).map(|(it, _)| it.bytes()).sum();
+        let report = Report { to: from, round: number, answers };
+        match only.is_empty() {
+            true => self.gather(cx, Arrival { from: me.node, report, bytes, may_begin: true }),
+            false => cx.relay(&from.into(), ServerNews::Report(report).write()),
+        }
+    }
+
+    fn answer(&mut self, cx: &ActorContext<'_>, to: ProcessId, round: u64) -> Option<Answer> {
+        let peer = self.peers.get_mut(&to)?;
+        let offer = peer.confirmed.is_none().then(|| {
+            let changes = self.subscriptions.interests.changes(0);
+            if peer.attendance.offered.is_none() {
+                peer.attendance.offered = Some((round, changes.last));
+                let can_wait = !self.subscriptions.has_unconfirmed();
+                peer.attendance.held_until = can_wait.then(|| cx.now() + HOLD);
+            }
+            (changes, self.audiences.digest(cx.me()))
+        });
+        let link = peer.link(cx.me(), self.audiences.has_published());
+        Some(Answer { link, digest: self.audiences.digest(to), offer })
+    }
+
+    /// Takes those changes of a server's interests that this one lacks.
+    fn take_changes(&mut self, server: ProcessId, changes: Changes) {
+        if let Some(peer) = self.peers.get_mut(&server)
+            && let Some((batch, choices)) = changes.after(peer.known.unwrap_or(0))
+        {
+            peer.on_batch(&batch);
+            self.audiences.take(server, batch, choices);
+        }
+    }
+
+    pub(super) fn on_report(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (from, bytes): (NodeId, usize),
+        report: Report,
+    ) {
+        if report.to == cx.me() {
+            report.answers.into_iter().for_each(|it| self.on_answer(cx, report.round, it));
+            return self.sync_all(cx);
+        }
+        if self.directory.is_connected(from) {
+            self.gathering.add_child(from);
+        }
+        let heard = self.peers.get(&report.to).map(|peer| peer.attendance.heard);
+        let may_begin = heard.is_some_and(|(round, _)| round < report.round);
+        if may_begin || heard.is_none_or(|(_, at)| cx.now().since(at) < HOLD) {
+            self.gather(cx, Arrival { from, report, bytes, may_begin });
+        }
+    }
+
+    fn on_answer(&mut self, cx: &mut ActorContext<'_>, round: u64, answer: Answer) {
+        let Answer { link, digest, offer } = answer;
+        let (server, details) = (link.from, Details { choices: Vec::new(), digest });
+        let is_asked = |peer: &Peer| peer.attendance.is_asked() || peer.attendance.attempts() > 0;
+        if !self.peers.get(&server).is_some_and(is_asked) || round > self.rounds.last {
+            return;
+        }
+        if self.take_sync(cx, &link, None, Some(details)) {
+            return self.sync(cx, server);
+        }
+        let is_present = |peer: &Peer| peer.numbers == (link.peer_number, link.number);
+        if !self.peers.get(&server).is_some_and(is_present) {
+            return;
+        }
+        let whole =
+            offer.as_ref().filter(|(it, _)| !it.has_more).map(|(it, hash)| (it.last, *hash));
+        if let Some((changes, _)) = offer {
+            self.take_changes(server, changes);
+            self.rounds.owed = Some((cx.now(), self.audiences.has_published()));
+        }
+        let Some(peer) = self.peers.get_mut(&server) else { return };
+        peer.is_damaged |= whole.is_some_and(|(last, hash)| {
+            peer.known == Some(last) && hash != self.audiences.digest(server)
+        });
+        peer.attendance.answered = peer.attendance.answered.max(round);
+        if round >= self.rounds.last_for_all {
+            peer.attendance.end_question();
+        }
+    }
+
+    fn gather(&mut self, cx: &mut ActorContext<'_>, arrival: Arrival) {
+        if let Some(report) = self.gathering.add(cx.now(), cx.me().node, arrival) {
+            self.pass_on(cx, report);
+        }
+    }
+
+    /// Sends answers to the parent, or else to the sender of their round.
+    pub(super) fn pass_on(&self, cx: &mut ActorContext<'_>, report: Report) {
+        let me = cx.me().node;
+        let smaller = self.directory.connected().take_while(|node| *node < me);
+        let mut servers = smaller.flat_map(|node| self.peers.range(links::on(node)));
+        let parent = servers.find(|(_, peer)| peer.has_details() && !peer.is_silent);
+        // A relay for a server that is gone would cross every link.
+        let has_way = !report.answers.is_empty() && self.peers.contains_key(&report.to);
+        if let Some(to) = parent.map(|(it, _)| *it).or_else(|| has_way.then_some(report.to)) {
+            cx.relay(&to.into(), ServerNews::Report(report).write());
+        }
+    }
+
+    /// A server has said goodbye on all these links.
+    pub(super) fn on_farewell(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        (from, has_published): (ProcessId, bool),
+        links: &[LinkDigest],
+    ) {
+        let departed = self.departed.range((from, 0)..=(from, u64::MAX));
+        let mut own: Vec<_> = departed.map(|((_, number), it)| (*number, it.peer_number)).collect();
+        own.extend(self.peers.get(&from).map(|peer| peer.numbers));
+        own.retain(|(own, other)| links.contains(&LinkDigest::of(cx.me(), (*other, *own))));
+        if let Some((peer_number, number)) = own.pop() {
+            let link = Link { from, number, peer_number, known: None, has_published };
+            self.on_goodbye(cx, &link, Vec::new());
+        }
+    }
+}
