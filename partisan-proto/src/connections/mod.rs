@@ -494,6 +494,7 @@ impl Connections {
             | Change::PeerUp { .. }
             | Change::WrongPeer { .. }
             | Change::Identified { .. }
+            | Change::HeardOf { .. }
             | Change::Partitioned
             | Change::LaneOpened { .. }
             | Change::LaneClosed { .. }

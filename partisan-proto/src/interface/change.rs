@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::interface::{Contact, DialError, OnDemandChange};
 use crate::types::{
     Address, ChannelId, CloseReason, ConnectionId, Duration, Epoch, ExitReason, Incarnation,
-    Instance, NodeId, NodeName, NodeSpec, Refusal, Serial,
+    Instance, MessageId, NodeId, NodeName, NodeSpec, Refusal, Serial,
 };
 use crate::wire::{Destination, RelayedFrame};
 
@@ -245,6 +245,16 @@ pub enum Change {
     },
     /// This node is stopping. Say goodbye to all peers.
     Stopping,
+
+    // From `broadcast`.
+    /// A broadcast of the library's servers has arrived for the first time. The answers
+    /// to it can be relayed on its way back.
+    HeardOf {
+        /// The broadcast.
+        id: MessageId,
+        /// The neighbor that has passed it on.
+        via: NodeId,
+    },
 
     // About nodes that have moved.
     /// From `connections`: a peer was dialed, and another node refused the dial.

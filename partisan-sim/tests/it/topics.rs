@@ -2,6 +2,7 @@
 //! all nodes know the same values.
 
 mod disturbed;
+mod far;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -296,6 +297,11 @@ fn keep_their_promises_in_a_full_mesh_under_all_faults() {
 #[test]
 fn keep_their_promises_under_hyparview_and_all_faults() {
     sweep(&HyParViewConfig::default().into(), 9, 5);
+}
+
+#[test]
+fn keep_their_promises_under_all_faults_where_most_nodes_are_no_neighbors() {
+    sweep(&HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 12, 5);
 }
 
 /// Three nodes, of which the second has two subscribers of topic 0.

@@ -10,7 +10,7 @@ use super::news::{has_reached, is_announced, is_direct, is_news};
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
 use super::tree::Tree;
-use crate::interface::{Action, Context, Merged, Question, Room, Routes, Share};
+use crate::interface::{Action, Change, Context, Merged, Question, Room, Routes, Share};
 use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
@@ -137,6 +137,11 @@ impl Engine {
         self.counters.received += run.len() as u64;
         self.note_activity(cx, message.handler);
         self.seen.note_content_hash(last.id, hash_content(last));
+        if is_news(last.handler)
+            && last.hops < cx.config.relay.ttl
+        {
+            cx.change(Change::HeardOf { id: last.id, via: from });
+        }
         self.forget_older_incarnations(message.id.origin);
         let tree = self.tree_of(message);
         let noted = self.forget_missing(message.id);

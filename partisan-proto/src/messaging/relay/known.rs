@@ -5,7 +5,7 @@ use alloc::vec;
 use core::hash::{Hash, Hasher};
 
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Incarnation, Instant, NodeId};
+use crate::types::{Duration, Incarnation, Instant, MessageId, NodeId};
 use crate::wire::RelayId;
 
 /// The known nodes. When the limit is reached, a new node replaces the one that was not used for
@@ -25,6 +25,10 @@ struct Entry {
     via: Option<NodeId>,
     /// The last flood that has looked for it here since `via` was set.
     sought_by: Option<RelayId>,
+    /// Its newest broadcast, and the neighbor through which that came. It serves only while `via` does not,
+    /// since a path of both kinds may be a circle.
+    broadcast: (Incarnation, u64),
+    broadcast_via: Option<NodeId>,
     incarnation: Incarnation,
     /// When a message of this incarnation last arrived.
     heard: Instant,
@@ -104,12 +108,24 @@ impl Known {
         self.entry(node, bounds).via = Some(via);
     }
 
+    /// Records the path on which a broadcast has come from its origin.
+    pub(crate) fn hear(&mut self, id: MessageId, via: NodeId, bounds: Bounds) {
+        let (entry, number) = (self.entry(id.origin.node, bounds), (id.origin.incarnation, id.sequence));
+        if number > entry.broadcast || entry.broadcast_via.is_none() {
+            (entry.broadcast, entry.broadcast_via) = (number, Some(via));
+        }
+    }
+
+    /// The neighbor through which the newest broadcast of a node came.
+    pub(crate) fn way_of_broadcasts(&self, node: NodeId) -> Option<NodeId> {
+        self.nodes.get(&node)?.broadcast_via
+    }
+
     /// Removes the path to a node if it leads through this neighbor.
     pub(crate) fn unlearn(&mut self, node: NodeId, via: NodeId) {
-        if let Some(entry) = self.nodes.get_mut(&node)
-            && entry.via == Some(via)
-        {
-            entry.via = None;
+        if let Some(entry) = self.nodes.get_mut(&node) {
+            entry.via.take_if(|it| *it == via);
+            entry.broadcast_via.take_if(|it| *it == via);
         }
     }
 
@@ -121,13 +137,13 @@ impl Known {
     /// Removes the path to a node, whichever it is.
     pub(crate) fn forget_way(&mut self, node: NodeId) {
         if let Some(entry) = self.nodes.get_mut(&node) {
-            entry.via = None;
+            (entry.via, entry.broadcast_via) = (None, None);
         }
     }
 
     /// Removes all paths. The record of messages stays.
     pub(crate) fn forget_ways(&mut self) {
-        self.nodes.values_mut().for_each(|entry| entry.via = None);
+        self.nodes.values_mut().for_each(|entry| (entry.via, entry.broadcast_via) = (None, None));
     }
 
     #[cfg(test)]
@@ -157,6 +173,7 @@ impl Hash for Known {
         for (node, entry) in &self.nodes {
             (node, entry.used, entry.via, entry.incarnation, entry.heard).hash(state);
             (entry.sought_by, entry.seen.newest, &entry.seen.bits).hash(state);
+            (entry.broadcast, entry.broadcast_via).hash(state);
         }
     }
 }

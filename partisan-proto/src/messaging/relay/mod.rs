@@ -318,8 +318,9 @@ impl Relay {
         let other = |hop: &NodeId| !behind.contains(&Some(*hop));
         let told = transport.next_hop(target).filter(other);
         // A learned path may be wrong. Copies replace such a path, so they do not follow it.
-        let learned = self.known.way(target).filter(|_| !flooded);
-        told.or_else(|| learned.filter(other).filter(|hop| cx.neighbors.contains(*hop)))
+        let learned = [self.known.way(target), self.known.way_of_broadcasts(target)];
+        let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
+        told.or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(other))
     }
 
     fn flood(
@@ -501,6 +502,7 @@ impl Relay {
         match change {
             // Delivered messages stay known after this node leaves its cluster.
             Change::Reborn { .. } => self.known.forget_ways(),
+            Change::HeardOf { id, via } => self.known.hear(*id, *via, bounds(cx)),
             Change::LaneOpened { node } if !self.waiting.is_empty() => {
                 self.lane_opened(cx, transport, *node);
             }

@@ -23,7 +23,7 @@ fn start_services(world: &mut World, services: &'static [fn() -> Service]) {
 const BOTH: &[fn() -> Service] = &[|| Service::Groups, || Service::Topics];
 
 /// Nodes with topics. Node 1 has a subscriber of topic 0.
-fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial) {
+pub(super) fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial) {
     let config = Config { manager, ..Config::default() }.into();
     let (mut world, trial) =
         (World::new(WorldOptions { config, ..WorldOptions::default() }), Trial::default());
@@ -40,19 +40,19 @@ fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial) {
 }
 
 /// A process of the node publishes the numbers below `count` to topic 0.
-fn publish(world: &mut World, trial: &Trial, node: usize, count: u32) {
+pub(super) fn publish(world: &mut World, trial: &Trial, node: usize, count: u32) {
     trial.spawn(world, node, [1, 0], count.into(), false);
     world.run_for(count * SECOND);
 }
 
-fn stop(world: &mut World, node: usize) {
+pub(super) fn stop(world: &mut World, node: usize) {
     world.shut_down(node, SECOND);
     world.run_for(3 * SECOND);
     world.crash(node);
 }
 
 /// What the subscribers of topic 0 have got.
-fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
+pub(super) fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
     let ledger = trial.ledger();
     let subscribers = ledger.subscribers.values().filter(|it| it.topic.as_str() == "topic 0");
     let number = |(_, event): &_| match event {

@@ -1,0 +1,122 @@
+//! Servers that are not connected: rounds, and what stands in for them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use partisan_proto::config::HyParViewConfig;
+use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
+use partisan_proto::wire::Frame;
+use partisan_sim::{InFlight, Verdict, World};
+
+use super::disturbed::{events, publish, stop, subscribed};
+use super::{SECOND, Trial};
+
+const NODES: usize = 20;
+/// The variants of the messages between servers.
+const SYNC: u8 = 7;
+const ROUND: u8 = 8;
+const REPORT: u8 = 9;
+
+/// Node 1 has a subscriber of topic 0, and each node has published to another topic.
+fn cluster() -> (World, Trial) {
+    let (mut world, trial) = subscribed(HyParViewConfig::default().into(), NODES);
+    (0..NODES).for_each(|node| trial.spawn(&mut world, node, [1, 9], 1, false));
+    world.run_for(5 * SECOND);
+    (world, trial)
+}
+
+fn variant(flying: &InFlight<'_>) -> Option<u8> {
+    let payload = match flying.frame {
+        Frame::App { payload, .. } | Frame::Relayed { payload, .. } => payload,
+        Frame::Broadcast(message) => &message.payload,
+        _ => return None,
+    };
+    payload.get(8).copied().filter(|_| payload.starts_with(b"\xfftn"))
+}
+
+/// Counts the frames that relay a message on the link between two servers.
+fn relayed_syncs(world: &mut World) -> Rc<Cell<usize>> {
+    let count = Rc::new(Cell::new(0));
+    let counted = count.clone();
+    world.rule(move |flying: &InFlight<'_>| {
+        let is_relayed = matches!(flying.frame, Frame::Relayed { .. });
+        counted.set(counted.get() + usize::from(is_relayed && variant(flying) == Some(SYNC)));
+        Verdict::Pass
+    });
+    count
+}
+
+/// Node 2 subscribes to topic 2. After `pause` each node publishes to it. Returns the numbers of messages
+/// and gaps.
+fn hear_all(world: &mut World, trial: &Trial, pause: u32) -> (usize, usize) {
+    trial.spawn(world, 2, [2, 2], 0, false);
+    let is_answered = |_: &World| trial.ledger().subscribers.values().all(|it| it.since.is_some());
+    world.run_for(SECOND / 100);
+    assert!(world.run_until(is_answered, SECOND));
+    world.run_for(pause * SECOND);
+    world.live().collect::<Vec<_>>().into_iter().for_each(|node| {
+        trial.spawn(world, node, [1, 2], 1, false);
+    });
+    world.run_for(5 * SECOND);
+    let ledger = trial.ledger();
+    let subscriber = ledger.subscribers.values().find(|it| it.topic.as_str() == "topic 2").unwrap();
+    let count = |is: fn(&_) -> bool| subscriber.events.iter().filter(|(_, it)| is(it)).count();
+    (count(|it| matches!(it, Message(_))), count(|it| *it == Gap))
+}
+
+#[test]
+fn a_round_confirms_a_subscription_on_all_nodes() {
+    let (mut world, trial) = cluster();
+    let syncs = relayed_syncs(&mut world);
+    assert_eq!(hear_all(&mut world, &trial, 0), (NODES, 0));
+    assert_eq!(syncs.get(), 0);
+}
+
+#[test]
+fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
+    let (mut world, trial) = cluster();
+    let (syncs, node) = (relayed_syncs(&mut world), world.add_node());
+    world.join(node, 7);
+    world.run_for(3 * SECOND);
+    publish(&mut world, &trial, node, 2);
+    assert_eq!(hear_all(&mut world, &trial, 0), (NODES + 1, 0));
+    assert!(syncs.get() < NODES, "{} frames", syncs.get());
+    stop(&mut world, node);
+    world.run_for(10 * SECOND);
+    assert_eq!(events(&trial), [Message(0), Message(1)]);
+    let ledger = trial.ledger();
+    assert!(ledger.subscribers.values().flat_map(|it| &it.events).all(|(_, it)| *it != Gap));
+}
+
+#[test]
+fn servers_that_no_round_reaches_get_messages_of_their_own_and_their_delay_is_a_gap() {
+    for lost in [ROUND, REPORT] {
+        let (mut world, trial) = cluster();
+        world.rule(move |flying: &InFlight<'_>| match variant(flying) == Some(lost) {
+            true => Verdict::Drop,
+            false => Verdict::Pass,
+        });
+        let node = world.add_node();
+        world.join(node, 7);
+        world.run_for(10 * SECOND);
+        let (messages, gaps) = hear_all(&mut world, &trial, 5);
+        assert!(messages == NODES + 1 && gaps > 0, "{lost}: {messages} messages, {gaps} gaps");
+        assert_eq!(trial.problem(&mut world), None);
+    }
+}
+
+#[test]
+fn the_answers_behind_a_frozen_node_take_another_way() {
+    let (mut world, trial) = cluster();
+    let frozen = (3..NODES).min_by_key(|node| world.hosts()[*node].name().id()).unwrap();
+    world.pause(frozen);
+    trial.spawn(&mut world, 2, [2, 2], 0, false);
+    world.run_for(3 * SECOND);
+    let others = (0..NODES).filter(|node| *node != frozen);
+    others.for_each(|node| trial.spawn(&mut world, node, [1, 2], 1, false));
+    world.run_for(SECOND);
+    world.resume(frozen);
+    world.run_for(10 * SECOND);
+    assert_eq!(trial.problem(&mut world), None);
+    assert!(trial.ledger().subscribers.values().all(|it| it.since.is_some()));
+}
