@@ -10,7 +10,7 @@
 //!
 //! | option | sets |
 //! |---|---|
-//! | `--measure WHAT` | one measurement: `calls`, `casts` or `idle` within a node, or `nodes` |
+//! | `--measure WHAT` | one measurement: `calls`, `casts` or `idle` within a node, or `nodes` or `topics` between nodes |
 //! | `--only NAME` | one subject: `partisan`, `ractor`, `kameo`, `bare`, `zenoh` or `nats` |
 //! | `--rounds N`, `--millis N` | the number and the length of the rounds |
 //! | `--senders N`, `--processes N` | the number of senders within a node, and of idle processes |
@@ -21,7 +21,7 @@ mod nodes;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nodes::NatsServer;
+use nodes::{NatsServer, apart};
 
 /// The options of the command line.
 struct Plan {
@@ -62,15 +62,25 @@ impl Plan {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let plan = Plan::from_arguments(&std::env::args().skip(1).collect::<Vec<_>>());
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    if let [option, system, address, number] = &arguments[..]
+        && option == apart::RECEIVE
+    {
+        apart::receive(system, address, number).await;
+    }
+    let plan = Plan::from_arguments(&arguments);
     // The server starts first, so that a run without it fails at once.
-    let server = (plan.measures("nodes") && plan.includes("nats")).then(NatsServer::start);
+    let has_nodes = plan.measures("nodes") || plan.measures("topics");
+    let server = (has_nodes && plan.includes("nats")).then(NatsServer::start);
     let Ok(server) = server.transpose().inspect_err(|error| eprintln!("error: {error}")) else {
         return ExitCode::FAILURE;
     };
     local::compare(&plan).await;
     if plan.measures("nodes") {
         nodes::compare(&plan, server.as_ref()).await;
+    }
+    if plan.measures("topics") {
+        apart::compare(&plan, server.as_ref()).await;
     }
     ExitCode::SUCCESS
 }

@@ -14,6 +14,9 @@ use super::{CALLERS, PAYLOAD};
 /// control, and its client drops what exceeds 65,536 messages in a subscription.
 const AHEAD: u64 = 1 << 15;
 
+/// With many subscribers on a receiver, the sender stays fewer messages ahead, but at least this many.
+const AHEAD_MIN: u64 = 1 << 10;
+
 /// The number of messages between two looks at the clock and at the receivers.
 const BETWEEN_LOOKS: u64 = 256;
 
@@ -42,9 +45,19 @@ impl Counter {
     /// Counts a message with a payload of this many bytes.
     pub(super) fn on_message(&self, bytes: usize) {
         assert_eq!(bytes, PAYLOAD.len());
-        if self.count.fetch_add(1, Ordering::SeqCst) + 1 == self.awaited.load(Ordering::SeqCst) {
+        self.add(1);
+    }
+
+    pub(super) fn add(&self, messages: u64) {
+        let before = self.count.fetch_add(messages, Ordering::SeqCst);
+        if (before + 1..=before + messages).contains(&self.awaited.load(Ordering::SeqCst)) {
             self.reached.notify_one();
         }
+    }
+
+    /// Returns the count, and begins a new one.
+    pub(super) fn take(&self) -> u64 {
+        self.count.swap(0, Ordering::SeqCst)
     }
 
     async fn reach(&self, count: u64) {
@@ -65,13 +78,22 @@ impl Load {
         counters: &'static [Counter],
         send: impl Fn() -> F + Copy + Send + 'static,
     ) -> Self {
+        Self::copies(counters, 1, send).await
+    }
+
+    /// As [`Load::messages`]. Each receiver counts this many copies of each message.
+    pub(super) async fn copies<F: Future<Output = ()> + Send + 'static>(
+        counters: &'static [Counter],
+        copies: u64,
+        send: impl Fn() -> F + Copy + Send + 'static,
+    ) -> Self {
         let began = Instant::now();
-        while slowest(counters) == 0 {
+        while slowest(counters) < copies {
             assert!(began.elapsed() < PATIENCE, "a receiver gets no messages");
             send().await;
-            _ = timeout(REPEAT, arrived(counters, 1)).await;
+            _ = timeout(REPEAT, arrived(counters, copies)).await;
         }
-        Self(Box::new(move |until| Box::pin(send_until(counters, send, until))))
+        Self(Box::new(move |until| Box::pin(send_until(counters, copies, send, until))))
     }
 
     /// [`CALLERS`] callers. `call` makes one call, and returns the length of the answer.
@@ -96,18 +118,19 @@ impl Load {
 
 async fn send_until<F: Future<Output = ()>>(
     counters: &[Counter],
+    copies: u64,
     send: impl Fn() -> F,
     until: Instant,
 ) -> u64 {
     counters.iter().for_each(|counter| counter.count.store(0, Ordering::SeqCst));
-    let mut sent = 0;
+    let (mut sent, ahead) = (0, AHEAD.max(AHEAD_MIN * copies));
     while Instant::now() < until {
         for _ in 0..BETWEEN_LOOKS {
             send().await;
         }
-        sent += BETWEEN_LOOKS;
-        if sent > slowest(counters) + AHEAD {
-            arrived(counters, sent - AHEAD / 2).await;
+        sent += BETWEEN_LOOKS * copies;
+        if sent > slowest(counters) + ahead {
+            arrived(counters, sent - ahead / 2).await;
         }
     }
     arrived(counters, sent).await;

@@ -9,6 +9,7 @@
 //! time is that of this process and of the server of NATS, including the kernel. It is read from
 //! `/proc`, in steps of 10 ms.
 
+pub(crate) mod apart;
 mod load;
 mod nats;
 mod partisan;
@@ -33,6 +34,12 @@ enum Work {
     Calls,
     /// One sender, and each message goes to all receivers.
     FanOut,
+    /// The same by a topic, with each node in a process of its own.
+    OneTopic,
+    /// The same by many topics in turn.
+    ManyTopics,
+    /// The same by one topic with many subscribers on each receiver.
+    ManySubscribers,
 }
 
 impl Work {
@@ -41,6 +48,9 @@ impl Work {
             Self::OneWay => "one way",
             Self::Calls => "calls, 64 callers",
             Self::FanOut => "to four nodes",
+            Self::OneTopic => "one topic",
+            Self::ManyTopics => "1,000 topics",
+            Self::ManySubscribers => "100 subscribers",
         }
     }
 }
@@ -72,9 +82,13 @@ pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
     if let Some(server) = server {
         rows.extend(nats::rows(server).await);
     }
+    run(plan, "Between nodes", rows, server.map(NatsServer::id).into_iter().collect()).await;
+}
+
+/// Measures the rows in turn, and prints them. The CPU time of these other processes counts too.
+async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u32>) {
     rows.sort_by_key(|row| row.work);
-    let processes: Vec<u32> =
-        server.map(NatsServer::id).into_iter().chain([std::process::id()]).collect();
+    processes.push(std::process::id());
     let mut cells = vec![Vec::new(); rows.len()];
     for _ in 0..plan.rounds {
         for (row, cells) in rows.iter().zip(&mut cells) {
@@ -86,7 +100,7 @@ pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
         cpu: median(cells.iter().map(|cell| cell.cpu).collect()),
     });
     if !rows.is_empty() {
-        print(&rows.iter().zip(medians).collect::<Vec<_>>());
+        print(title, &rows.iter().zip(medians).collect::<Vec<_>>());
     }
 }
 
@@ -106,8 +120,8 @@ fn cpu_seconds(process: u32) -> Option<f64> {
     Some(ticks.map(|it| it.parse::<f64>().ok()).sum::<Option<f64>>()? / 100.0)
 }
 
-fn print(table: &[(&Row, Cell)]) {
-    println!("\nBetween nodes, {} bytes: deliveries or calls", PAYLOAD.len());
+fn print(title: &str, table: &[(&Row, Cell)]) {
+    println!("\n{title}, {} bytes: deliveries or calls", PAYLOAD.len());
     println!("In brackets, the multiple of the better of Zenoh and NATS");
     println!("{:<40} {:>18} {:>18}", "", "thousands a second", "CPU in ns for each");
     for (row, cell) in table {

@@ -8,6 +8,7 @@ use async_nats::{Client, ConnectOptions, Subject};
 use bytes::Bytes;
 use futures_util::StreamExt;
 
+use super::apart::{Shape, rotation};
 use super::load::{Counter, Load};
 use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
 
@@ -20,7 +21,7 @@ const LISTENING: &str = "Listening for client connections on ";
 /// A server on a free port of the loopback interface. Dropping it ends the server, also in a panic.
 pub(crate) struct NatsServer {
     process: Child,
-    address: String,
+    pub(super) address: String,
 }
 
 impl NatsServer {
@@ -53,11 +54,11 @@ impl NatsServer {
     pub(super) fn id(&self) -> u32 {
         self.process.id()
     }
+}
 
-    async fn connect(&self) -> &'static Client {
-        let options = ConnectOptions::new().skip_subject_validation(true);
-        keep(options.connect(self.address.as_str()).await.expect("the server listens"))
-    }
+pub(super) async fn connect(address: &str) -> &'static Client {
+    let options = ConnectOptions::new().skip_subject_validation(true);
+    keep(options.connect(address).await.expect("the server listens"))
 }
 
 impl Drop for NatsServer {
@@ -69,9 +70,9 @@ impl Drop for NatsServer {
 }
 
 pub(super) async fn rows(server: &NatsServer) -> Vec<Row> {
-    let (sender, mut receivers) = (server.connect().await, Vec::new());
+    let (sender, mut receivers) = (connect(&server.address).await, Vec::new());
     for _ in 0..RECEIVERS {
-        receivers.push(server.connect().await);
+        receivers.push(connect(&server.address).await);
     }
     let row = |work, load| Row { work, name: "nats", load };
     vec![
@@ -85,18 +86,43 @@ pub(super) async fn rows(server: &NatsServer) -> Vec<Row> {
 async fn publications(sender: &'static Client, receivers: &[&Client], name: &'static str) -> Load {
     let counters = Counter::many(receivers.len());
     for (client, counter) in receivers.iter().zip(counters) {
-        let mut subscriber = client.subscribe(name).await.expect("connected");
-        tokio::spawn(async move {
-            while let Some(message) = subscriber.next().await {
-                counter.on_message(message.payload.len());
-            }
-        });
+        count(client, name.to_owned(), counter).await;
     }
     let publish = move || async move {
         let sent = sender.publish(Subject::from_static(name), Bytes::from_static(PAYLOAD));
         sent.await.expect("connected");
     };
     Load::messages(counters, publish).await
+}
+
+async fn count(client: &Client, name: String, counter: &'static Counter) {
+    let mut subscriber = client.subscribe(name).await.expect("connected");
+    tokio::spawn(async move {
+        while let Some(message) = subscriber.next().await {
+            counter.on_message(message.payload.len());
+        }
+    });
+}
+
+pub(super) async fn subscribe(address: &str, subscriptions: Vec<(String, &'static Counter)>) {
+    let client = connect(address).await;
+    for (name, counter) in subscriptions {
+        count(client, name, counter).await;
+    }
+    client.flush().await.expect("connected");
+}
+
+pub(super) async fn in_turn(
+    sender: &'static Client,
+    shape: Shape,
+    counters: &'static [Counter],
+) -> Load {
+    let next = rotation(shape.names().map(|name| &*name.leak()).collect::<Vec<&'static str>>());
+    let publish = move || async move {
+        let sent = sender.publish(Subject::from_static(*next()), Bytes::from_static(PAYLOAD));
+        sent.await.expect("connected");
+    };
+    Load::copies(counters, shape.subscribers, publish).await
 }
 
 async fn requests(sender: &'static Client, receiver: &'static Client) -> Load {

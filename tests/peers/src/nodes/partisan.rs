@@ -9,6 +9,7 @@ use partisan_tokio::{
     Settings, SpawnOptions, TopicEvent, WhenFull,
 };
 
+use super::apart::{Shape, rotation};
 use super::load::{Counter, Load};
 use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
 
@@ -31,11 +32,15 @@ pub(super) async fn rows() -> Vec<Row> {
     ]
 }
 
+async fn start(name: &str) -> Node {
+    let name = NodeName::new(&format!("{name}@127.0.0.1")).expect("a good name");
+    Node::start(Settings::new(name)).await.expect("a free port")
+}
+
 async fn cluster() -> (&'static Node, &'static [Node]) {
     let mut nodes: Vec<Node> = Vec::new();
     for number in 0..=RECEIVERS {
-        let name = NodeName::new(&format!("node{number}@127.0.0.1")).expect("a good name");
-        let node = Node::start(Settings::new(name)).await.expect("a free port");
+        let node = start(&format!("node{number}")).await;
         if let Some(first) = nodes.first() {
             node.sync_join(Contact::from(&*first.spec()), PATIENCE).await.expect("it is there");
         }
@@ -85,20 +90,57 @@ async fn echo(mut process: Process) {
 async fn topic(sender: &Node, receivers: &[Node]) -> Load {
     let counters = Counter::many(receivers.len());
     for (node, counter) in receivers.iter().zip(counters) {
-        let topic = node.topic::<Publication>("all").await.expect("a topic");
-        let subscriber = topic.subscribe_with(WhenFull::Wait, SpawnOptions::default());
-        let mut subscriber = subscriber.await.expect("confirmed");
-        tokio::spawn(async move {
-            while let Some(event) = subscriber.recv().await {
-                if let TopicEvent::Message(message) = event {
-                    counter.on_message(size_of_val(&message));
-                }
-            }
-        });
+        count(node, "all", counter).await;
     }
     let topic = keep(sender.topic::<Publication>("all").await.expect("a topic"));
     let publish = move || async move { topic.publish(&[7.0; 8]).await.expect("sent") };
     Load::messages(counters, publish).await
+}
+
+async fn count(node: &Node, name: &str, counter: &'static Counter) {
+    let topic = node.topic::<Publication>(name).await.expect("a topic");
+    let subscriber = topic.subscribe_with(WhenFull::Wait, SpawnOptions::default());
+    let mut subscriber = subscriber.await.expect("confirmed");
+    tokio::spawn(async move {
+        while let Some(event) = subscriber.recv().await {
+            if let TopicEvent::Message(message) = event {
+                counter.on_message(size_of_val(&message));
+            }
+        }
+    });
+}
+
+/// A node, and the address at which receivers join it.
+pub(super) async fn publisher() -> (&'static Node, String) {
+    let node = keep(start("publisher").await);
+    (node, node.spec().addresses()[0].to_string())
+}
+
+pub(super) async fn subscribe(
+    address: &str,
+    number: &str,
+    subscriptions: Vec<(String, &'static Counter)>,
+) {
+    let node = keep(start(&format!("receiver{number}")).await);
+    let contact = Contact::at(address.parse().expect("an address"));
+    node.sync_join(contact, PATIENCE).await.expect("it is there");
+    for (name, counter) in subscriptions {
+        count(node, &name, counter).await;
+    }
+}
+
+pub(super) async fn in_turn(
+    sender: &'static Node,
+    shape: Shape,
+    counters: &'static [Counter],
+) -> Load {
+    let mut topics = Vec::new();
+    for name in shape.names() {
+        topics.push(sender.topic::<Publication>(&name).await.expect("a topic"));
+    }
+    let next = rotation(topics);
+    let publish = move || async move { next().publish(&[7.0; 8]).await.expect("sent") };
+    Load::copies(counters, shape.subscribers, publish).await
 }
 
 async fn broadcast(sender: &'static Node, receivers: &[Node]) -> Load {

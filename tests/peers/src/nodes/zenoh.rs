@@ -12,14 +12,14 @@ use zenoh::qos::CongestionControl;
 use zenoh::query::{ConsolidationMode, Query, Reply};
 use zenoh::{Config, Session, Wait};
 
+use super::apart::{Shape, rotation};
 use super::load::{Counter, Load};
 use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
 
 pub(super) async fn rows() -> Vec<Row> {
     let (mut endpoints, mut receivers) = (Vec::new(), Vec::new());
     for number in 0..RECEIVERS {
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        endpoints.push(format!("tcp/{}", free.expect("a free port")));
+        endpoints.push(free_endpoint());
         receivers.push(open(&endpoints[number..], &[]).await);
     }
     receivers[0].declare_queryable("echo").callback(echo).background().await.expect("declared");
@@ -30,6 +30,11 @@ pub(super) async fn rows() -> Vec<Row> {
         row(Work::Calls, queries(sender).await),
         row(Work::FanOut, publications(sender, &receivers, "all").await),
     ]
+}
+
+fn free_endpoint() -> String {
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+    format!("tcp/{}", free.expect("a free port"))
 }
 
 /// Opens a session that uses these endpoints and looks for no others.
@@ -57,6 +62,38 @@ async fn publications(sender: &Session, receivers: &[&Session], key: &'static st
         (keep(publisher.await.expect("declared")), keep(ZBytes::from(PAYLOAD)));
     let put = move || async move { publisher.put(payload.clone()).wait().expect("sent") };
     Load::messages(counters, put).await
+}
+
+/// A session, and the endpoint to which receivers connect.
+pub(super) async fn publisher() -> (&'static Session, String) {
+    let endpoint = free_endpoint();
+    (open(std::slice::from_ref(&endpoint), &[]).await, endpoint)
+}
+
+pub(super) async fn subscribe(endpoint: &str, subscriptions: Vec<(String, &'static Counter)>) {
+    let session = open(&[], &[endpoint.to_owned()]).await;
+    for (key, counter) in subscriptions {
+        let subscriber = session.declare_subscriber(key);
+        let subscriber =
+            subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
+        subscriber.background().await.expect("declared");
+    }
+}
+
+pub(super) async fn in_turn(
+    sender: &'static Session,
+    shape: Shape,
+    counters: &'static [Counter],
+) -> Load {
+    let mut publishers = Vec::new();
+    for key in shape.names() {
+        let key: &'static str = key.leak();
+        let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
+        publishers.push(publisher.await.expect("declared"));
+    }
+    let (next, payload) = (rotation(publishers), keep(ZBytes::from(PAYLOAD)));
+    let put = move || async move { next().put(payload.clone()).wait().expect("sent") };
+    Load::copies(counters, shape.subscribers, put).await
 }
 
 async fn queries(sender: &Session) -> Load {
