@@ -6,6 +6,8 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::processes::is_publication;
+use crate::types::Serial;
 use crate::wire::{self, AppHeader, Destination, MIN_FRAME_LIMIT};
 
 /// The bytes of the length with which each frame begins.
@@ -18,6 +20,17 @@ const LENGTH_FIELD: usize = size_of::<u32>();
 pub struct RecordFrame(Option<(Destination, Range<usize>)>);
 
 impl RecordFrame {
+    /// The courier for which a message has publications, if it has any. Topics keep no order among
+    /// each other. So a driver may sort a run of such messages by their couriers, and wake each only once.
+    #[inline]
+    #[must_use]
+    pub fn courier(destination: &Destination, payload: &[u8]) -> Option<Serial> {
+        match destination {
+            Destination::Process(courier) if is_publication(payload) => Some(courier.serial),
+            _ => None,
+        }
+    }
+
     /// Appends a record to the last frame of `out`, as long as every peer accepts its length. Otherwise it
     /// begins a frame with the record, and returns `true`.
     #[inline]

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::host::Service;
+use super::topics::{EVENT_MARK, RECORD_HEAD};
 use crate::types::read_flat;
 use crate::wire::Destination;
 
@@ -62,6 +63,12 @@ pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> b
                 && MEMBER_NEWS.split(payload).is_none_or(|(variant, _): (u8, _)| variant != OFFER)
         }
     }
+}
+
+/// Whether any message begins with a publication: a record with a marked event.
+#[inline]
+pub(crate) fn is_publication(payload: &[u8]) -> bool {
+    is_record(payload) && payload.get(RECORD_HEAD..).is_some_and(|it| it.starts_with(&EVENT_MARK.0))
 }
 
 /// Whether a message for a courier of topics is a publication.

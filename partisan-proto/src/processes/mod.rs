@@ -89,6 +89,6 @@ mod for_drivers {
 #[doc(hidden)]
 pub use for_drivers::{call, host, mailbox};
 
-pub(crate) use marked::{is_between_servers, is_record};
+pub(crate) use marked::{is_between_servers, is_publication, is_record};
 pub use offer::Offer;
 pub use process::*;

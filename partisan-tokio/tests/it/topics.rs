@@ -18,6 +18,34 @@ use crate::support::{DEADLINE, contact, eventually, pair, pair_of, pass, setting
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test]
+async fn publications_to_many_topics_in_turn_keep_their_order() {
+    let ((a, b), mut topics, mut readers) = (pair().await, Vec::new(), Vec::new());
+    for name in (0..20).map(|number| format!("topic {number}")) {
+        topics.push(a.topic::<(u32, String)>(&name).await.unwrap());
+        let here = b.topic::<(u32, String)>(&name).await.unwrap();
+        let mut subscriber =
+            here.subscribe_with(WhenFull::Wait, SpawnOptions::default()).await.unwrap();
+        readers.push(tokio::spawn(async move {
+            for number in 0..200 {
+                assert_eq!(
+                    soon(subscriber.recv()).await,
+                    Some(Message((number, "x".repeat(2_000))))
+                );
+            }
+        }));
+    }
+    for number in 0..200 {
+        for topic in &topics {
+            topic.publish(&(number, "x".repeat(2_000))).await.unwrap();
+        }
+    }
+    for reader in readers {
+        reader.await.unwrap();
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
 async fn publications_right_after_a_subscription_arrive_in_order() {
     let (a, b) = pair().await;
     let bulk = a.channel("bulk").unwrap();

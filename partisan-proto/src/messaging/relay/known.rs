@@ -110,7 +110,8 @@ impl Known {
 
     /// Records the path on which a broadcast has come from its origin.
     pub(crate) fn hear(&mut self, id: MessageId, via: NodeId, bounds: Bounds) {
-        let (entry, number) = (self.entry(id.origin.node, bounds), (id.origin.incarnation, id.sequence));
+        let (entry, number) =
+            (self.entry(id.origin.node, bounds), (id.origin.incarnation, id.sequence));
         if number > entry.broadcast || entry.broadcast_via.is_none() {
             (entry.broadcast, entry.broadcast_via) = (number, Some(via));
         }

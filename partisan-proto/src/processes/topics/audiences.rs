@@ -40,6 +40,9 @@ pub(super) struct Audiences {
     /// present one has not reached.
     active: BTreeSet<TopicName>,
     unswept: BTreeSet<TopicName>,
+    /// The topics for which the driver has stamps whose publications it has not sent yet. A tally would
+    /// overtake them. They are few, so the end of a publication need not search all topics.
+    sending: BTreeSet<TopicName>,
     feeds: u64,
     /// The number of publications of this node.
     pub(super) published: u64,
@@ -52,9 +55,6 @@ struct Audience {
     /// Keeps the publications of the topic on one lane.
     key: u64,
     is_active: bool,
-    /// Whether the driver has stamps whose publications it has not sent yet. A tally would overtake
-    /// them.
-    is_sending: bool,
 }
 
 /// One courier.
@@ -176,7 +176,6 @@ impl Audiences {
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
         }
-        audience.is_sending |= way.is_direct;
         let lane = Lane { channel: way.channel, key: Some(audience.key) };
         for receiver in &mut audience.couriers {
             let place = receiver.feeds.iter().position(|feed| feed.next.way == way);
@@ -200,15 +199,14 @@ impl Audiences {
         channel: ChannelId,
         copies: &mut Vec<(ProcessId, Stamp)>,
     ) -> Lane {
+        self.sending.insert(topic.clone());
         let way = Way { channel, is_direct: true };
         self.stamp(topic, way, |to, feed, _| copies.push((to.process(), to.feeds[feed].take())))
     }
 
     #[inline]
     pub(super) fn end(&mut self, topic: &TopicName) {
-        if let Some(audience) = self.by_topic.get_mut(topic) {
-            audience.is_sending = false;
-        }
+        self.sending.remove(topic);
     }
 
     /// Sends a publication from the server, to each courier on the way that `way_to` returns.
@@ -281,6 +279,7 @@ impl Audiences {
             let Some(audience) = self.by_topic.get_mut(&topic) else { continue };
             couriers += audience.couriers.len();
             audience.is_active = false;
+            let is_sending = self.sending.contains(&topic);
             for receiver in &mut audience.couriers {
                 let (server, courier) = (receiver.server, receiver.process());
                 for feed in receiver.feeds.iter_mut().filter(|feed| feed.is_unconfirmed()) {
@@ -288,7 +287,7 @@ impl Audiences {
                     audience.is_active = true;
                     let has_paused = core::mem::replace(&mut feed.at_sweep, number) == number;
                     let is_due = has_paused || feed.is_full();
-                    if is_due && !(way.is_direct && audience.is_sending) && can_reach(server) {
+                    if is_due && !(way.is_direct && is_sending) && can_reach(server) {
                         let lane = Lane { channel: way.channel, key: Some(audience.key) };
                         send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
                     }

@@ -79,6 +79,7 @@ mod tests;
 
 pub use draft::{CopyWay, Draft, WaitingCopy};
 pub use progress::NODE_PATIENCE;
+pub(super) use record::HEAD as RECORD_HEAD;
 pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
 
@@ -122,7 +123,7 @@ pub const MAX_WAITING_BYTES: usize = 64 << 20;
 /// [`WhenFull::Wait`] holds up its topic on the same node.
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
-const EVENT_MARK: Mark = Mark::new(*b"te");
+pub(super) const EVENT_MARK: Mark = Mark::new(*b"te");
 /// The first byte of a [`TopicEvent::Message`].
 const MESSAGE: u8 = 0;
 

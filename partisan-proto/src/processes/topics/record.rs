@@ -14,7 +14,7 @@ use super::news::{Run, Stamp, Way};
 use crate::types::ChannelId;
 
 /// The length of all that precedes the event, in bytes.
-pub(super) const HEAD: usize = 31;
+pub(in crate::processes) const HEAD: usize = 31;
 /// The first byte. No [`CourierNews`](super::news::CourierNews) begins with it.
 const MARK: u8 = 0x70;
 

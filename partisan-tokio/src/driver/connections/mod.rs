@@ -6,6 +6,7 @@ mod queue;
 mod read_buffer;
 mod reader;
 mod runs;
+mod scattered;
 mod serve;
 mod writer;
 

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, BytesMut};
 const EAGER: usize = 1 << 20;
 
 /// How many earlier buffers a busy connection keeps.
-const SPARES: usize = 4;
+pub(super) const SPARES: usize = 4;
 
 /// Memory for reading begins at a multiple of this, a cache line. Allocators return long pieces a few bytes
 /// behind the start of a page. The data in the kernel often begins at the start of one, and some processors
@@ -23,7 +23,7 @@ pub(super) struct ReadBuffer {
     /// An upper bound on the size of the memory that `bytes` is part of.
     pub(super) size: usize,
     /// The last read filled the buffer, so the next one should ask for more.
-    filled: bool,
+    pub(super) filled: bool,
     /// The length of the last frame that did not arrive at once. The next one may be as long.
     length: usize,
     /// Earlier buffers of a busy connection. Each is used again once all messages in it are dropped. An

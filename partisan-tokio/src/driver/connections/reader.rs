@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 
 use partisan_proto::CloseReason;
 use partisan_proto::connections::HEARD_EVERY;
@@ -18,8 +19,9 @@ use partisan_proto::wire::{
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
-use super::read_buffer::ReadBuffer;
+use super::read_buffer::{ReadBuffer, SPARES};
 use super::runs::{hand_over_broadcasts, hand_over_run, take_broadcasts, take_run};
+use super::scattered::{ends_scattered, sort_by_courier};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -40,6 +42,8 @@ pub(crate) struct Reader {
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
+    /// The reads whose messages wait for those of the next one: see [`scattered`](super::scattered).
+    reads_ahead: usize,
     order: ReceiveOrder,
     /// Messages that the core does not see have arrived since it was last told that the peer is
     /// alive.
@@ -82,6 +86,7 @@ impl Reader {
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
+            reads_ahead: 0,
             order: ReceiveOrder::default(),
             unseen: false,
             reported: Instant::now(),
@@ -111,14 +116,18 @@ impl Reader {
             if established && (self.unseen || !self.buffer.bytes.is_empty()) {
                 self.report_heard(connection, driver);
             }
-            if self.burst.is_long() {
+            if self.burst.is_long() && self.arrived.is_empty() {
                 // The receivers get their messages while these are in the cache, and before there are more.
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
             }
             self.buffer.make_room(missing, driver.limits.read_chunk, established);
             let within_frame = !self.buffer.bytes.is_empty();
-            match self.read(from).await {
+            let read = match self.read_ahead(connection, from, driver).await? {
+                Poll::Ready(read) => read,
+                Poll::Pending => self.read(from).await,
+            };
+            match read {
                 Ok(0) => return Err(CloseReason::ClosedByPeer),
                 Ok(count) => {
                     connection.received.add(count, 0);
@@ -128,6 +137,24 @@ impl Reader {
                 Err(error) => return Err(close_reason(&error)),
             }
         }
+    }
+
+    /// Reads what has arrived behind messages that are not delivered yet. If nothing has, it delivers them.
+    async fn read_ahead(
+        &mut self,
+        connection: &Connection,
+        from: &mut (impl AsyncRead + Unpin),
+        driver: &Driver,
+    ) -> Result<Poll<io::Result<usize>>, CloseReason> {
+        if self.arrived.is_empty() {
+            return Ok(Poll::Pending);
+        }
+        let bytes = &mut self.buffer.bytes;
+        let read = poll_fn(|task| Poll::Ready(pin!(from.read_buf(bytes)).poll(task))).await;
+        if !matches!(read, Poll::Ready(Ok(1..))) {
+            self.deliver(connection, driver).await?;
+        }
+        Ok(read)
     }
 
     /// Reads once. A wait ends the burst, since the receivers can run meanwhile.
@@ -244,7 +271,11 @@ impl Reader {
             }
         };
         connection.received.add(0, frames);
-        self.deliver(connection, driver).await?;
+        let has_more = missing.is_ok() && self.buffer.filled && self.reads_ahead < SPARES;
+        match has_more && ends_scattered(&self.arrived) {
+            true => self.reads_ahead += 1,
+            false => self.deliver(connection, driver).await?,
+        }
         missing
     }
 
@@ -285,7 +316,7 @@ impl Reader {
             self.keep(Arrived { destination, payload });
             return Ok(());
         }
-        if ReceiveOrder::is_ordered(&frame) && !self.arrived.is_empty() {
+        if (ReceiveOrder::is_ordered(&frame) || self.reads_ahead > 0) && !self.arrived.is_empty() {
             self.deliver(connection, driver).await?;
         }
         self.unseen |= is_fast;
@@ -358,6 +389,9 @@ impl Reader {
         connection: &Connection,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
+        if std::mem::take(&mut self.reads_ahead) > 0 {
+            sort_by_courier(self.arrived.make_contiguous());
+        }
         while !self.arrived.is_empty() {
             match connection.while_open(|lane| driver.mailboxes.deliver(lane, &mut self.arrived)) {
                 Ok(Ok(())) => {}

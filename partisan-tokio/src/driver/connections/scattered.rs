@@ -1,0 +1,64 @@
+//! Publications for many topics in turn.
+//!
+//! Each topic has its own tasks, and to wake them costs more than a publication does. So while more bytes
+//! wait, a busy connection reads on before it delivers such messages, and then each courier gets its
+//! messages together. A connection that keeps up delivers after each read, and adds no delay.
+
+use std::collections::VecDeque;
+
+use partisan_proto::Serial;
+use partisan_proto::connections::RecordFrame;
+use partisan_proto::wire::Destination;
+
+use crate::driver::messaging::mailboxes::Arrived;
+
+#[inline]
+fn courier(Arrived { destination, payload }: &Arrived) -> Option<Serial> {
+    RecordFrame::courier(destination, payload)
+}
+
+/// Whether the last two messages are publications for different couriers.
+pub(super) fn ends_scattered(arrived: &VecDeque<Arrived>) -> bool {
+    let mut last = arrived.iter().rev().map_while(courier);
+    last.next().zip(last.next()).is_some_and(|(one, other)| one != other)
+}
+
+/// Puts the publications for each courier together, in their order. None passes another kind of message.
+pub(super) fn sort_by_courier(arrived: &mut [Arrived]) {
+    for run in arrived.split_mut(|message| courier(message).is_none()) {
+        run.sort_by_key(|message| match message.destination {
+            Destination::Process(courier) => courier.serial,
+            _ => Serial::NODE,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use partisan_proto::Incarnation;
+    use partisan_proto::wire::ProcessAt;
+
+    use super::*;
+
+    #[test]
+    fn only_publications_for_different_couriers_change_places() {
+        let message = |(serial, is_publication): (u64, bool), number: u8| {
+            let mark: &[u8] =
+                if is_publication { b"\xffte\x01\x9d\xc4\xe7\xb1" } else { b"no event" };
+            let at = ProcessAt { birth: Incarnation(1), serial: Serial(serial) };
+            let payload = [&[0x70; 31], mark, &[number]].concat().into();
+            Arrived { destination: Destination::Process(at), payload }
+        };
+        let sent = [(9, true), (8, true), (9, true), (7, false), (6, false), (8, true), (5, true)];
+        let mut arrived: VecDeque<_> =
+            sent.into_iter().zip(0..).map(|(it, at)| message(it, at)).collect();
+        assert!(ends_scattered(&arrived));
+        sort_by_courier(arrived.make_contiguous());
+        assert_eq!(
+            arrived.iter().map(|it| it.payload[39]).collect::<Vec<_>>(),
+            [1, 0, 2, 3, 4, 6, 5]
+        );
+        arrived.pop_back();
+        assert!(!ends_scattered(&arrived));
+    }
+}
