@@ -15,7 +15,8 @@ use core::hash::Hasher;
 use bytes::Bytes;
 
 use super::news::{Batch, Choices, CourierNews, Run, Stamp, Way};
-use super::{CopyWay, MAX_TOPICS, Publication, TopicName, WhenFull, record};
+use super::table::Table;
+use super::{CopyWay, Draft, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
 use crate::types::{ChannelId, NodeId, ProcessId, Serial};
@@ -33,7 +34,7 @@ pub(super) const SWEEP_STEP: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Audiences {
     pub(super) run: Run,
-    by_topic: BTreeMap<TopicName, Audience>,
+    by_topic: Table<Audience>,
     /// The topics of each server, and a hash of their couriers.
     by_server: BTreeMap<ProcessId, (BTreeSet<TopicName>, u64)>,
     /// The topics that may have unconfirmed publications: those for the next sweep, and those that the
@@ -92,7 +93,7 @@ impl Audiences {
     }
 
     pub(super) fn contains(&self, topic: &TopicName) -> bool {
-        self.by_topic.contains_key(topic)
+        self.by_topic.get(topic).is_some()
     }
 
     /// Notes the courier that a server has for a topic, or that it has none any more.
@@ -103,7 +104,7 @@ impl Audiences {
         *digest ^= removed;
         if let Some(courier) = courier.filter(|_| topics.len() < MAX_TOPICS) {
             topics.insert(topic.clone());
-            let audience = self.by_topic.entry(topic.clone()).or_default();
+            let audience = self.by_topic.get_or_default(topic.clone());
             let mut hasher = StableHasher::default();
             hasher.write(topic.as_str().as_bytes());
             audience.key = hasher.finish();
@@ -167,12 +168,12 @@ impl Audiences {
     #[inline]
     fn stamp(
         &mut self,
-        topic: &TopicName,
+        (topic, place): (&TopicName, &mut usize),
         way: Way,
         mut each: impl FnMut(&mut Receiver, usize, Lane),
     ) -> Lane {
         self.published += 1;
-        let Some(audience) = self.by_topic.get_mut(topic) else { return Lane::default() };
+        let Some(audience) = self.by_topic.find(topic, place) else { return Lane::default() };
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
         }
@@ -197,11 +198,13 @@ impl Audiences {
         &mut self,
         topic: &TopicName,
         channel: ChannelId,
-        copies: &mut Vec<(ProcessId, Stamp)>,
+        Draft { copies, place, .. }: &mut Draft,
     ) -> Lane {
         self.sending.insert(topic.clone());
         let way = Way { channel, is_direct: true };
-        self.stamp(topic, way, |to, feed, _| copies.push((to.process(), to.feeds[feed].take())))
+        self.stamp((topic, place), way, |to, feed, _| {
+            copies.push((to.process(), to.feeds[feed].take()))
+        })
     }
 
     #[inline]
@@ -217,23 +220,27 @@ impl Audiences {
         mut way_to: impl FnMut(&Receiver) -> CopyWay,
     ) {
         let Publication { topic, channel, event } = publication;
-        self.stamp(topic, Way { channel: *channel, is_direct: false }, |to, feed, lane| {
-            let (way, courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
-            let stamp = feed.take();
-            // The second window may wait in the output until the session ends. It must not be relayed then.
-            let relay = match way {
-                CopyWay::Direct => feed.confirmed >= feed.awaited,
-                CopyWay::Relayed => true,
-                CopyWay::Later | CopyWay::PassedOver => return,
-            };
-            send(cx, (courier, lane, relay), record::write(stamp, event));
-            feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
-            feed.longest = feed.longest.max(event.len());
-            if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
-                (feed.bytes, feed.awaited) = (0, feed.next.number);
-                send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
-            }
-        });
+        self.stamp(
+            (topic, &mut 0),
+            Way { channel: *channel, is_direct: false },
+            |to, feed, lane| {
+                let (way, courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
+                let stamp = feed.take();
+                // The second window may wait in the output until the session ends. It must not be relayed then.
+                let relay = match way {
+                    CopyWay::Direct => feed.confirmed >= feed.awaited,
+                    CopyWay::Relayed => true,
+                    CopyWay::Later | CopyWay::PassedOver => return,
+                };
+                send(cx, (courier, lane, relay), record::write(stamp, event));
+                feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
+                feed.longest = feed.longest.max(event.len());
+                if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
+                    (feed.bytes, feed.awaited) = (0, feed.next.number);
+                    send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
+                }
+            },
+        );
     }
 
     /// A feed has reached this stamp at the courier on a node.

@@ -25,6 +25,8 @@ pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
     pub(super) copies: Vec<(ProcessId, Stamp)>,
+    /// Where the server has found the topic of the last publication.
+    pub(super) place: usize,
 }
 
 impl Draft {

@@ -74,6 +74,7 @@ mod restarts;
 mod rounds;
 mod server;
 mod subscriptions;
+mod table;
 #[cfg(test)]
 mod tests;
 

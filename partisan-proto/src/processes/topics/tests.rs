@@ -259,14 +259,15 @@ fn tallies(bench: &mut Bench) -> Vec<Stamp> {
 
 #[test]
 fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
-    let (mut audiences, mut bench, mut copies) = (Audiences::default(), Bench::new(), Vec::new());
+    let (mut audiences, mut bench, mut draft) =
+        (Audiences::default(), Bench::new(), Draft::default());
     for (node, name) in [(2, "t"), (3, "t"), (4, "t"), (5, "other")] {
         audiences.set(process(node, 1), topic(name), Some(Serial(9)));
     }
     audiences.set(process(3, 1), topic("t"), None);
     audiences.forget(process(4, 1));
-    audiences.begin(&topic("t"), CHANNEL, &mut copies);
-    let [(courier, first)] = copies[..] else { panic!("{copies:?}") };
+    audiences.begin(&topic("t"), CHANNEL, &mut draft);
+    let [(courier, first)] = draft.copies[..] else { panic!("{draft:?}") };
     assert_eq!((courier, first.number), (process(2, 9), 0));
     let mut tick = |audiences: &mut Audiences| {
         audiences.begin_sweep();
@@ -286,7 +287,7 @@ fn the_tallies_of_many_topics_are_sent_in_steps() {
     let (mut audiences, mut bench) = (Audiences::default(), Bench::new());
     for name in (0..SWEEP_STEP + 5).map(topic) {
         audiences.set(process(2, 1), name.clone(), Some(Serial(9)));
-        audiences.begin(&name, CHANNEL, &mut Vec::new());
+        audiences.begin(&name, CHANNEL, &mut Draft::default());
         audiences.end(&name);
     }
     for expected in [[0, 0], [SWEEP_STEP, 5]] {

@@ -70,7 +70,7 @@ impl TopicServer {
         channel: ChannelId,
         draft: &mut Draft,
     ) -> Option<Lane> {
-        self.is_ready.then(|| self.audiences.begin(topic, channel, &mut draft.copies))
+        self.is_ready.then(|| self.audiences.begin(topic, channel, draft))
     }
 
     /// Ends what [`TopicServer::begin_publication`] began.
