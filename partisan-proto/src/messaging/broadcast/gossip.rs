@@ -137,9 +137,7 @@ impl Engine {
         self.counters.received += run.len() as u64;
         self.note_activity(cx, message.handler);
         self.seen.note_content_hash(last.id, hash_content(last));
-        if is_news(last.handler)
-            && last.hops < cx.config.relay.ttl
-        {
+        if is_news(last.handler) && last.hops < cx.config.relay.ttl {
             cx.change(Change::HeardOf { id: last.id, via: from });
         }
         self.forget_older_incarnations(message.id.origin);

@@ -29,7 +29,6 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
-use crate::processes::marked::Mark;
 use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo};
@@ -368,12 +367,6 @@ impl GenServer for TopicServer {
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         match info {
-            // A broadcast of groups.
-            Info::Message { from, payload, .. }
-                if from != cx.me().node && !Mark::is_on(&payload) =>
-            {
-                return Next::Wait;
-            }
             Info::Message { from, payload, .. } => self.on_message(cx, from, &payload),
             Info::Signal(signal) => self.on_signal(cx, &signal),
         }

@@ -2,12 +2,10 @@
 
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::{TopicServer, links};
-use crate::interface::Broadcast;
+use crate::interface::{Broadcast, Spread};
 use crate::processes::ActorContext;
-use crate::processes::groups::GROUP_HANDLER;
+use crate::processes::groups::NEWS_HANDLER;
 use crate::processes::topics::gathering::Arrival;
 use crate::processes::topics::interests::Changes;
 use crate::processes::topics::news::{Details, Link, ServerNews};
@@ -17,13 +15,12 @@ use crate::processes::topics::rounds::{
 };
 use crate::types::{HandlerId, HandlerName, Instant, NodeId, ProcessId};
 
-/// Rounds share the handler of groups, whose servers ignore them in every release.
 pub(super) fn handler() -> HandlerId {
-    HandlerId::of(&HandlerName::new(GROUP_HANDLER).expect("the constant name is valid"))
+    HandlerId::of(&HandlerName::new(NEWS_HANDLER).expect("the constant name is valid"))
 }
 
-pub(super) fn broadcast(cx: &mut ActorContext<'_>, news: &ServerNews) {
-    cx.broadcast(Broadcast { handler: handler(), key: Bytes::new(), payload: news.write() });
+pub(super) fn broadcast(cx: &mut ActorContext<'_>, news: &ServerNews, spread: Spread) {
+    cx.broadcast(Broadcast { handler: handler(), key: spread.key(), payload: news.write() });
 }
 
 impl TopicServer {
@@ -85,8 +82,16 @@ impl TopicServer {
             Receipt { round, except: lacking.map(|(it, _)| it.node).collect(), has_published }
         });
         self.rounds.last += 1;
+        // Announcements cost three times as much as the round, and find the nodes that it has missed.
+        let is_second = |peer: &Peer| peer.attendance.is_asked() && peer.attendance.attempts() > 1;
+        let has_missed = self.peers.values().filter(|peer| is_second(peer)).count() >= ROUND_MIN;
+        let spread = if has_missed { Spread::Thorough } else { Spread::Unannounced };
         let (from, number, link) = (cx.me(), self.rounds.last, self.link_numbers.present());
-        broadcast(cx, &ServerNews::Round(Round { from, number, link, receipt, changes, only }));
+        broadcast(
+            cx,
+            &ServerNews::Round(Round { from, number, link, receipt, changes, only }),
+            spread,
+        );
     }
 
     pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {

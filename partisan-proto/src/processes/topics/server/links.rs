@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::{TICK, TopicServer, far};
+use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::processes::topics::absent::{Absence, Loss};
@@ -237,7 +238,7 @@ impl TopicServer {
             alone.append(&mut far);
         } else {
             let links = far.iter().map(|(it, peer)| LinkDigest::of(**it, peer.numbers)).collect();
-            far::broadcast(cx, &ServerNews::Farewell { from, has_published, links });
+            far::broadcast(cx, &ServerNews::Farewell { from, has_published, links }, Spread::Usual);
         }
         for (server, peer) in alone {
             let tallies = unconfirmed.remove(server).unwrap_or_default();
