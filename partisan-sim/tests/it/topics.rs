@@ -3,6 +3,7 @@
 
 mod disturbed;
 mod far;
+mod on_demand;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

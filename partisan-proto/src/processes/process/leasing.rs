@@ -128,7 +128,6 @@ impl Order {
 impl ActorContext<'_> {
     /// Tells the node where other nodes listen, so that sessions on demand need not ask the cluster. Returns
     /// the number of a timer, which fires at once.
-    #[allow(dead_code, reason = "for the servers of topics")]
     pub(crate) fn note_addresses(&mut self, all: Vec<(Instance, Arc<NodeSpec>)>) -> u64 {
         Order::Addresses(all).give(self)
     }

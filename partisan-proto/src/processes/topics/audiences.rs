@@ -212,35 +212,33 @@ impl Audiences {
         self.sending.remove(topic);
     }
 
-    /// Sends a publication from the server, to each courier on the way that `way_to` returns.
+    /// Sends a publication from the server, to each courier on the way that `way_to` returns. That also
+    /// tells whether the copy waits for a session on demand, and so must never be relayed.
     pub(super) fn publish(
         &mut self,
         cx: &mut ActorContext<'_>,
         publication: &Publication,
-        mut way_to: impl FnMut(&Receiver) -> CopyWay,
+        mut way_to: impl FnMut(&Receiver) -> (CopyWay, bool),
     ) {
         let Publication { topic, channel, event } = publication;
-        self.stamp(
-            (topic, &mut 0),
-            Way { channel: *channel, is_direct: false },
-            |to, feed, lane| {
-                let (way, courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
-                let stamp = feed.take();
-                // The second window may wait in the output until the session ends. It must not be relayed then.
-                let relay = match way {
-                    CopyWay::Direct => feed.confirmed >= feed.awaited,
-                    CopyWay::Relayed => true,
-                    CopyWay::Later | CopyWay::PassedOver => return,
-                };
-                send(cx, (courier, lane, relay), record::write(stamp, event));
-                feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
-                feed.longest = feed.longest.max(event.len());
-                if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
-                    (feed.bytes, feed.awaited) = (0, feed.next.number);
-                    send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
-                }
-            },
-        );
+        let way = Way { channel: *channel, is_direct: false };
+        self.stamp((topic, &mut 0), way, |to, feed, lane| {
+            let ((way, dials), courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
+            let stamp = feed.take();
+            // The second window may wait in the output until the session ends. It must not be relayed then.
+            let relay = match way {
+                CopyWay::Direct => !dials && feed.confirmed >= feed.awaited,
+                CopyWay::Relayed => true,
+                CopyWay::Later | CopyWay::PassedOver => return,
+            };
+            send(cx, (courier, lane, relay), record::write(stamp, event));
+            feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
+            feed.longest = feed.longest.max(event.len());
+            if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
+                (feed.bytes, feed.awaited) = (0, feed.next.number);
+                send(cx, (courier, lane, !dials), CourierNews::Tally(feed.next).write());
+            }
+        });
     }
 
     /// A feed has reached this stamp at the courier on a node.
@@ -277,7 +275,7 @@ impl Audiences {
     pub(super) fn sweep(
         &mut self,
         cx: &mut ActorContext<'_>,
-        mut can_reach: impl FnMut(ProcessId) -> bool,
+        mut way_to: impl FnMut(ProcessId) -> CopyWay,
     ) {
         let mut couriers = 0;
         while couriers < SWEEP_STEP
@@ -294,9 +292,13 @@ impl Audiences {
                     audience.is_active = true;
                     let has_paused = core::mem::replace(&mut feed.at_sweep, number) == number;
                     let is_due = has_paused || feed.is_full();
-                    if is_due && !(way.is_direct && is_sending) && can_reach(server) {
+                    if is_due
+                        && !(way.is_direct && is_sending)
+                        && let way_there @ (CopyWay::Direct | CopyWay::Relayed) = way_to(server)
+                    {
+                        let relay = way_there == CopyWay::Relayed;
                         let lane = Lane { channel: way.channel, key: Some(audience.key) };
-                        send(cx, (courier, lane, true), CourierNews::Tally(feed.next).write());
+                        send(cx, (courier, lane, relay), CourierNews::Tally(feed.next).write());
                     }
                 }
             }

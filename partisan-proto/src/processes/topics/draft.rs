@@ -121,14 +121,15 @@ impl CopyWay {
     /// # Errors
     /// The same error, if the publisher must get it: no such copy can ever be sent.
     pub fn after(self, error: CommandError) -> Result<Self, CommandError> {
-        use CommandError::{Disconnected, NotYetConnected, UnknownNode};
+        use CommandError::{Disconnected, NotYetConnected, UnknownNode, Unreachable};
         match (self, &error) {
             (_, CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_)) => {
                 Err(error)
             }
-            (Self::Direct, Disconnected(_) | NotYetConnected(_) | UnknownNode(_)) => {
-                Ok(Self::Later)
-            }
+            (
+                Self::Direct,
+                Disconnected(_) | NotYetConnected(_) | UnknownNode(_) | Unreachable { .. },
+            ) => Ok(Self::Later),
             _ => Ok(Self::PassedOver),
         }
     }

@@ -19,7 +19,7 @@
 //! # What is promised
 //!
 //! - A publication goes once to each node that has a subscriber. Other nodes carry it only where
-//!   the two are not connected.
+//!   the two have no session, and cannot open one [on demand](crate::config::OnDemandConfig).
 //! - The publications of one publisher to one topic on one channel arrive in their order, and at most once.
 //! - A subscription is answered when every node with topics has confirmed it or is gone, and at once
 //!   if its node has the topic already. Later publications of these nodes arrive. The answer waits
@@ -62,6 +62,7 @@
 mod absent;
 mod audiences;
 mod courier;
+mod dialing;
 mod directory;
 mod draft;
 mod gathering;

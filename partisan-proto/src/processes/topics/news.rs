@@ -11,6 +11,7 @@ use core::hash::Hasher;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::dialing::Place;
 use super::rounds::{LinkDigest, Report, Round};
 use super::{TopicName, WhenFull};
 use crate::processes::marked::Mark;
@@ -68,6 +69,8 @@ pub(super) enum ServerNews {
     Report(Report),
     /// A broadcast that stands in for a `Goodbye` without tallies on each of these links.
     Farewell { from: ProcessId, has_published: bool, links: Vec<LinkDigest> },
+    /// As `SyncWith`, with the first interests of a node that opens sessions on demand.
+    SyncAt(Link, Batch, Details, Place),
 }
 
 /// What servers since 0.1.3 add to the state of a link.

@@ -11,6 +11,7 @@
 
 use alloc::collections::BTreeMap;
 
+use super::dialing::Dial;
 use super::{CopyWay, WhenFull};
 use crate::types::{ConnectionId, Duration, Instant};
 
@@ -47,6 +48,7 @@ pub(super) struct Progress {
     is_asked: bool,
     /// When its session ended, if it has not been heard since.
     cut_at: Option<Instant>,
+    pub(super) dial: Dial,
 }
 
 /// What a copy waits for.
@@ -85,6 +87,10 @@ impl Progress {
     /// the first copy causes one.
     pub(super) const fn on_cut(&mut self, now: Instant) {
         self.cut_at = Some(now);
+    }
+
+    pub(super) fn can_dial(&self) -> bool {
+        self.dial == Dial::Possible
     }
 
     /// Asks for a sign of life, unless an earlier question is open.

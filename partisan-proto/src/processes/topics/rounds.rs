@@ -15,6 +15,7 @@ use core::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
 
+use super::dialing::Place;
 use super::interests::Changes;
 use super::news::{Link, Run};
 use crate::types::{Duration, Instant, NodeId, ProcessId};
@@ -44,6 +45,8 @@ pub(super) struct Round {
     pub(super) receipt: Option<Receipt>,
     /// Without them the round needs no answer.
     pub(super) changes: Option<Changes>,
+    /// Goes with the first changes.
+    pub(super) place: Option<Place>,
     /// If there are any, only these nodes answer, and each by a message of its own.
     pub(super) only: Vec<NodeId>,
 }
@@ -77,8 +80,17 @@ pub(super) struct Answer {
     /// A hash of the receiver's interests, as the sender knows them.
     #[serde(with = "postcard::fixint::le")]
     pub(super) digest: u64,
-    /// The sender's interests and their hash, while the receiver has confirmed none.
-    pub(super) offer: Option<(Changes, u64)>,
+    pub(super) offer: Option<Offer>,
+}
+
+/// The first interests of a server, for another one that has confirmed none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Offer {
+    pub(super) changes: Changes,
+    /// A hash of all its interests.
+    #[serde(with = "postcard::fixint::le")]
+    pub(super) digest: u64,
+    pub(super) place: Option<Place>,
 }
 
 /// Stands for one link in the goodbye to many servers.
@@ -185,4 +197,55 @@ impl Attendance {
     pub(super) const fn can_be_asked(&self) -> bool {
         self.attempts < ATTEMPTS_MAX
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::sync::Arc;
+    use alloc::vec;
+
+    use super::super::interests::Interests;
+    use super::super::news::{Details, ServerNews};
+    use super::super::{TopicName, WhenFull};
+    use super::*;
+    use crate::processes::testing::assert_golden;
+    use crate::types::{Incarnation, Serial};
+
+    /// Nodes of different releases exchange these.
+    #[test]
+    fn rounds_and_their_answers_never_change() {
+        let (node, topic) = (NodeId::from_u64(2), TopicName::new("t").unwrap());
+        let from = ProcessId { node, birth: Incarnation(1), serial: Serial(3) };
+        let mut interests = Interests::default();
+        let first = interests.add(topic.clone(), Serial(8));
+        interests.remove(first);
+        interests.add(topic.clone(), Serial(9));
+        interests.choose(topic, WhenFull::Wait);
+        let spec = crate::connections::tests::net::spec(0, &crate::Config::default());
+        let place = Place { incarnation: Incarnation(7), spec: Arc::new(spec) };
+        let link = Link { from, number: 4, peer_number: 5, known: Some(6), has_published: true };
+        let round = Round {
+            from,
+            number: 2,
+            link: 4,
+            receipt: Some(Receipt { round: 1, except: vec![node], has_published: true }),
+            changes: Some(interests.changes(0)),
+            place: None,
+            only: vec![node],
+        };
+        let offer = Some(Offer { changes: interests.changes(3), digest: 301, place: None });
+        let report =
+            Report { to: from, round: 2, answers: vec![Answer { link, digest: 300, offer }] };
+        let links = vec![LinkDigest::of(from, (4, 5))];
+        let batch = interests.batch(4).unwrap().0;
+        let payloads = [
+            ("round", ServerNews::Round(round).write()),
+            ("report", ServerNews::Report(report).write()),
+            ("farewell", ServerNews::Farewell { from, has_published: true, links }.write()),
+            ("place", ServerNews::SyncAt(link, batch, Details::default(), place).write()),
+        ];
+        assert_golden(GOLDEN, &payloads);
+    }
+
+    const GOLDEN: &str = "";
 }

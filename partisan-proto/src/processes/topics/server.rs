@@ -13,6 +13,7 @@ use self::links::Departed;
 use self::publishing::Queue;
 use super::absent::Absent;
 use super::audiences::Audiences;
+use super::dialing::{Dial, Dialing};
 use super::directory::Directory;
 use super::gathering::Gathering;
 use super::news::{LinkNumbers, Run, ServerNews};
@@ -24,14 +25,16 @@ use super::{
     MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
     TopicReply,
 };
-use crate::interface::{NodeFilter, Signal};
+use crate::interface::{NodeFilter, OnDemandNews, Signal};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
 use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Losses, Overview, Topics};
-use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo};
+use crate::types::{
+    CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
+};
 
 /// How long publications wait for the interests of nodes that are not late: after the start of
 /// the server, and after its node was alone.
@@ -55,6 +58,7 @@ pub struct TopicServer {
     link_numbers: LinkNumbers,
     rounds: Rounds,
     gathering: Gathering,
+    dialing: Dialing,
     /// The servers that are gone, each with the number of its link.
     departed: BTreeMap<(ProcessId, u64), Departed>,
     absent: Absent,
@@ -157,6 +161,12 @@ impl TopicServer {
             {
                 self.on_sync(cx, &link, batch, Some(details));
             }
+            Some(ServerNews::SyncAt(link, batch, details, place))
+                if link.from.node == from && !is_local =>
+            {
+                self.on_sync(cx, &link, Some(batch), Some(details));
+                self.on_place(link.from, Some(place));
+            }
             Some(ServerNews::Goodbye(link, tallies)) if link.from.node == from => {
                 self.on_goodbye(cx, &link, tallies);
             }
@@ -203,16 +213,12 @@ impl TopicServer {
                 self.subscriptions.on_down(cx, &mut self.audiences, *number);
                 self.sync_all(cx);
             }
-            Signal::Answer { .. } => {
-                self.subscriptions.tell_gap_if(cx, self.restarts.on_answer(signal));
-                if let Some(found) = self.directory.on_answer(cx, signal) {
-                    self.on_found(cx, found);
-                }
-            }
+            Signal::Answer { .. } => self.on_reply(cx, signal),
             Signal::Members { version, members, .. } => {
                 // The first one comes behind the signals about the nodes that were connected at the start.
                 self.catch_up.get_or_insert(now + CATCH_UP);
                 self.on_members(cx, members);
+                self.dialing.on_members(cx.me(), members);
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
@@ -221,8 +227,28 @@ impl TopicServer {
                 }
                 self.on_node_up(cx, *instance);
             }
-            Signal::NodeDown { instance, .. } => self.on_node_down(cx, *instance),
+            Signal::NodeDown { instance, reason } => {
+                if *reason != CloseReason::NotWanted {
+                    self.on_session_lost(now, instance.node);
+                }
+                self.on_node_down(cx, *instance);
+            }
+            Signal::OnDemand(OnDemandNews::Enabled) => self.dialing.is_enabled = true,
+            Signal::OnDemand(OnDemandNews::Lost(node)) => {
+                self.on_session_lost(now, *node);
+                self.publish_all_queued(cx);
+            }
             _ => {}
+        }
+    }
+
+    fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        self.subscriptions.tell_gap_if(cx, self.restarts.on_answer(signal));
+        if let Some(found) = self.directory.on_answer(cx, signal) {
+            self.on_found(cx, found);
+        }
+        if let Some(peer) = self.dialing.on_answer(signal).and_then(|it| self.peers.get_mut(&it)) {
+            peer.progress.dial = Dial::Possible;
         }
     }
 
@@ -270,6 +296,7 @@ impl TopicServer {
 
     /// Answers the requests whose wait is over, and sets the timers.
     fn finish(&mut self, cx: &mut ActorContext<'_>) {
+        self.dialing.note_addresses(cx);
         let Some(catch_up) = self.catch_up else { return };
         let directory = &self.directory;
         if self.subscriptions.has_unconfirmed() && !directory.is_awaited(cx.now()) {

@@ -271,7 +271,7 @@ fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
     assert_eq!((courier, first.number), (process(2, 9), 0));
     let mut tick = |audiences: &mut Audiences| {
         audiences.begin_sweep();
-        bench.step(|cx| audiences.sweep(cx, |_| true));
+        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
         tallies(&mut bench)
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
@@ -292,10 +292,10 @@ fn the_tallies_of_many_topics_are_sent_in_steps() {
     }
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
         audiences.begin_sweep();
-        bench.step(|cx| audiences.sweep(cx, |_| true));
+        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
         let first = tallies(&mut bench).len();
         assert_eq!(audiences.unconfirmed()[&process(2, 1)].len(), SWEEP_STEP + 5);
-        bench.step(|cx| audiences.sweep(cx, |_| true));
+        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
         assert_eq!(
             ([first, tallies(&mut bench).len()], audiences.is_sweeping()),
             (expected, false)
@@ -311,7 +311,7 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
     let mut fill = |audiences: &mut Audiences| {
         let mut sent = 0;
         while audiences.receivers(&t)[0].full_window().is_none() {
-            bench.step(|cx| audiences.publish(cx, &long, |_| CopyWay::Direct));
+            bench.step(|cx| audiences.publish(cx, &long, |_| (CopyWay::Direct, false)));
             sent += 1;
         }
         (sent, tallies(&mut bench))

@@ -24,7 +24,11 @@ const BOTH: &[fn() -> Service] = &[|| Service::Groups, || Service::Topics];
 
 /// Nodes with topics. Node 1 has a subscriber of topic 0.
 pub(super) fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial) {
-    let config = Config { manager, ..Config::default() }.into();
+    subscribed_with(Config { manager, ..Config::default() }, nodes)
+}
+
+pub(super) fn subscribed_with(config: Config, nodes: usize) -> (World, Trial) {
+    let config = config.into();
     let (mut world, trial) =
         (World::new(WorldOptions { config, ..WorldOptions::default() }), Trial::default());
     start_services(&mut world, BOTH);

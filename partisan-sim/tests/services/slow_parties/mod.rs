@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use partisan_tokio::{DriverConfig, LocalCluster, NetworkEvent, SimulatedNetwork};
+use partisan_tokio::{Config, DriverConfig, LocalCluster, NetworkEvent, SimulatedNetwork};
 use tokio::runtime::Builder;
 
 use crate::{MINUTE, pass};
@@ -21,6 +21,14 @@ type Outcome = Result<(), Box<dyn Error>>;
 
 /// Runs a test in virtual time, with a full mesh whose queues are small.
 fn run(nodes: usize, test: impl AsyncFnOnce(SimulatedNetwork, LocalCluster) -> Outcome) {
+    run_with(Config::default(), nodes, test);
+}
+
+fn run_with(
+    config: Config,
+    nodes: usize,
+    test: impl AsyncFnOnce(SimulatedNetwork, LocalCluster) -> Outcome,
+) {
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let network = SimulatedNetwork::new(1);
@@ -31,7 +39,8 @@ fn run(nodes: usize, test: impl AsyncFnOnce(SimulatedNetwork, LocalCluster) -> O
             mailbox_messages,
             ..DriverConfig::default()
         };
-        let cluster = LocalCluster::builder(nodes).driver(driver).start().await.unwrap();
+        let cluster =
+            LocalCluster::builder(nodes).config(config).driver(driver).start().await.unwrap();
         cluster.join_all(MINUTE).await.unwrap();
         tokio::time::timeout(10 * MINUTE, test(network, cluster)).await.unwrap().unwrap();
     });

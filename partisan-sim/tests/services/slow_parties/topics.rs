@@ -3,15 +3,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::topics::{
     MAX_WAITING, NODE_PATIENCE, TopicCall, TopicName, TopicReply, TopicServer,
 };
 use partisan_tokio::TopicEvent::{Gap, Message, Missed};
-use partisan_tokio::{ChannelId, Node, SpawnOptions, Subscriber, WhenFull};
+use partisan_tokio::{ChannelId, Config, Node, SpawnOptions, Subscriber, WhenFull};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::{MILLISECOND, SECOND, growth_of_traffic, run};
+use super::{MILLISECOND, SECOND, growth_of_traffic, run, run_with};
 use crate::{MINUTE, pass};
 
 /// A number, and some bytes.
@@ -127,6 +128,36 @@ fn publishers_wait_for_a_frozen_node_if_one_of_its_subscribers_chose_that() {
             let seen = patient();
             assert_eq!((seen.messages, seen.missed, seen.gaps), (200, 0, 0), "{sender:?}");
             Ok(())
+        });
+    }
+}
+
+#[test]
+fn publishers_wait_for_a_subscriber_on_a_node_that_is_no_neighbor() {
+    for sender in [Sender::Task, Sender::Server] {
+        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+        let on_demand = OnDemandConfig { idle: 100 * MILLISECOND, ..OnDemandConfig::enabled() };
+        run_with(Config { manager, on_demand, ..Config::default() }, 10, async |_, cluster| {
+            for node in cluster.nodes() {
+                node.topic::<Publication>("t").await?;
+            }
+            pass(20 * SECOND).await;
+            let (from, others) = cluster.nodes().split_first().ok_or("no nodes")?;
+            let to = others.iter().find(|it| !from.is_connected(it.id())).ok_or("a mesh")?;
+            let small = SpawnOptions::default().mailbox(1, 1 << 10);
+            let topic = to.topic::<Publication>("t").await?;
+            let mut subscriber = topic.subscribe_with(WhenFull::Wait, small).await?;
+            let publisher = publish(from, sender, 600, 20_000);
+            pass(20 * SECOND).await;
+            assert!(!publisher.is_finished(), "{sender:?}");
+            for number in 0..600 {
+                let event = subscriber.recv().await;
+                assert!(
+                    matches!(event, Some(Message((it, _))) if it == number),
+                    "{sender:?} {number}"
+                );
+            }
+            Ok(publisher.await?)
         });
     }
 }

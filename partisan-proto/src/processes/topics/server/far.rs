@@ -11,7 +11,7 @@ use crate::processes::topics::interests::Changes;
 use crate::processes::topics::news::{Details, Link, ServerNews};
 use crate::processes::topics::peer::Peer;
 use crate::processes::topics::rounds::{
-    Answer, HOLD, LinkDigest, ROUND_MIN, Receipt, Report, Round,
+    Answer, HOLD, LinkDigest, Offer, ROUND_MIN, Receipt, Report, Round,
 };
 use crate::types::{HandlerId, HandlerName, Instant, NodeId, ProcessId};
 
@@ -86,16 +86,18 @@ impl TopicServer {
         let is_second = |peer: &Peer| peer.attendance.is_asked() && peer.attendance.attempts() > 1;
         let has_missed = self.peers.values().filter(|peer| is_second(peer)).count() >= ROUND_MIN;
         let spread = if has_missed { Spread::Thorough } else { Spread::Unannounced };
+        let place =
+            self.dialing.place.clone().filter(|_| changes.as_ref().is_some_and(|it| it.follow(0)));
         let (from, number, link) = (cx.me(), self.rounds.last, self.link_numbers.present());
         broadcast(
             cx,
-            &ServerNews::Round(Round { from, number, link, receipt, changes, only }),
+            &ServerNews::Round(Round { from, number, link, receipt, changes, place, only }),
             spread,
         );
     }
 
     pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
-        let (Round { from, number, link, receipt, changes, only }, me) = (round, cx.me());
+        let (Round { from, number, link, receipt, changes, place, only }, me) = (round, cx.me());
         let peer = self.peers.get_mut(&from).filter(|peer| peer.attendance.heard.0 < number);
         let Some(peer) = peer else { return };
         let is_meant = only.is_empty() || only.contains(&me.node);
@@ -120,8 +122,9 @@ impl TopicServer {
         }
         let Some(changes) = changes else { return };
         self.take_changes(from, changes);
+        self.on_place(from, place);
         let answers = Vec::from_iter(self.answer(cx, from, number));
-        let bytes = answers.iter().flat_map(|it| &it.offer).map(|(it, _)| it.bytes()).sum();
+        let bytes = answers.iter().flat_map(|it| &it.offer).map(|it| it.changes.bytes()).sum();
         let report = Report { to: from, round: number, answers };
         match only.is_empty() {
             true => self.gather(cx, Arrival { from: me.node, report, bytes, may_begin: true }),
@@ -138,7 +141,11 @@ impl TopicServer {
                 let can_wait = !self.subscriptions.has_unconfirmed();
                 peer.attendance.held_until = can_wait.then(|| cx.now() + HOLD);
             }
-            (changes, self.audiences.digest(cx.me()))
+            Offer {
+                changes,
+                digest: self.audiences.digest(cx.me()),
+                place: self.dialing.place.clone(),
+            }
         });
         let link = peer.link(cx.me(), self.audiences.has_published());
         Some(Answer { link, digest: self.audiences.digest(to), offer })
@@ -188,19 +195,26 @@ impl TopicServer {
         if !self.peers.get(&server).is_some_and(is_present) {
             return;
         }
-        let whole =
-            offer.as_ref().filter(|(it, _)| !it.has_more).map(|(it, hash)| (it.last, *hash));
-        if let Some((changes, _)) = offer {
-            self.take_changes(server, changes);
-            self.rounds.owed = Some((cx.now(), self.audiences.has_published()));
+        if let Some(offer) = offer {
+            self.take_offer(cx.now(), server, offer);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return };
-        peer.is_damaged |= whole.is_some_and(|(last, hash)| {
-            peer.known == Some(last) && hash != self.audiences.digest(server)
-        });
         peer.attendance.answered = peer.attendance.answered.max(round);
         if round >= self.rounds.last_for_all {
             peer.attendance.end_question();
+        }
+    }
+
+    fn take_offer(&mut self, now: Instant, server: ProcessId, offer: Offer) {
+        let Offer { changes, digest, place } = offer;
+        let all = Some(changes.last).filter(|_| !changes.has_more);
+        self.take_changes(server, changes);
+        self.on_place(server, place);
+        self.rounds.owed = Some((now, self.audiences.has_published()));
+        if let Some(peer) =
+            self.peers.get_mut(&server).filter(|it| all.is_some() && it.known == all)
+        {
+            peer.is_damaged |= digest != self.audiences.digest(server);
         }
     }
 

@@ -15,6 +15,7 @@ use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::processes::topics::absent::{Absence, Loss};
+use crate::processes::topics::dialing::{Dial, Place};
 use crate::processes::topics::directory::{Directory, Found};
 use crate::processes::topics::news::{Batch, CourierNews, Details, Link, Run, ServerNews, Stamp};
 use crate::processes::topics::peer::Peer;
@@ -130,6 +131,9 @@ impl TopicServer {
                 self.directory.doubt(now, ServerRef::new(*server));
             }
             peer.progress.ask_if_due(now);
+            if peer.progress.is_asked() {
+                self.dialing.try_again(cx, *server, &mut peer.progress.dial);
+            }
             peer.note_lack(now, interests);
             peer.attendance.end_question_if_due(now);
             is_delayed |= peer.attendance.delays_next();
@@ -156,7 +160,13 @@ impl TopicServer {
         let link = peer.link(cx.me(), self.audiences.has_published());
         let news = if peer.has_details() {
             let (choices, digest) = (choices.unwrap_or_default(), self.audiences.digest(server));
-            ServerNews::SyncWith(link, batch, Details { choices, digest })
+            let details = Details { choices, digest };
+            match (batch, self.dialing.place.clone()) {
+                (Some(batch), Some(place)) if batch.after == 0 => {
+                    ServerNews::SyncAt(link, batch, details, place)
+                }
+                (batch, _) => ServerNews::SyncWith(link, batch, details),
+            }
         } else {
             ServerNews::Sync(link, batch)
         };
@@ -210,6 +220,25 @@ impl TopicServer {
             self.subscriptions.tell(cx, learned, &CourierNews::Gap);
         }
         heard.needs_answer
+    }
+
+    pub(super) fn on_place(&mut self, server: ProcessId, place: Option<Place>) {
+        if let Some(peer) = self.peers.get_mut(&server) {
+            self.dialing.on_place(server, &mut peer.progress.dial, place);
+        }
+    }
+
+    /// A session with a node has failed, so publications are relayed to it while its server answers.
+    pub(super) fn on_session_lost(&mut self, now: Instant, node: NodeId) {
+        for (server, peer) in
+            self.peers.range_mut(on(node)).filter(|(_, it)| it.progress.can_dial())
+        {
+            peer.progress.dial = Dial::Failed(now);
+            if self.audiences.digest(*server) != 0 {
+                peer.progress.on_cut(now);
+                peer.on_other_way();
+            }
+        }
     }
 
     /// A server without a link has sent a message.

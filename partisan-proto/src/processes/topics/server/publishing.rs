@@ -104,6 +104,9 @@ impl TopicServer {
             Err(CommandError::NoSuchChannel(_) | CommandError::Partitioned(_)) => {
                 return CopyWay::Direct;
             }
+            Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
+                (CopyWay::Direct, None)
+            }
             // The server learns in a moment that the session has ended.
             Err(_)
                 if routes.peer(node).is_none()
@@ -145,10 +148,9 @@ impl TopicServer {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
             let way = way_to(now, (&mut self.peers, &self.directory), receiver);
-            if let Some(peer) = self.peers.get_mut(&receiver.server) {
-                peer.progress.on_copy(way);
-            }
-            way
+            let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
+            peer.progress.on_copy(way);
+            (way, peer.progress.can_dial())
         });
     }
 
@@ -192,18 +194,18 @@ impl TopicServer {
     /// Takes a step of the sweep for tallies.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        self.audiences.sweep(cx, |server| {
-            self.directory.is_connected(server.node)
-                || self
-                    .peers
-                    .get_mut(&server)
-                    .is_none_or(|peer| peer.progress.relay(now, None) == CopyWay::Relayed)
+        self.audiences.sweep(cx, |server| match self.peers.get_mut(&server) {
+            Some(peer) if peer.progress.can_dial() => CopyWay::Direct,
+            Some(peer) if !self.directory.is_connected(server.node) => {
+                peer.progress.relay(now, None)
+            }
+            _ => CopyWay::Relayed,
         });
     }
 }
 
-/// The way of a copy that the server sends. It sees no lanes, so its window decides. Only the window
-/// of this node or of a connected one holds it up.
+/// The way of a copy that the server sends. It sees no lanes, so its window decides. The window of a
+/// relayed feed does not hold it up.
 fn way_to(
     now: Instant,
     (peers, directory): (&mut BTreeMap<ProcessId, Peer>, &Directory),
@@ -214,7 +216,7 @@ fn way_to(
         return window.map_or(CopyWay::Direct, |_| CopyWay::Later);
     };
     let when_full = choice(receiver, peer);
-    if !directory.is_connected(receiver.server.node) {
+    if !peer.progress.can_dial() && !directory.is_connected(receiver.server.node) {
         return peer.progress.relay(now, when_full);
     }
     let Some(unseen_bytes) = window else { return CopyWay::Direct };
