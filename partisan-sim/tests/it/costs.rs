@@ -52,3 +52,20 @@ fn groups_and_presence_meet_their_aims_with_sessions_on_demand() {
     config.on_demand.enabled = true;
     measure(30, &config);
 }
+
+#[test]
+fn topics_meet_their_aims_with_sessions_on_demand() {
+    let mut config = hyparview();
+    config.on_demand.enabled = true;
+    for row in Costs::new(tier::pick(30, 60), config).measure() {
+        let of = |start: &str| -> f64 {
+            row.kinds.iter().filter(|(kind, _)| kind.starts_with(start)).map(|(_, it)| it).sum()
+        };
+        // A join and a crash share their aim with groups and the overlay. Any message opens a session once.
+        let is_met = match row.event.starts_with("a node") {
+            true => of("topics") <= 15.0,
+            false => row.aim.is_none_or(|aim| row.frames - of("handshakes") <= aim),
+        };
+        assert!(row.is_complete && is_met, "{row:?}");
+    }
+}

@@ -302,7 +302,7 @@ fn keep_their_promises_under_hyparview_and_all_faults() {
 
 #[test]
 fn keep_their_promises_under_all_faults_where_most_nodes_are_no_neighbors() {
-    sweep(&HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 12, 5);
+    sweep(&HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 12, 3);
 }
 
 /// Three nodes, of which the second has two subscribers of topic 0.

@@ -25,8 +25,6 @@ use crate::types::{
 
 /// How long a server waits for an answer before it asks again.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a server waits for the lanes of a new session.
-const OPENING: Duration = Duration::from_millis(200);
 
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]
@@ -64,9 +62,9 @@ impl Directory {
         self.connected.contains_key(&node)
     }
 
-    /// The connected nodes, in ascending order.
-    pub(super) fn connected(&self) -> impl Iterator<Item = NodeId> {
-        self.connected.keys().copied()
+    /// The connected nodes whose lanes are open, in ascending order.
+    pub(super) fn near(&self) -> impl Iterator<Item = NodeId> {
+        self.connected.keys().copied().filter(|node| self.opening_since(*node).is_none())
     }
 
     /// The run of a connected node.
@@ -93,11 +91,16 @@ impl Directory {
         unknown.any(|question| now.since(question.since) < NODE_PATIENCE)
     }
 
-    /// Whether the lanes to a node may not be open yet. A message for it would then be relayed over every
-    /// link. Its answer to the first call shows that they are.
-    pub(super) fn is_opening(&self, now: Instant, node: NodeId) -> bool {
+    /// Since when a connected node has not answered the first call. Its lanes may not be open, and some
+    /// sessions never open one. A message for it may then be relayed over every link.
+    pub(super) fn opening_since(&self, node: NodeId) -> Option<Instant> {
         let question = self.unidentified.get(&node).filter(|it| it.server.process().is_none());
-        question.is_some_and(|question| now.since(question.since) < OPENING)
+        question.map(|question| question.since)
+    }
+
+    /// Whether a node is connected, and its lanes are open.
+    pub(super) fn is_near(&self, node: NodeId) -> bool {
+        self.is_connected(node) && self.opening_since(node).is_none()
     }
 
     pub(super) const fn has_joined(&self) -> bool {

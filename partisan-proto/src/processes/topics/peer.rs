@@ -184,7 +184,6 @@ impl Peer {
     /// The session with its node has begun or ended, so the next message does not wait for its pause.
     pub(super) const fn on_other_way(&mut self) {
         (self.repeat, self.attendance.held_until) = (None, None);
-        self.attendance.end_question();
     }
 
     fn end_repeats(&mut self, version: u64) {

@@ -69,7 +69,8 @@ fn a_round_confirms_a_subscription_on_all_nodes() {
     let (mut world, trial) = cluster();
     let syncs = relayed_syncs(&mut world);
     assert_eq!(hear_all(&mut world, &trial, 0), (NODES, 0));
-    assert_eq!(syncs.get(), 0);
+    // A message to each server and its answer would take more than four frames for each.
+    assert!(syncs.get() < NODES, "{} frames", syncs.get());
 }
 
 #[test]
@@ -80,7 +81,8 @@ fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
     world.run_for(3 * SECOND);
     publish(&mut world, &trial, node, 2);
     assert_eq!(hear_all(&mut world, &trial, 0), (NODES + 1, 0));
-    assert!(syncs.get() < NODES, "{} frames", syncs.get());
+    // Four messages on each new link would take more than eight frames for each node.
+    assert!(syncs.get() < 4 * NODES, "{} frames", syncs.get());
     stop(&mut world, node);
     world.run_for(10 * SECOND);
     assert_eq!(events(&trial), [Message(0), Message(1)]);

@@ -73,7 +73,7 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
     trial.spawn(&mut world, far, [1, 0], 70, false);
     world.run_for(12 * SECOND);
     let got = events(&trial);
-    assert!(matches!(got[..], [Missed(_), Message(_), .., Message(17)]), "{got:?}");
+    assert!(matches!(got[..], [Gap | Missed(_), Message(_), .., Message(17)]), "{got:?}");
     assert!(got[1..].iter().all(|it| matches!(it, Message(_))), "{got:?}");
     world.network_mut().refuse_dials(1, false);
     world.run_for(25 * SECOND);

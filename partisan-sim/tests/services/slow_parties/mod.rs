@@ -39,9 +39,17 @@ fn run_with(
             mailbox_messages,
             ..DriverConfig::default()
         };
+        let is_mesh = config.manager.is_full_mesh();
         let cluster =
             LocalCluster::builder(nodes).config(config).driver(driver).start().await.unwrap();
-        cluster.join_all(MINUTE).await.unwrap();
+        if is_mesh {
+            cluster.join_all(MINUTE).await.unwrap();
+        } else {
+            for node in 1..nodes {
+                cluster.node(node).join(cluster.contact(node / 2)).await.unwrap();
+                pass(SECOND).await;
+            }
+        }
         tokio::time::timeout(10 * MINUTE, test(network, cluster)).await.unwrap().unwrap();
     });
 }

@@ -44,7 +44,13 @@ impl TopicServer {
         let after = due.get(ROUND_MIN - 1).map(|(confirmed, _)| *confirmed);
         let (alone, asked) =
             due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));
-        alone.iter().for_each(|(_, server)| self.sync(cx, *server));
+        for (_, server) in alone {
+            let opening = self.directory.opening_since(server.node);
+            let is_new = self.peers.get(server).is_some_and(|peer| peer.confirmed.is_none());
+            if !is_new || opening.is_none_or(|since| cx.now().since(since) >= HOLD) {
+                self.sync(cx, *server);
+            }
+        }
         let Some(after) = after else { return };
         let mut is_repeat = true;
         for (_, server) in asked {
@@ -227,7 +233,7 @@ impl TopicServer {
     /// Sends answers to the parent, or else to the sender of their round.
     pub(super) fn pass_on(&self, cx: &mut ActorContext<'_>, report: Report) {
         let me = cx.me().node;
-        let smaller = self.directory.connected().take_while(|node| *node < me);
+        let smaller = self.directory.near().take_while(|node| *node < me);
         let mut servers = smaller.flat_map(|node| self.peers.range(links::on(node)));
         let parent = servers.find(|(_, peer)| peer.has_details() && !peer.is_silent);
         // A relay for a server that is gone would cross every link.

@@ -137,8 +137,8 @@ impl TopicServer {
             peer.note_lack(now, interests);
             peer.attendance.end_question_if_due(now);
             is_delayed |= peer.attendance.delays_next();
-            if peer.is_due(now, interests) && !self.directory.is_opening(now, server.node) {
-                match peer.suits_round() && !self.directory.is_connected(server.node) {
+            if peer.is_due(now, interests) {
+                match peer.suits_round() && !self.directory.is_near(server.node) {
                     true => far.push((peer.confirmed.unwrap_or(0), *server)),
                     false => alone.push(*server),
                 }
@@ -317,6 +317,8 @@ impl TopicServer {
                         self.on_back(cx, node, present);
                     }
                     self.meet(cx, server);
+                    // The answer shows whether the two servers still agree.
+                    self.peers.entry(server).and_modify(|peer| peer.progress.ask(cx.now()));
                 }
                 self.on_back(cx, node, None);
             }
@@ -335,11 +337,7 @@ impl TopicServer {
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         self.directory.on_node_up(cx, instance);
-        // The answer shows whether the two servers still agree.
-        for (_, peer) in self.peers.range_mut(on(instance.node)) {
-            peer.progress.ask(cx.now());
-            peer.on_other_way();
-        }
+        self.peers.range_mut(on(instance.node)).for_each(|(_, peer)| peer.on_other_way());
     }
 
     pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
