@@ -1,11 +1,8 @@
 //! A chat backend: a keyed server, a topic and a group for each room.
 
 use std::fmt::Debug;
-use std::time::Duration;
 
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Activation, Keyed, KeyedOptions, LeaseOptions, Node, NodeName};
-use partisan_tokio::{Subscriber, TopicEvent};
+use partisan_tokio::prelude::*;
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -19,6 +16,22 @@ pub trait Database: Clone + Debug + Send + Sync + 'static {
     fn read(&self, room: &str, from: usize) -> impl Future<Output = Result<Vec<String>>> + Send;
 }
 
+self_describing! {
+    /// A call to a room.
+    #[derive(Debug)]
+    struct Say {
+        user: String,
+        text: String,
+    }
+
+    /// A publication of a room.
+    #[derive(Debug)]
+    pub struct Line {
+        number: usize,
+        text: String,
+    }
+}
+
 /// The server of one room. It numbers, stores and publishes the lines.
 #[derive(Debug)]
 struct Room<D> {
@@ -29,23 +42,24 @@ struct Room<D> {
 }
 
 impl<D: Database> Protocol for Room<D> {
-    type Call = String;
+    type Call = Say;
     type Reply = usize;
     type Cast = ();
 }
 
 impl<D: Database> AsyncServer for Room<D> {
-    async fn started(&mut self, _: &AsyncContext) {
-        self.count = self.database.open(&self.activation).await.expect("the room opens");
+    async fn init(&mut self, _: &AsyncContext) -> Result<()> {
+        self.count = self.database.open(&self.activation).await?;
+        Ok(())
     }
 
-    async fn handle_call(&mut self, line: String, _: &AsyncContext) -> usize {
+    async fn handle_call(&mut self, Say { user, text }: Say, _: &AsyncContext) -> usize {
         let topic = self.node.topic(&self.activation.key).await.expect("a key is a topic");
-        let numbered = (self.count, line);
-        self.database.append(&self.activation, &numbered.1).await.expect("the line is stored");
-        topic.publish(&numbered).await.expect("the line is published");
+        let line = Line { number: self.count, text: format!("{user}: {text}") };
+        self.database.append(&self.activation, &line.text).await.expect("the line is stored");
+        topic.publish(&line).await.expect("the line is published");
         self.count += 1;
-        numbered.0
+        line.number
     }
 }
 
@@ -58,21 +72,21 @@ pub struct Chat<D> {
 }
 
 impl<D: Database> Chat<D> {
-    /// Runs this node's share of the rooms. Give all nodes the same voters.
-    pub async fn start(node: &Node, voters: &[NodeName], database: D) -> Result<Self> {
-        let leases = node.leases(LeaseOptions::new(voters).length(Duration::from_secs(3))).await?;
+    /// Runs this node's share of the rooms.
+    pub async fn start(service: &Service, database: D) -> Result<Self> {
+        let node = service.node().clone();
         let shared = (node.clone(), database.clone());
         let create = move |activation| {
             let (node, database) = shared.clone();
-            AsyncServerProcess::of_async(Room { activation, node, database, count: 0 })
+            Room { activation, node, database, count: 0 }
         };
-        let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
-        Ok(Self { node: node.clone(), database, rooms })
+        let rooms = Keyed::start(service.leases()?, KeyedOptions::new("rooms")?, create).await?;
+        Ok(Self { node, database, rooms })
     }
 
     /// Says a line in a room, on whichever node the room runs. Returns the number of the line.
     pub async fn say(&self, room: &str, user: &str, text: &str) -> Result<usize> {
-        Ok(self.rooms.call(room, &format!("{user}: {text}")).await?)
+        Ok(self.rooms.call(room, &Say { user: user.into(), text: text.into() }).await?)
     }
 
     /// Enters a room. The user is present until the guest is dropped or its node ends.
@@ -95,7 +109,7 @@ impl<D: Database> Chat<D> {
 pub struct Guest<D> {
     room: String,
     database: D,
-    subscriber: Subscriber<(usize, String)>,
+    subscriber: Subscriber<Line>,
     count: usize,
     is_behind: bool,
 }
@@ -110,7 +124,7 @@ impl<D: Database> Guest<D> {
                 self.is_behind = false;
             } else {
                 match self.subscriber.recv().await.ok_or("the node has stopped")? {
-                    TopicEvent::Message((number, line)) if number == self.count => lines.push(line),
+                    TopicEvent::Message(line) if line.number == self.count => lines.push(line.text),
                     _ => self.is_behind = true, // `Missed`, `Gap`, or a line out of turn
                 }
             }

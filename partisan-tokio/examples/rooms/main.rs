@@ -1,38 +1,35 @@
-//! The chat backend of the guide for newcomers, on three nodes of which one stops:
+//! The chat of the guide for newcomers, one user in each process:
 //! `cargo run -p partisan-tokio --example rooms`.
 #![expect(unreachable_pub, reason = "the backend is written as a library")]
 
 mod chat;
-mod memory;
-
-use std::time::Duration;
+mod journal;
+mod terminal;
 
 use chat::{Chat, Result};
-use memory::Memory;
-use partisan_tokio::{LocalCluster, Node};
+use journal::Journal;
+use partisan_tokio::prelude::*;
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let cluster = LocalCluster::start(3).await?;
-    cluster.join_all(Duration::from_secs(10)).await?;
-    let voters: Vec<_> = cluster.nodes().iter().map(Node::name).collect();
-    let (database, mut chats, mut guests) = (Memory::default(), Vec::new(), Vec::new());
-    for (node, user) in cluster.nodes().iter().zip(["ada", "bob", "cy"]) {
-        let chat = Chat::start(node, &voters, database.clone()).await?;
-        guests.push(chat.enter("lobby", user).await?);
-        chats.push(chat);
-    }
+/// A node that is its own voter. A settings file and variables take precedence.
+const DEFAULTS: &str = "
+    name = 'ada'
+    stop_grace = '0s'
+    leases = { voters = ['ada'], length = '3s' }
+    app = { room = 'lobby', journal = 'rooms.journal' }
+";
 
-    // The first call waits for the length of a lease, until the voters vote.
-    chats[1].say("lobby", "bob", "hello").await?;
-    println!("ada reads {:?}", guests[0].read().await?);
-    println!("present: {:?}", chats[0].who("lobby").await?);
+/// The table `[app]`.
+#[derive(serde::Deserialize)]
+struct App {
+    room: String,
+    journal: std::path::PathBuf,
+}
 
-    println!("the node of bob stops");
-    cluster.node(1).shutdown().await;
-    chats[2].say("lobby", "cy", "where is bob?").await?;
-    println!("ada reads {:?}", guests[0].read().await?);
-    println!("present: {:?}", chats[0].who("lobby").await?);
-    cluster.shutdown().await;
-    Ok(())
+#[tokio::main]
+pub async fn main() -> Result<()> {
+    let options = ServiceOptions::from_env().toml(DEFAULTS);
+    let (service, app) = Service::start_with_app::<App>(options).await?;
+    let chat = Chat::start(&service, Journal(app.journal)).await?;
+    let me = service.node().spec();
+    service.run_with(terminal::run(&chat, &app.room, &me)).await
 }

@@ -99,7 +99,8 @@ use task::{Task, Work, stop_signal};
 /// 3. The node hands over its keyed servers and stops, as by [`Node::shutdown`].
 ///
 /// A second signal stops the node at once. If the application has not begun to run the service by the end of
-/// these steps, a signal ends the process. SIGHUP reads the settings again.
+/// these steps, a signal ends the process. After the stop, signals do nothing: let `main` return. SIGHUP reads
+/// the settings again.
 #[derive(Debug)]
 #[must_use = "the node stops when this is dropped"]
 pub struct Service {
@@ -127,7 +128,8 @@ impl Service {
     /// `PARTISAN_APP_`. A missing table counts as an empty one.
     ///
     /// # Errors
-    /// [`ServiceError`], also for a key that `A` does not have.
+    /// [`ServiceError`], also for a key that `A` does not have. A struct within a list or an enum needs
+    /// `deny_unknown_fields` for that.
     pub async fn start_with_app<A: DeserializeOwned>(
         options: impl Into<ServiceOptions>,
     ) -> Result<(Self, A), ServiceError> {

@@ -3,6 +3,8 @@
 
 #[cfg(all(unix, feature = "cli"))]
 mod processes;
+#[cfg(all(unix, feature = "cli"))]
+mod rooms;
 
 use std::future::pending;
 use std::net::SocketAddr;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::support::program::{Process, errors};
 
 /// Tells this program of tests to be a service instead.
-const IS_CHILD: &str = "IS_A_SERVICE";
+pub(super) const IS_CHILD: &str = "IS_A_SERVICE";
 
 #[derive(Deserialize)]
 struct App {
@@ -21,11 +21,16 @@ struct App {
     hangs_in: String,
 }
 
-/// Runs the test `test` of this module in a new process, where it is the service `name`.
-fn child(test: &str, directory: &Path, name: &str, variables: &[(&str, &str)]) -> Process {
+/// Runs the test `test` of the module above in a new process, where it is the service `name`.
+pub(super) fn child(
+    test: &str,
+    directory: &Path,
+    name: &str,
+    variables: &[(&str, &str)],
+) -> Process {
     let socket = directory.join(format!("{name}.sock"));
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", &format!("service::processes::{test}"), "--nocapture"]);
+    command.args(["--exact", &format!("service::{test}"), "--nocapture"]);
     command.env(IS_CHILD, "1").env("PARTISAN_NAME", name).env("PARTISAN_CONTROL", &socket);
     let errors = fs::File::create(directory.join(format!("{name}.errors"))).unwrap();
     command.envs(variables.iter().copied()).stderr(Stdio::from(errors));
@@ -56,7 +61,8 @@ fn has_served() -> bool {
 
 #[test]
 fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
-    const TEST: &str = "a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals";
+    const TEST: &str =
+        "processes::a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals";
     if has_served() {
         return;
     }
@@ -107,7 +113,7 @@ fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
 
 #[test]
 fn signals_end_a_service_whose_application_hangs() {
-    const TEST: &str = "signals_end_a_service_whose_application_hangs";
+    const TEST: &str = "processes::signals_end_a_service_whose_application_hangs";
     if has_served() {
         return;
     }

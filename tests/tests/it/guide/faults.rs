@@ -5,13 +5,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_sim::services::{ServiceFault, Simulation};
-use partisan_tokio::{Contact, Node, NodeName, Settings};
+use partisan_tokio::prelude::*;
 use tokio::time::{Instant, sleep};
 
-use super::chat::{Chat, Database, Result};
+use super::chat::{Chat, Database, Line, Result};
 use super::memory::Memory;
 
 const NODES: [&str; 3] = ["ada@one", "bob@two", "cy@three"];
+const SETTINGS: &str = "
+    join = ['one:9000', 'two:9000', 'three:9000']
+    stop_grace = '0s'
+    leases = { voters = ['ada@one', 'bob@two', 'cy@three'], length = '3s' }
+";
 const PAUSE: Duration = Duration::from_millis(300);
 const RECOVERY: Duration = Duration::from_secs(25);
 
@@ -26,7 +31,7 @@ struct Test {
 }
 
 pub async fn all_users_see_the_same_chat(simulation: Simulation) -> Result<()> {
-    simulation.decode::<(usize, String)>("lobby"); // for the report
+    simulation.decode::<Line>("lobby"); // for the report
     let (database, screens) = Default::default();
     let test = Test { simulation: simulation.clone(), database, screens };
     for name in NODES {
@@ -46,19 +51,13 @@ pub async fn all_users_see_the_same_chat(simulation: Simulation) -> Result<()> {
 
 /// Runs on each machine, and again after each crash.
 async fn program(test: Test, user: &'static str, settings: Settings) -> Result<()> {
-    let node = Node::start(settings).await?;
-    let contacts =
-        ["one:9000", "two:9000", "three:9000"].map(|it| Contact::at(it.parse().unwrap()));
-    node.discover(contacts.to_vec()).detach();
-    let outcome = chatter(&test, user, &node).await;
-    // A node that stops in order ends its subscriptions.
-    if test.simulation.is_running(node.id()) { outcome } else { Ok(()) }
+    let service = Service::start(ServiceOptions::from(settings).toml(SETTINGS)).await?;
+    let chat = Chat::start(&service, test.database.clone()).await?;
+    service.run_with(chatter(&test, user, chat)).await
 }
 
 /// Talks, and compares the screen with the database.
-async fn chatter(test: &Test, user: &'static str, node: &Node) -> Result<()> {
-    let voters = NODES.map(|name| NodeName::new(name).unwrap());
-    let chat = Chat::start(node, &voters, test.database.clone()).await?;
+async fn chatter(test: &Test, user: &'static str, chat: Chat<Memory>) -> Result<()> {
     let (mut guest, mut screen) = (chat.enter("lobby", user).await?, Vec::new());
     let talk = async {
         loop {

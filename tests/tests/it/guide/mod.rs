@@ -4,7 +4,6 @@
 #[path = "../../../../partisan-tokio/examples/rooms/chat.rs"]
 mod chat;
 mod faults;
-#[path = "../../../../partisan-tokio/examples/rooms/memory.rs"]
 mod memory;
 
 use partisan_sim::services::Sweep;
@@ -21,10 +20,11 @@ fn the_guide_shows_the_backend_and_its_test_as_they_are() {
     let blocks =
         guide.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next());
     let backend = include_str!("../../../../partisan-tokio/examples/rooms/chat.rs");
-    let files = [backend, include_str!("faults.rs")];
+    let main = include_str!("../../../../partisan-tokio/examples/rooms/main.rs");
+    let files = [backend, main, include_str!("faults.rs")];
     // The guide leaves out the description and the imports of each file.
-    let is_shown =
-        |line: &&str| !(line.is_empty() || line.starts_with("//!") || line.starts_with("use "));
+    let is_head = |line: &str| ["//!", "#![", "mod ", "use "].iter().any(|it| line.starts_with(it));
+    let is_shown = |line: &&str| !line.is_empty() && !is_head(line);
     let mut shown = blocks.flat_map(str::lines).filter(is_shown);
     for line in files.into_iter().flat_map(str::lines).filter(is_shown) {
         assert_eq!(shown.next(), Some(line), "change newcomers.md together with the code");

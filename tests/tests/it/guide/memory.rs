@@ -1,11 +1,10 @@
-//! A database in memory, for nodes that run in one process.
+//! A database in memory, whose requests take virtual time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use partisan_tokio::Activation;
-use tokio::time::sleep;
+use tokio::time::{Duration, sleep};
 
 use super::chat::{Database, Result};
 

@@ -1,0 +1,59 @@
+//! The chat of the guide as processes of their own, under a partial view.
+
+#[path = "../../../examples/rooms/main.rs"]
+mod example;
+
+use std::time::Instant;
+
+use super::processes::{IS_CHILD, child};
+use crate::support::program::{ASK_AGAIN, DEADLINE, Process};
+
+/// Types a line again and again, until the answer has this text.
+fn type_until(user: &mut Process, line: &str, expected: &str) {
+    let end = Instant::now() + DEADLINE;
+    user.seen.clear();
+    while !user.seen.iter().any(|seen| seen.contains(expected)) {
+        assert!(Instant::now() < end, "no `{expected}`: {:#?}", user.seen.last());
+        match user.lines.recv_timeout(ASK_AGAIN) {
+            Ok(seen) => user.seen.push(seen),
+            Err(_) => user.type_line(line),
+        }
+    }
+}
+
+#[test]
+fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
+    const TEST: &str = "rooms::all_users_read_the_chat_under_hyparview_while_nodes_stop";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return example::main().unwrap();
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let journal = directory.path().join("journal");
+    let start = |number: usize, contact: &str| {
+        let variables = [
+            ("PARTISAN_JOIN", contact),
+            ("PARTISAN_MANAGER", "hyparview"),
+            ("PARTISAN_LEASES_VOTERS", "n0,n1,n2"),
+            ("PARTISAN_APP_JOURNAL", journal.to_str().unwrap()),
+        ];
+        child(TEST, directory.path(), &format!("n{number}"), &variables)
+    };
+    let mut users = vec![start(0, "")];
+    let contact = users[0].address();
+    users.extend((1..10).map(|number| start(number, &contact)));
+    for user in &mut users {
+        user.await_answer(&["health", "--ready"], "ready");
+        type_until(user, "/who", "10 present");
+    }
+    assert!(users.iter().all(|user| user.members().len() < 10), "the views are partial");
+    for (number, text) in [(9, "hello"), (8, "where is n9?")] {
+        let mut speaker = users.pop().unwrap();
+        speaker.type_line(text);
+        for user in users.iter_mut().chain([&mut speaker]) {
+            user.await_line(&format!("n{number}: {text}"));
+        }
+        speaker.signal("TERM");
+        assert_eq!(speaker.await_exit(), Some(0));
+    }
+    type_until(&mut users[0], "/who", "8 present");
+}
