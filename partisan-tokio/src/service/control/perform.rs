@@ -277,24 +277,24 @@ async fn tree(node: &Node, root: &str) -> Result<TreeRow, String> {
 }
 
 async fn all_processes(node: &Node, of: Option<String>) -> Result<Vec<ProcessRow>, String> {
-    let name = of.map_or_else(|| Ok(node.name()), |of| member(node, &of))?;
+    let name = of.map_or_else(|| Ok(node.name()), |of| reachable(node, &of))?;
     let rows = processes::processes(node, &name).await;
     rows.map_err(|error| by_name(&error, &name))
 }
 
 async fn overview(node: &Node, of: Option<String>) -> Result<Reply, String> {
-    let name = of.map_or_else(|| Ok(node.name()), |of| member(node, &of))?;
+    let name = of.map_or_else(|| Ok(node.name()), |of| reachable(node, &of))?;
     let row = application::overview(node, name.id()).await;
     row.map(|row| Reply::Overview(Box::new(row))).map_err(|error| by_name(&error, &name))
 }
 
 async fn drain(node: &Node, name: &str, undo: bool) -> Result<String, String> {
-    let name = member(node, name)?;
+    let name = reachable(node, name)?;
     application::drain(node, name.id(), undo).await.map_err(|error| by_name(&error, &name))
 }
 
 async fn whereis(node: &Node, of: &str, wanted: &str) -> Result<String, String> {
-    let name = member(node, of)?;
+    let name = reachable(node, of)?;
     let found = processes::whereis(node, &name, wanted).await;
     found.map_err(|error| by_name(&error, &name))
 }
@@ -302,6 +302,13 @@ async fn whereis(node: &Node, of: &str, wanted: &str) -> Result<String, String> 
 /// Replaces the node's identifier in an error of the library with the name that the user gave.
 fn by_name(error: &str, name: &NodeName) -> String {
     error.replace(&name.id().to_string(), name.as_str())
+}
+
+/// The name of a member, or the full name of any node if this one opens sessions on demand.
+fn reachable(node: &Node, text: &str) -> Result<NodeName, String> {
+    let reaches_all = node.config().on_demand.enabled && !overlay::knows_all(node);
+    member(node, text)
+        .or_else(|error| NodeName::new(text).ok().filter(|_| reaches_all).ok_or(error))
 }
 
 /// The name of a member, or the full name of a node that this one need not know.

@@ -46,6 +46,9 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
         type_until(user, "/who", "10 present");
     }
     assert!(users.iter().all(|user| user.members().len() < 10), "the views are partial");
+    for number in 1..10 {
+        users[0].await_answer(&["overview", &format!("n{number}")], &format!("n{number}: "));
+    }
     for (number, text) in [(9, "hello"), (8, "where is n9?")] {
         let mut speaker = users.pop().unwrap();
         speaker.type_line(text);
