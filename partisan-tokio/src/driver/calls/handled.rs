@@ -4,6 +4,7 @@
 //! only a sample of its handlers, and each of those stands for the ones that were left out.
 
 use std::array;
+use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -97,9 +98,9 @@ impl Handled {
 
     /// Finds or adds a kind.
     pub(crate) fn kind(&self, server: ServerKind, name: &str) -> KindId {
-        let find = |name: &str, places: std::ops::Range<usize>| {
+        let find = |name: &str, mut places: Range<usize>| {
             let new = || Box::new(Kind { server, name: name.into(), ..Kind::default() });
-            places.into_iter().find(|place| {
+            places.find(|place| {
                 let kind = self.0[*place].get_or_init(new);
                 kind.server == server && kind.name == name
             })

@@ -136,7 +136,7 @@ impl Protocol for Bank {
 
 impl AsyncServer for Bank {
     async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
-        self.0.rpc::<_, ()>(self.0.id(), "book", &(), DEADLINE).await.unwrap();
+        self.0.rpc::<_, bool>(self.0.id(), "book", &(), DEADLINE).await.unwrap();
         cx.cast(&ServerRef::<Self>::from(cx.me()), &()).unwrap();
     }
 
@@ -162,8 +162,8 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
             },
         );
     }
-    back.register_function("book", async |()| Ok::<_, ()>(info_span!("booked").in_scope(|| ())))
-        .unwrap();
+    let book = async |()| Ok::<_, ()>(info_span!("booked").is_disabled());
+    back.register_function("book", book).unwrap();
     let bank = back.start_async_server(Bank(back.clone())).await.unwrap();
     let voters = LeaseOptions::new(&[host.name()]).length(Duration::from_secs(2));
     let (options, reference) = (KeyedOptions::new("shops/east").unwrap(), bank.reference().clone());
@@ -207,9 +207,8 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
 
 #[tokio::test(start_paused = true)]
 async fn requests_have_a_trace_each_in_a_simulated_network() {
-    let mut driver = DriverConfig::default();
-    driver.network = Some(SimulatedNetwork::new(1));
-    requests_have_a_trace_each(driver).await;
+    let network = Some(SimulatedNetwork::new(1));
+    requests_have_a_trace_each(DriverConfig { network, ..DriverConfig::default() }).await;
 }
 
 #[tokio::test]

@@ -1,0 +1,32 @@
+# Three nodes on one machine. They share a volume, which holds the database and the state of each voter.
+name: auction
+
+x-node: &node
+  build:
+    context: ../../..
+    dockerfile: docs/auction/deploy/Dockerfile
+  command: [sh, -c, 'PARTISAN_NAME="$$(hostname)" exec auction']
+  environment:
+    PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
+    OTEL_SERVICE_NAME: auction
+    OTEL_EXPORTER_OTLP_ENDPOINT:  # passed on if it is set
+  volumes: ["data:/var/lib/auction"]
+  stop_grace_period: 30s
+  restart: on-failure
+
+services:
+  auction-1:
+    <<: *node
+    hostname: auction-1
+    ports: ["127.0.0.1:8081:8080"]
+  auction-2:
+    <<: *node
+    hostname: auction-2
+    ports: ["127.0.0.1:8082:8080"]
+  auction-3:
+    <<: *node
+    hostname: auction-3
+    ports: ["127.0.0.1:8083:8080"]
+
+volumes:
+  data:

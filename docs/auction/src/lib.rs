@@ -1,0 +1,48 @@
+//! An auction house on any number of nodes. Each lot and each bidder has one server in the cluster.
+
+mod account;
+mod auction;
+pub mod messages;
+mod reminders;
+mod store;
+pub mod telemetry;
+pub mod web;
+
+use partisan_tokio::prelude::*;
+
+use crate::account::Account;
+use crate::auction::Auction;
+use crate::messages::Auctions;
+use crate::reminders::Reminders;
+pub use crate::store::Store;
+
+/// The result of all that only an operator can mend.
+pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+/// The servers of the cluster, as one node reaches them.
+#[derive(Clone, Debug)]
+pub struct House {
+    node: Node,
+    auctions: Auctions,
+}
+
+impl House {
+    /// Lets a node run its share of the servers. `main` and the simulator both call this.
+    pub async fn open(service: &Service, store: Store) -> Result<Self> {
+        let (node, leases) = (service.node().clone(), service.leases()?);
+        node.trace_calls(telemetry::context_of, telemetry::set_parent);
+
+        let db = store.clone();
+        let account = move |it| Account::new(it, &db);
+        let accounts = Keyed::start(leases, KeyedOptions::new(account::KIND)?, account).await?;
+
+        let (db, accounts, here) = (store.clone(), accounts.by_messages(), node.clone());
+        let auction = move |it| Auction::new(it, &db, accounts.clone(), Some(here.clone()));
+        let auctions = Keyed::start(leases, KeyedOptions::new(auction::KIND)?, auction).await?;
+
+        let house = Self { node, auctions: auctions.clone().by_messages() };
+        let reminders = move |_| Reminders(store.clone(), auctions.clone().by_messages());
+        Keyed::start(leases, KeyedOptions::new("reminders")?.keep("all")?, reminders).await?;
+        Ok(house)
+    }
+}

@@ -1,0 +1,93 @@
+//! The servers of three nodes and their database, in virtual time and under faults that follow from a seed.
+
+use std::time::Duration;
+
+use auction::messages::{Ask, Auctions, Bid, Lot, Refusal, Stage};
+use auction::{House, Result, Store};
+use partisan_sim::services::{ServiceFault, Simulation, Sweep};
+use partisan_tokio::prelude::*;
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+const NODES: [&str; 3] = ["a@one", "b@two", "c@three"];
+const JOIN: &str = "join = ['one:9000', 'two:9000', 'three:9000']";
+const LEASES: &str = "leases = { voters = ['a@one', 'b@two', 'c@three'], length = '5s' }";
+
+/// Starts the nodes and a client. The database outlasts all of them.
+async fn start(simulation: &Simulation, store: &Store) -> Result<(Service, Auctions)> {
+    for name in NODES {
+        let store = store.clone();
+        simulation.start(name, move |settings| run_node(settings, store.clone()));
+    }
+    let settings = Settings::new(NodeName::new("client@four")?).driver(simulation.driver());
+    let client = Service::start(ServiceOptions::from(settings).toml(JOIN)).await?;
+    let auctions = Auctions::client(client.node(), KeyedOptions::new("auctions")?).await?;
+    Ok((client, auctions))
+}
+
+async fn run_node(settings: Settings, store: Store) -> Result<()> {
+    let service = Service::start(ServiceOptions::from(settings).toml(JOIN).toml(LEASES)).await?;
+    House::open(&service, store).await?;
+    service.run().await;
+    Ok(())
+}
+
+async fn ask(auctions: &Auctions, name: &str, ask: Ask) -> Result<Lot, Refusal> {
+    auctions.call_with(name, &ask, 20 * SECOND).await?
+}
+
+fn bid(bidder: &str, amount: u32) -> Ask {
+    Ask::Bid(Bid { bidder: bidder.into(), amount })
+}
+
+#[test]
+fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
+    Sweep::new(0..3).run(async |simulation| -> Result<()> {
+        let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
+        ask(&auctions, "vase", Ask::Open { seconds: 15 }).await?;
+        ask(&auctions, "vase", bid("ada", 900)).await?;
+
+        // One of the three runs the auction. All lose their timers, and one stays down.
+        let ids = NODES.map(|name| NodeName::new(name).unwrap().id());
+        ids.iter().for_each(|id| simulation.crash(*id));
+        let others = ids.iter().cycle().skip(simulation.seed() as usize).take(2);
+        others.for_each(|id| simulation.restart(*id));
+        sleep(30 * SECOND).await;
+
+        // A call to the vase would start its server. So another lot shows that Ada has her bill.
+        ask(&auctions, "lamp", Ask::Open { seconds: 60 }).await?;
+        assert_eq!(ask(&auctions, "lamp", bid("ada", 101)).await, Err(Refusal::NoCredit));
+        assert_eq!(ask(&auctions, "lamp", bid("ada", 100)).await?.price(), 100);
+        Ok(())
+    });
+}
+
+#[test]
+fn no_accepted_bid_is_lost_under_faults() {
+    Sweep::new(0..2).run(async |simulation| -> Result<()> {
+        let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
+        ask(&auctions, "vase", Ask::Open { seconds: 25 }).await?;
+        let mut accepted = ask(&auctions, "vase", bid("ada", 1)).await?.price();
+
+        let bids = async {
+            for amount in 2..30 {
+                // An accepted amount is never accepted again, also not by the next server.
+                let again = ask(&auctions, "vase", bid("eve", accepted)).await;
+                assert!(again.is_err(), "the bid of {accepted} is lost");
+                match ask(&auctions, "vase", bid("ada", amount)).await {
+                    Ok(lot) => accepted = lot.price(),
+                    Err(Refusal::Closed) => break,
+                    Err(_) => {}
+                }
+                sleep(SECOND).await;
+            }
+        };
+        let faults = [ServiceFault::Pause, ServiceFault::Stop, ServiceFault::RollingRestart];
+        tokio::join!(bids, simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, &faults));
+
+        sleep(30 * SECOND).await;
+        let lot = ask(&auctions, "vase", Ask::Show).await?;
+        assert!(lot.stage == Stage::Settled && lot.price() >= accepted, "{lot:?} after {accepted}");
+        Ok(())
+    });
+}
