@@ -1,9 +1,12 @@
 //! The trace context of calls.
 
 use super::*;
+use crate::config::{HyParViewConfig, ManagerConfig, OnDemandConfig};
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 use crate::processes::keyed::KeyedOptions;
 use crate::types::TraceParent;
+
+const LIMIT: usize = 1 << 17;
 
 /// Waits, and then calls a process.
 #[derive(Debug)]
@@ -73,7 +76,6 @@ fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
 
 #[test]
 fn a_context_gives_way_to_a_long_payload_and_to_a_long_timeout() {
-    const LIMIT: usize = 1 << 17;
     let mut net = cluster(2, |_, options| options.config.connections.max_frame = LIMIT as u32);
     let [here, there] = [0, 1].map(|index| attach(&mut net, index));
     let (short, long) = (Bytes::from_static(b"ask"), Bytes::from(vec![1; LIMIT - 48]));
@@ -85,6 +87,25 @@ fn a_context_gives_way_to_a_long_payload_and_to_a_long_timeout() {
     ] {
         call(&mut net, to, payload.clone(), timeout);
         assert!(requests(&mut net, index, to) == [(payload.clone(), arrives)], "{timeout:?}");
+    }
+}
+
+#[test]
+fn a_call_that_waits_for_its_session_keeps_its_context_if_that_fits() {
+    let mut net = cluster(14, |_, options| {
+        options.config.manager = ManagerConfig::HyParView(HyParViewConfig::default().into());
+        options.config.on_demand = OnDemandConfig::enabled();
+        options.config.connections.max_frame = LIMIT as u32;
+    });
+    net.run_for(10 * SECOND);
+    for (length, arrives) in [(3, trace(1)), (LIMIT - 48, None)] {
+        let is_far = |index: &usize| {
+            net[0].node().routes().peers().all(|it| it.instance.node != net[*index].id())
+        };
+        let far = (1..14).find(is_far).unwrap();
+        let (server, payload) = (attach(&mut net, far), Bytes::from(vec![1; length]));
+        call(&mut net, server, payload.clone(), Some(9 * SECOND));
+        assert!(requests(&mut net, far, server) == [(payload, arrives)], "{length}");
     }
 }
 

@@ -140,7 +140,7 @@ impl Outgoing {
     }
 
     /// `timeout` is what a request says about its remaining time, if the peer reads that.
-    pub(super) fn to_frame(&self, timeout: Option<Option<Duration>>) -> Frame {
+    pub(super) fn to_frame(&self, timeout: Option<Option<Duration>>, has_trace: bool) -> Frame {
         let ReplyTo { birth, request, .. } = self.address;
         let reply = |failure, payload| Frame::Reply {
             header: Box::new(ReplyHeader { birth, request, failure }),
@@ -150,7 +150,7 @@ impl Outgoing {
             CallMessage::Request(to, mut payload) => {
                 let header = RequestHeader { birth, request, to };
                 let mut header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
-                if self.wait.is_traced && !header.mark_trace() {
+                if self.wait.is_traced && !(has_trace && header.mark_trace()) {
                     payload.truncate(payload.len().saturating_sub(TraceParent::LENGTH));
                 }
                 Frame::Request { header: Box::new(header), payload }
@@ -194,7 +194,8 @@ impl Backlog {
             let followers = queue.messages.iter().filter(|(_, waiting)| follows(waiting));
             places.extend(followers.map(|(position, _)| (*route, *position)));
         }
-        let take = |(route, position)| Some((route, self.remove(route, position)?.to_frame(None)));
+        let take =
+            |(route, position)| Some((route, self.remove(route, position)?.to_frame(None, false)));
         places.into_iter().filter_map(take).collect()
     }
 

@@ -32,7 +32,8 @@ impl<D: CallDriver> Calls<D> {
     /// The driver calls this when [`CallDriver::awaits_session`] has ceased to hold, before it lets other
     /// senders go on.
     pub fn resume_next(&mut self, peer: NodeId) -> bool {
-        let Some((lane, outgoing)) = self.0.table().take_parked(peer) else { return false };
+        let Some((lane, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
+        self.fit_trace(peer, lane, &mut outgoing);
         let (address, is_request) =
             (outgoing.address, matches!(outgoing.message, CallMessage::Request(..)));
         let bytes = match is_request {

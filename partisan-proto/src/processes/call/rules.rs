@@ -271,8 +271,8 @@ impl<D: CallDriver> Calls<D> {
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
-        let payload = self.with_trace((node, lane), payload, &mut wait);
-        let outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
+        let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
+        self.add_trace(node, lane, &mut outgoing);
         let frame = self.frame(node, &outgoing, || now);
         let route = match self.route_or_wait(node, lane, frame.payload_frame_len()) {
             Ok(route) => route,
@@ -479,7 +479,7 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// A request carries the time that is left, if its peer reads that.
+    /// A request carries the time that is left and its trace context, if its peer reads them.
     pub(super) fn frame(
         &self,
         peer: NodeId,
@@ -488,7 +488,8 @@ impl<D: CallDriver> Calls<D> {
     ) -> Frame {
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         let has_time = is_request && self.0.reads_timeouts(peer);
-        outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())))
+        let has_trace = outgoing.wait.is_traced && self.0.reads_traces(peer);
+        outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())), has_trace)
     }
 
     /// Returns `false` if the message must wait. Otherwise it is sent, or can never be sent.
@@ -500,7 +501,7 @@ impl<D: CallDriver> Calls<D> {
         if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
             let failure =
                 Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
-            sent = self.0.send(route, failure.to_frame(None));
+            sent = self.0.send(route, failure.to_frame(None, false));
         }
         match sent {
             Err(error) if is_temporary(&error) => return false,

@@ -10,14 +10,12 @@
 use alloc::boxed::Box;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
-use bytes::Bytes;
-
-use super::wait::Wait;
+use super::backlog::{CallMessage, Outgoing};
 use super::{CallDriver, Calls, ServerKind};
 use crate::interface::Lane;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
-use crate::types::{NodeId, ReplyTo, TraceParent};
+use crate::types::{CommandError, NodeId, ReplyTo, TraceParent};
 use crate::wire::MAX_REQUEST_HEADER;
 
 /// The most calls of one actor that wait in its output with a context. One more takes the context of the oldest,
@@ -177,22 +175,30 @@ impl ActorContext<'_> {
 }
 
 impl<D: CallDriver> Calls<D> {
-    /// Appends the context of a new call to its payload, if it can travel to this peer.
+    /// Appends its context to a new request. The peer may not be connected yet, so the frame drops it
+    /// again for a peer that cannot read it.
     #[inline]
-    pub(super) fn with_trace(
-        &mut self,
-        (peer, lane): (NodeId, Lane),
-        payload: Bytes,
-        wait: &mut Wait,
-    ) -> Bytes {
-        let Some(trace) = self.0.trace() else { return payload };
-        let longest = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + TraceParent::LENGTH;
-        if !self.0.reads_traces(peer) || self.0.lane(peer, lane, longest).is_err() {
-            return payload;
+    pub(super) fn add_trace(&self, peer: NodeId, lane: Lane, outgoing: &mut Outgoing) {
+        if let (Some(trace), CallMessage::Request(_, payload)) =
+            (self.0.trace(), &mut outgoing.message)
+        {
+            let [trace_id, span_id, flags] = trace.parts();
+            *payload = [&payload[..], trace_id, span_id, flags].concat().into();
+            outgoing.wait.is_traced = true;
+            self.fit_trace(peer, lane, outgoing);
         }
-        wait.is_traced = true;
-        let [trace_id, span_id, flags] = trace.parts();
-        [&payload[..], trace_id, span_id, flags].concat().into()
+    }
+
+    /// Removes the context of a request if its frame may be too long for the peer.
+    pub(super) fn fit_trace(&self, peer: NodeId, lane: Lane, outgoing: &mut Outgoing) {
+        if let CallMessage::Request(_, payload) = &mut outgoing.message
+            && outgoing.wait.is_traced
+            && let Err(CommandError::PayloadTooLarge { .. }) =
+                self.0.lane(peer, lane, 1 + 2 + MAX_REQUEST_HEADER + payload.len())
+        {
+            payload.truncate(payload.len() - TraceParent::LENGTH);
+            outgoing.wait.is_traced = false;
+        }
     }
 
     /// Keeps the context of a call that this node serves.
