@@ -21,6 +21,8 @@ mod inbox;
 pub(crate) mod reliable;
 
 pub(crate) mod broadcasts;
+
+mod broadcast_store;
 pub(crate) mod streams;
 
 pub(crate) mod calls;

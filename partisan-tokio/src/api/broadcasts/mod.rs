@@ -1,8 +1,6 @@
 //! Broadcasts: sending and receiving them, and the stores and cost oracles that an application
 //! provides.
 
-pub(crate) mod kept;
-
 pub use crate::driver::broadcasts::handler::{
     BroadcastHandler, CostOracle, Exchange, HandlerError, Registration,
 };

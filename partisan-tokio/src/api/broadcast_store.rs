@@ -7,9 +7,9 @@ use partisan_proto::processes::behaviour::{StoreAnswer, StoreProtocol, StoreQues
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{ExchangeResult, Fetched, MessageId};
 
-use super::{BroadcastHandler, Exchange, HandlerError, Registration};
 use crate::api::Node;
 use crate::api::behaviour::ServerHandle;
+use crate::api::broadcasts::{BroadcastHandler, Exchange, HandlerError, Registration};
 use crate::api::calls::{CallOptions, RequestError};
 use crate::types::error::NodeError;
 
