@@ -139,8 +139,8 @@ pub mod services {
     pub use crate::processes::{
         client::Downs,
         groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient},
-        keyed::{HostRequest, Locations, SharedLocations, nested_request},
-        leases::{Clocks, FenceRequest},
+        keyed::{Locations, SharedLocations, nested_request},
+        leases::Clocks,
         topics::{CopyWay, Draft, WaitingCopy},
     };
 }

@@ -88,7 +88,7 @@ pub mod world;
 
 #[path = ""]
 pub mod showcase {
-    //! What this project runs in the protocol simulator. Your own tests need none of it.
+    //! Whole applications and the experiments of papers, in the protocol simulator.
 
     pub mod applications;
     pub mod paper;

@@ -1,6 +1,14 @@
-//! The first pages of the documentation stay small.
+//! The first pages of the documentation stay small, and the manual does not grow.
 
-use super::source::Source;
+use std::fs;
+
+use super::source::{Source, root};
+use super::{Complaints, check, holds};
+
+/// The words of the manual: the pages in these folders, as `wc -w` counts them.
+const MANUAL: [&str; 3] = ["", "docs", "partisan-tokio/src/guide"];
+const MANUAL_WORDS_MAX: usize = 49_090;
+const RELEASE_WORDS_MAX: usize = 1_500;
 
 /// For each file that makes a first page: the most types and the most modules that it may show.
 const PAGES: [(&str, usize, usize); 5] = [
@@ -53,4 +61,65 @@ fn first_pages_show_few_names() {
 fn hidden_names_are_not_counted() {
     let text = "pub mod a;\nmod b;\n#[doc(hidden)]\npub use b::{B, C};\npub use b::{\n    D, e::E as F,\n};";
     assert_eq!(shown(&Source::new("x.rs", text)), ["D", "F", "a"]);
+}
+
+fn missing_headings(source: &Source) -> Complaints {
+    let path = &source.path;
+    if !path.starts_with("partisan-tokio/src/") || path.contains("/erlang/") {
+        return Vec::new();
+    }
+    let lacks_heading = |(at, _): &(usize, &str)| {
+        let above = source.text[..*at].rsplit("\n\n").next().unwrap_or_default();
+        let block = source.text[*at..].split("\n}").next().unwrap_or_default();
+        block.contains("\n    pub ") && !above.starts_with("/// # ")
+    };
+    let blocks = source.text.match_indices("\nimpl Node {").filter(lacks_heading);
+    blocks.map(|_| format!("{path}: write `/// # Its subject` above `impl Node`")).collect()
+}
+
+#[test]
+fn the_methods_of_node_stand_under_headings() {
+    check(missing_headings);
+    let file = |above| {
+        let text = format!("//! x\n\n{above}\nimpl Node {{\n    pub fn x() {{}}\n}}");
+        Source::new("partisan-tokio/src/api/x.rs", &text)
+    };
+    assert_eq!(missing_headings(&file("")).len(), 1);
+    assert_eq!(missing_headings(&file("/// # X")), Complaints::new());
+}
+
+/// The name and the text of each page of the manual.
+fn pages() -> Vec<(String, String)> {
+    let entries = MANUAL.iter().flat_map(|folder| fs::read_dir(root().join(folder)).unwrap());
+    let paths = entries.map(|entry| entry.unwrap().path());
+    let pages = paths.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    pages.map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())).collect()
+}
+
+#[test]
+fn the_manual_does_not_grow() {
+    let words: usize = pages().iter().map(|(_, text)| text.split_whitespace().count()).sum();
+    assert!(words <= MANUAL_WORDS_MAX, "the manual has {words} words: cut what stands twice");
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
+    for release in changelog.split("\n## ").skip(1) {
+        let (name, words) = (release.lines().next().unwrap(), release.split_whitespace().count());
+        assert!(words <= RELEASE_WORDS_MAX, "CHANGELOG.md: {name} has {words} words");
+    }
+}
+
+#[test]
+fn the_manual_names_no_hidden_path_of_the_driver() {
+    let hidden = Source::at("partisan-tokio/src/old_paths.rs").code.join("\n");
+    for (page, text) in pages() {
+        for rest in text.split("partisan_tokio::").skip(1) {
+            let names = match rest.strip_prefix('{') {
+                Some(list) => list.split('}').next(),
+                None => rest.split(|c: char| !c.is_alphanumeric()).next(),
+            };
+            for name in names.unwrap_or_default().split(',').map(str::trim) {
+                let is_hidden = name.starts_with(char::is_uppercase) && holds(&hidden, name);
+                assert!(!is_hidden, "{page}: name `{name}` by the module of its subject");
+            }
+        }
+    }
 }
