@@ -137,6 +137,7 @@ pub mod services {
 
     #[doc(inline)]
     pub use crate::processes::{
+        behaviour::TimeOfDay,
         client::Downs,
         groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient},
         keyed::{Locations, SharedLocations, nested_request},

@@ -2,7 +2,6 @@
 //! the node that runs it. Publish to a topic, and subscribers on every node receive it.
 //!
 //! ```
-//! use partisan_tokio::leases::LeaseOptions;
 //! use partisan_tokio::prelude::*;
 //!
 //! /// The server of one chat room. The cluster runs at most one for each key.
@@ -15,12 +14,12 @@
 //! impl Protocol for Room {
 //!     type Call = String;
 //!     type Reply = usize;
-//!     type Cast = ();
+//!     type Cast = Never;
 //! }
 //!
 //! impl AsyncServer for Room {
 //!     async fn handle_call(&mut self, line: String, _: &AsyncContext) -> usize {
-//!         self.news.publish(&line).await.expect("the node runs");
+//!         self.news.publish(&line).await.expect("the line is published");
 //!         self.lines += 1;
 //!         self.lines
 //!     }
@@ -28,17 +27,20 @@
 //!
 //! #[tokio::main(flavor = "current_thread")]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let node = Node::start(Settings::new(NodeName::new("ada@127.0.0.1")?)).await?;
-//!     let leases = node.leases(LeaseOptions::single_node(&node.name())).await?;
-//!     let news = node.topic("news").await?;
+//!     // One node. In a cluster, a file or the environment names the peers and the voters.
+//!     let options = ServiceOptions::from_env().toml("name = 'ada'\nleases.single_node = true");
+//!     let service = Service::start(options).await?;
+//!     let news = service.node().topic("news").await?;
 //!     let mut subscriber = news.subscribe().await?;
 //!     let create = move |_| Room { news: news.clone(), lines: 0 };
-//!     let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, create).await?;
+//!     let rooms = Keyed::start(service.leases()?, KeyedOptions::new("rooms")?, create).await?;
 //!
-//!     assert_eq!(rooms.call("lobby", &"hello".into()).await?, 1);
-//!     assert_eq!(subscriber.recv().await, Some(TopicEvent::Message("hello".into())));
-//!     node.shutdown().await;
-//!     Ok(())
+//!     let work = async {
+//!         assert_eq!(rooms.call("lobby", &"hello".into()).await?, 1);
+//!         assert_eq!(subscriber.recv().await, Some(TopicEvent::Message("hello".into())));
+//!         Ok(())
+//!     };
+//!     service.run_with(work).await
 //! }
 //! ```
 //!
@@ -49,7 +51,8 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | start and stop a node | [`Node`], [`Settings`], [`SettingsFile`]; their parts: [`settings`] |
+//! | start and stop a service | [`Service`](struct.Service.html), with the feature `service` |
+//! | run a bare node | [`Node`], [`Settings`]; their parts: [`settings`] |
 //! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
 //! | publish to subscribers anywhere | [`Topic`] |
 //! | know who is present | [`Group`] |
@@ -58,7 +61,7 @@
 //! | send or call in another way | [ways to send](Node#choose-a-way-to-send), [ways to call](Node#choose-a-way-to-call); [`messaging`], [`calls`] |
 //! | write other servers, supervisors and processes | [`behaviour`], [`process`] |
 //! | find the other nodes, and follow who is there | [`discovery`], [`membership`] |
-//! | watch health and metrics | [`operations`] |
+//! | watch health, metrics and traces | [`operations`] |
 //! | test | [`testing`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //!

@@ -68,7 +68,7 @@ impl NodeOptions {
 
 /// A node of a cluster. All events go through one method, [`Node::handle`].
 ///
-/// See the [crate's documentation](crate) for how to drive it.
+/// See [`driver`](crate::driver) for how to drive it.
 // The order of the fields in memory matters: the fields that every event needs come first and share
 // cache lines. That counts in processes with very many nodes.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ use crate::types::scheduling::Budget;
 ///
 /// | to | call |
 /// |---|---|
-/// | start and stop | [`start`](Self::start), [`shutdown`](Self::shutdown) |
+/// | start and stop, unless a `Service` does that | [`start`](Self::start), [`shutdown`](Self::shutdown) |
 /// | run a server for each key | [`leases`](Self::leases), then [`Keyed::start`](crate::Keyed::start) |
 /// | publish and subscribe | [`topic`](Self::topic) |
 /// | know who is present | [`group`](Self::group) |
