@@ -4,7 +4,7 @@
 #[expect(dead_code, reason = "the example is a program with a `main`")]
 mod example;
 
-mod star;
+pub(crate) mod star;
 
 use std::error::Error;
 use std::sync::Arc;

@@ -78,6 +78,14 @@ struct Socket {
 }
 
 impl Network {
+    /// Returns a network whose endpoints run a custom manager, as with [`Endpoint::start_with`].
+    #[must_use]
+    pub fn with_manager(
+        create: impl Fn(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError> + 'static,
+    ) -> Self {
+        Self { manager: Some(MakeManager(Rc::new(create))), ..Self::default() }
+    }
+
     /// The present time.
     #[must_use]
     pub const fn now(&self) -> Instant {

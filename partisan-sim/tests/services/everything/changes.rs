@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::leases::CANDIDATES;
 use super::ledger::{Ledger, Phase};
 use super::member::contact;
+use super::plan::CONTACTS;
 use super::{Outcome, SECOND, keys, settle};
 use crate::{MINUTE, pass};
 
@@ -54,7 +55,7 @@ impl<'a> Operator<'a> {
             Way::InOneRollout,
             Way::Stray,
         ];
-        let way = WAYS.get(random.below(8)).filter(|_| ledger.plan.is_mesh);
+        let way = WAYS.get(random.below(8)).filter(|_| ledger.plan.reaches_all());
         let mut shuffled = |count| {
             let mut left: Vec<usize> = (0..count).collect();
             Vec::from_iter((0..count).map(|_| left.remove(random.below(left.len()))))
@@ -73,7 +74,7 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) async fn before_faults(&mut self) -> Outcome {
-        if !self.ledger.plan.is_mesh {
+        if !self.ledger.plan.reaches_all() {
             return Ok(());
         }
         self.ledger.enter(Phase::Change);
@@ -106,7 +107,7 @@ impl<'a> Operator<'a> {
 
     pub(super) async fn during_faults(&mut self) {
         match self.way {
-            _ if !self.ledger.plan.is_mesh => {}
+            _ if !self.ledger.plan.reaches_all() => {}
             Way::FirstUnderFaults => self.roll(&self.both()).await,
             Way::SecondUnderFaults => self.roll(&self.new).await,
             Way::Stray => {
@@ -189,7 +190,7 @@ impl<'a> Operator<'a> {
                     ledger.records().messages.on_left(node.id());
                 }
                 pass(2 * SECOND).await;
-                let other = contact((number + 1) % ledger.plan.names.len());
+                let other = contact((number + 1) % CONTACTS);
                 let joined = node.sync_join(other, MINUTE).await;
                 pass(SECOND).await;
                 ledger.records().changes.absent = None;

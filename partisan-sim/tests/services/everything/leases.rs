@@ -38,7 +38,7 @@ impl Record {
 pub(super) async fn begin(member: &Member) -> Outcome {
     if member.number < CANDIDATES {
         let leases = member.node.leases(member.ledger.lease_options(member.number)).await?;
-        if member.ledger.plan.is_mesh {
+        if member.ledger.plan.reaches_all() {
             keys::begin(member, &leases).await?;
         }
         for name in NAMES {
@@ -98,7 +98,7 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
 
 fn check_taken(ledger: &Ledger, holder: ProcessId, asked: Instant) {
     let Some(ended) = ledger.records().leases.ends.get(&holder).copied() else { return };
-    if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
+    if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
         let since = asked.saturating_duration_since(ended);
         ledger.check("leases: free when the holder has ended", since < SECOND, || {
             format!("taken by a process of {} that ended {since:?} ago", ledger.name(holder.node))
@@ -166,7 +166,7 @@ impl Drop for Tenure {
         let ledger = &self.member.ledger;
         ledger.records().leases.ends.insert(self.me, Instant::now());
         let promise = match ledger.phase() {
-            _ if !ledger.plan.is_mesh => return,
+            _ if !ledger.plan.reaches_all() => return,
             Phase::Upgrade | Phase::Change if !self.member.is_running() => {
                 "stop: a holder gets its grace"
             }

@@ -7,6 +7,7 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_tokio::{Contact, Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
 
 use super::ledger::{Ledger, Phase};
+use super::plan::CONTACTS;
 use super::{Outcome, leases, messages, names, rushes, servers, streams};
 use crate::pass;
 
@@ -43,7 +44,7 @@ pub(super) fn audit(ledger: &Ledger, node: &Node) {
 }
 
 pub(super) async fn program(ledger: Arc<Ledger>, number: usize, settings: Settings) -> Outcome {
-    let node = Node::start(ledger.plan.apply(settings)).await?;
+    let node = Node::start(ledger.plan.apply(number, settings)).await?;
     let start = {
         let mut records = ledger.records();
         records.starts += 1;
@@ -66,7 +67,7 @@ impl Member {
         streams::begin(self).await?;
         rushes::begin(self).await?;
         messages::begin(self).await?;
-        self.node.discover((0..3).map(contact).collect::<Vec<_>>()).detach();
+        self.node.discover((0..CONTACTS).map(contact).collect::<Vec<_>>()).detach();
         names::begin_singleton(self).await
     }
 
@@ -126,10 +127,10 @@ impl Member {
         names[(self.number + 1 + random.below(names.len() - 1)) % names.len()].id()
     }
 
-    /// A node that should be connected: any other in a mesh, otherwise a neighbor.
+    /// A node that should be reachable: any other, or a neighbor where there are only relays.
     pub(super) fn peer(&self, random: &mut Stream) -> NodeId {
         let peers = self.node.peers();
-        match self.ledger.plan.is_mesh || peers.is_empty() {
+        match self.ledger.plan.reaches_all() || peers.is_empty() {
             true => self.other(random),
             false => peers[random.below(peers.len())],
         }

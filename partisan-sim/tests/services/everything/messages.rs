@@ -131,10 +131,10 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
         destination: Destination::name(ORDERS).unwrap(),
         ordered: kind == Kind::Ordered,
         label: (kind == Kind::Causal).then(|| node.label("room").unwrap()),
-        relay: kind != Kind::Causal && !ledger.plan.is_mesh,
+        relay: kind != Kind::Causal && !ledger.plan.reaches_all(),
         ..SendReliable::new(to, postcard::to_allocvec(&number).unwrap())
     };
-    let must_arrive = ledger.phase() == Phase::Healed && (ledger.plan.is_mesh || order.relay);
+    let must_arrive = ledger.phase() == Phase::Healed && (ledger.plan.reaches_all() || order.relay);
     let (delivery, ledger) = (node.begin_reliable(order).await, ledger.clone());
     tokio::spawn(async move {
         let outcome = async { delivery?.await }.await;

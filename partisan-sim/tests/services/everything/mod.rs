@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use self::changes::Operator;
 use self::ledger::{Ledger, Phase, Tally};
-use self::plan::{EXPIRY, Plan};
+use self::plan::{EXPIRY, Overlay, Plan};
 use crate::{MINUTE, pass};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -108,7 +108,7 @@ async fn story(ledger: &Ledger) -> Outcome {
     ledger.enter(Phase::Healed);
     let healed = Instant::now();
     tokio::join!(bursts(ledger, &mut random), pass(8 * SECOND)).0?;
-    if plan.is_mesh {
+    if plan.reaches_all() {
         leases::check_in_use(ledger, healed);
     }
     ledger.enter(Phase::Over);
@@ -134,9 +134,9 @@ async fn settle(ledger: &Ledger, span: Duration) -> Outcome {
         return Err("a node has stopped".into());
     }
     for node in nodes {
-        let is_connected = |view: &View| match plan.is_mesh {
-            true => plan.ids().all(|id| id == node.id() || view.is_fully_connected(id)),
-            false => !view.neighbors.is_empty(),
+        let is_connected = |view: &View| match plan.overlay {
+            Overlay::Mesh => plan.ids().all(|id| id == node.id() || view.is_fully_connected(id)),
+            _ => !view.neighbors.is_empty(),
         };
         let connected = node.wait_until(3 * MINUTE, is_connected).await;
         connected.map_err(|error| format!("{} is not connected: {error}", node.name()))?;
@@ -180,7 +180,7 @@ async fn isolate_holder(ledger: &Ledger, random: &mut Stream) {
 /// Takes some features to their limits, while all other work goes on.
 async fn bursts(ledger: &Ledger, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(ledger, random)?;
-    if ledger.plan.is_mesh {
+    if ledger.plan.reaches_all() {
         leases::race(ledger).await?;
     }
     match random.below(5) {
@@ -192,14 +192,16 @@ async fn bursts(ledger: &Ledger, random: &mut Stream) -> Outcome {
     Ok(())
 }
 
-/// Any node and its peers, of which there is at least one. Under HyParView these are its neighbors,
-/// since any other session is about to end.
+/// Any node and its peers, of which there is at least one. Where there are only relays these are its
+/// neighbors, since any other session is about to end.
 fn neighborhood(ledger: &Ledger, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
     let mut nodes = ledger.nodes();
     let node = nodes.remove(random.below(nodes.len()));
     let neighbors = node.neighbors();
-    let lasts = |id| ledger.plan.is_mesh || neighbors.iter().any(|neighbor| neighbor.node == id);
-    nodes.retain(|other| node.is_connected(other.id()) && lasts(other.id()));
+    let is_neighbor = |other: &Node| neighbors.iter().any(|neighbor| neighbor.node == other.id());
+    nodes.retain(|other| ledger.plan.reaches_all() || is_neighbor(other));
+    // Most scenes take the first peer, which should need a session on demand.
+    nodes.sort_by_key(is_neighbor);
     if nodes.is_empty() {
         Err(format!("{} is alone", node.name()).into())
     } else {
@@ -216,13 +218,13 @@ fn range(variable: &str, default: Range<u64>) -> Range<u64> {
 }
 
 /// Runs all seeds, and prints how each promise fared.
-fn sweep(is_mesh: bool, seeds: Range<u64>, sizes: Range<u64>) {
+fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
     let (seeds, sizes) = (range("PARTISAN_SIM_SEEDS", seeds), range("PARTISAN_SIM_NODES", sizes));
     assert!(sizes.start >= 3, "PARTISAN_SIM_NODES: the workload needs three nodes");
     // For each promise: its checks, and its violations by seed.
     let table = Mutex::new(BTreeMap::<_, (u64, BTreeMap<u64, String>)>::new());
     Sweep::new(seeds.clone()).deadline(60 * MINUTE).once().run(async |simulation: Simulation| {
-        let (seed, plan) = (simulation.seed(), Plan::draw(simulation.seed(), &sizes, is_mesh));
+        let (seed, plan) = (simulation.seed(), Plan::draw(simulation.seed(), &sizes, overlay));
         for (promise, tally) in run(simulation, plan).await {
             // A single seed fails, so that it gets a report.
             if let Some(violation) = &tally.violation
@@ -250,12 +252,27 @@ fn sweep(is_mesh: bool, seeds: Range<u64>, sizes: Range<u64>) {
 
 #[test]
 fn the_promises_hold_in_a_mesh() {
-    sweep(true, tier::pick(0..1, 0..16), tier::pick(3..5, 3..7));
+    sweep(Overlay::Mesh, tier::pick(0..1, 0..16), tier::pick(3..5, 3..7));
+}
+
+#[test]
+fn the_promises_hold_over_relays() {
+    sweep(Overlay::Relays, tier::pick(0..1, 0..3), tier::pick(3..5, 3..9));
 }
 
 #[test]
 fn the_promises_hold_under_hyparview() {
-    sweep(false, tier::pick(0..1, 0..4), tier::pick(3..5, 3..9));
+    sweep(Overlay::HyParView, tier::pick(0..1, 0..2), tier::pick(5..6, 5..9));
+}
+
+#[test]
+fn the_promises_hold_under_scamp() {
+    sweep(Overlay::Scamp, tier::pick(0..1, 0..2), tier::pick(4..5, 5..9));
+}
+
+#[test]
+fn the_promises_hold_under_client_server() {
+    sweep(Overlay::ClientServer, tier::pick(0..1, 0..2), tier::pick(5..6, 5..9));
 }
 
 #[test]
@@ -264,7 +281,7 @@ fn the_workload_repeats() {
         let plan = Plan::draw(
             simulation.seed(),
             &tier::pick(3..4, 3..7),
-            simulation.seed().is_multiple_of(2),
+            [Overlay::Mesh, Overlay::HyParView][simulation.seed() as usize % 2],
         );
         run(simulation, plan).await;
         Outcome::Ok(())

@@ -3,7 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use partisan_proto::config::{HyParViewConfig, ManagerConfig};
+use partisan_proto::config::{
+    ClientServerConfig, HyParViewConfig, ManagerConfig, OnDemandConfig, PluggableConfig,
+    ScampConfig, StrategyConfig,
+};
 use partisan_sim::draw::{Label, Stream};
 use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
 
@@ -14,11 +17,42 @@ pub(super) const EXPIRY: Duration = Duration::from_secs(10);
 /// How many calls of one peer a node answers at a time, in runs without a rush of calls.
 pub(super) const MAX_SERVED: usize = 256;
 
+/// The first nodes are the contacts of all, and the servers of client-server.
+pub(super) const CONTACTS: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overlay {
+    Mesh,
+    /// HyParView without sessions on demand.
+    Relays,
+    HyParView,
+    Scamp,
+    ClientServer,
+}
+
+impl Overlay {
+    /// Views are small, so that few nodes of a small cluster are neighbors.
+    fn manager(self) -> ManagerConfig {
+        match self {
+            Self::Mesh => ManagerConfig::default(),
+            Self::Relays => HyParViewConfig::default().into(),
+            Self::HyParView => {
+                HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into()
+            }
+            Self::Scamp => {
+                let scamp = ScampConfig { copies: 1, ..ScampConfig::default() };
+                let strategy = StrategyConfig::ScampV2(scamp);
+                ManagerConfig::Pluggable(PluggableConfig { strategy, ..PluggableConfig::default() })
+            }
+            Self::ClientServer => ManagerConfig::ClientServer(ClientServerConfig::default()),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) names: Vec<NodeName>,
-    /// Otherwise the manager is HyParView.
-    pub(super) is_mesh: bool,
+    pub(super) overlay: Overlay,
     /// The first nodes vote.
     pub(super) voters: usize,
     pub(super) lease_length: Duration,
@@ -31,7 +65,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn draw(seed: u64, sizes: &Range<u64>, is_mesh: bool) -> Self {
+    pub(super) fn draw(seed: u64, sizes: &Range<u64>, overlay: Overlay) -> Self {
         let mut random = Stream::new(seed, Label::Size, 0);
         let size = sizes.start as usize + random.below((sizes.end - sizes.start) as usize);
         let name = |number| NodeName::new(&format!("n{number}@h{number}")).unwrap();
@@ -52,17 +86,21 @@ impl Plan {
             // As full as the default limit is with a hundred times the messages.
             config.delivery.max_waiting = 2;
         }
-        let scene = Scene::draw(&mut Stream::new(seed, Label::Size, 2), is_mesh);
+        let scene = Scene::draw(&mut Stream::new(seed, Label::Size, 2), overlay != Overlay::Relays);
         // The limit is for all servers of a node together, so a rush that reaches it hits the others.
         if !scene.is_rush_of_calls() {
             config.calls.max_served = MAX_SERVED;
         }
-        if !is_mesh {
-            config.manager = ManagerConfig::from(HyParViewConfig::default());
+        config.manager = overlay.manager();
+        if !matches!(overlay, Overlay::Mesh | Overlay::Relays) {
+            // Sessions end all the time.
+            let idle = [20, 100, 500][Stream::new(seed, Label::Size, 3).below(3)];
+            let idle = Duration::from_millis(idle);
+            config.on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
         }
         Self {
             names: (0..size).map(name).collect(),
-            is_mesh,
+            overlay,
             voters: if size >= 5 && random.one_in(2) { 5 } else { 3 },
             lease_length: Duration::from_secs([3, 10][random.below(2)]),
             has_supervised_singleton: random.one_in(2),
@@ -74,6 +112,11 @@ impl Plan {
         }
     }
 
+    /// Whether every node can have a session with every other.
+    pub(super) fn reaches_all(&self) -> bool {
+        self.overlay != Overlay::Relays
+    }
+
     pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> {
         self.names.iter().map(NodeName::id)
     }
@@ -82,7 +125,11 @@ impl Plan {
         LeaseOptions::new(&self.names[..self.voters]).length(self.lease_length)
     }
 
-    pub(super) fn apply(&self, mut settings: Settings) -> Settings {
+    pub(super) fn apply(&self, number: usize, mut settings: Settings) -> Settings {
+        if let ManagerConfig::ClientServer(roles) = &self.config.manager {
+            let role = if number < CONTACTS { &roles.server_tag } else { &roles.client_tag };
+            settings.tags = vec![role.clone()];
+        }
         settings.driver.lane_queue_bytes = self.lane_queue_bytes;
         settings.state_dir = settings.state_dir.filter(|_| self.keeps_state);
         settings.config(self.config.clone())

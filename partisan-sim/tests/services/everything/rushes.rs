@@ -94,11 +94,11 @@ pub(super) enum Scene {
 }
 
 impl Scene {
-    /// Calls to another node need a session that lasts, so most scenes play only in a mesh.
-    pub(super) fn draw(random: &mut Stream, is_mesh: bool) -> Self {
+    /// Calls to another node need a session that lasts, so most scenes do not play over relays.
+    pub(super) fn draw(random: &mut Stream, reaches_all: bool) -> Self {
         match random.below(8) {
             0 => Self::Server,
-            _ if !is_mesh => Self::Nothing,
+            _ if !reaches_all => Self::Nothing,
             1 => Self::Key,
             2 => Self::Link(Load::Answers),
             3 => Self::Link(Load::Requests),
@@ -123,7 +123,8 @@ pub(super) async fn play(ledger: &Ledger, random: &mut Stream) -> Outcome {
     }
     match ledger.plan.scene {
         Scene::Server => {
-            let rush = of_clerk(&node, if ledger.plan.is_mesh { peer.id() } else { node.id() });
+            let rush =
+                of_clerk(&node, if ledger.plan.reaches_all() { peer.id() } else { node.id() });
             slow_server(ledger, &rush, if is_large { 50 } else { 3 }, CLERK_TIMEOUT).await;
         }
         Scene::Key => {

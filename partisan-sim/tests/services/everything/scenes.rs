@@ -103,7 +103,7 @@ pub(super) async fn busy_async_server(ledger: &Ledger, node: &Node, peer: &Node)
     let count = count.load(Relaxed);
     ledger.check("async servers: no cast is dropped", count == 1100, || format!("{count} of 1100"));
     // HyParView may have replaced the neighbor meanwhile, and calls need a session.
-    if ledger.plan.is_mesh || node.neighbors().iter().any(|other| other.node == peer.id()) {
+    if ledger.plan.reaches_all() || node.neighbors().iter().any(|other| other.node == peer.id()) {
         let answered = server.call(&40).await;
         let promise = "async servers: many calls at once";
         ledger.check(promise, answered == Ok(40), || format!("{answered:?}"));

@@ -91,7 +91,7 @@ async fn call(member: Member) {
         if ledger.has_lasted(&AWAKE, began) {
             ledger.check("calls: end by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
         }
-        if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Rush, Phase::Healed], began) {
+        if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Rush, Phase::Healed], began) {
             ledger.check("calls: are answered while nothing fails", answer.is_ok(), text);
         }
     }
@@ -132,8 +132,8 @@ async fn cast(member: Member) {
     let (ledger, mut random) = (&member.ledger, member.random("casts"));
     while member.rest(&mut random, 3000).await {
         let to = if random.one_in(4) { member.node.id() } else { member.peer(&mut random) };
-        let must_arrive =
-            ledger.phase() == Phase::Healed && (ledger.plan.is_mesh || to == member.node.id());
+        let must_arrive = ledger.phase() == Phase::Healed
+            && (ledger.plan.reaches_all() || to == member.node.id());
         // The later ones arrive while a handler waits.
         for _ in 0..=random.below(4) {
             let number = {
@@ -189,8 +189,8 @@ impl GenServer for Pump {
                 format!("none for {gap:?} on {}", node.name())
             });
         }
-        let must_follow =
-            ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Load, Phase::Healed], self.last);
+        let must_follow = ledger.plan.reaches_all()
+            && ledger.has_lasted(&[Phase::Load, Phase::Healed], self.last);
         (self.count, self.last) = (self.count + 1, Instant::now());
         let to = ledger.plan.names[(number + 1) % ledger.plan.names.len()].id();
         let payload = postcard::to_allocvec(&(start, self.count, must_follow)).unwrap();

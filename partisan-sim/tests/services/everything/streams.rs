@@ -70,7 +70,7 @@ async fn send_some(member: Member) {
         let (to, began) = ((member.peer(&mut random), listener_name()), Instant::now());
         let options = CallOptions::default().channel(channel);
         let sent = send(ledger, &member.node, to, random.below(100_000), options).await;
-        if ledger.plan.is_mesh && ledger.has_lasted(&[Phase::Healed], began) {
+        if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Healed], began) {
             ledger
                 .check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
         }

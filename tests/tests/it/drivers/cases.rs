@@ -17,6 +17,7 @@ pub(super) use super::ends::{crash, last_step, oldest_first, panics};
 pub(super) use super::keys::keyed;
 pub(super) use super::random_steps::random_steps as steps;
 use super::scripted::{Log, Scripted, Steps, describe, name};
+pub(super) use super::services::{groups, topics, watches};
 use super::{Case, WAITER};
 
 pub(super) const MAX_SERVED: usize = 4;

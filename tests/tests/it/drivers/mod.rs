@@ -1,12 +1,15 @@
 //! One suite of cases with three nodes, under every driver: the protocol simulator, endpoints in
-//! memory, the service simulator, and TCP with one thread and with two. The cases are actors, so no
-//! driver gets a variant of them.
+//! memory, the service simulator, and TCP with one thread and with two; and under every overlay. The
+//! cases are actors, so no driver gets a variant of them.
 
 mod cases;
 mod ends;
 mod keys;
+mod overlays;
 mod random_steps;
 mod scripted;
+mod services;
+mod tasks;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,11 +17,12 @@ use std::sync::Arc;
 use partisan_proto::endpoint::Network;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::Actor;
-use partisan_proto::{Config, Contact, Duration, NodeId};
+use partisan_proto::{Duration, NodeId};
 use partisan_sim::services::Sweep;
-use partisan_sim::{World, WorldOptions, tier};
-use partisan_tokio::{DriverConfig, LocalCluster, Process};
+use partisan_sim::tier;
+use partisan_tokio::{DriverConfig, Node, Process};
 
+use self::overlays::Overlay;
 use self::scripted::{Log, Scripted, name};
 
 /// How long a case may take.
@@ -44,27 +48,33 @@ macro_rules! under_every_driver {
         mod $case {
             #[test]
             fn in_a_world() {
-                super::in_a_world(super::cases::$case);
+                for overlay in super::overlays(stringify!($case)) {
+                    super::in_a_world(overlay, super::cases::$case);
+                }
             }
 
             #[test]
             fn on_endpoints() {
-                super::on_endpoints(super::cases::$case);
+                for overlay in super::overlays(stringify!($case)) {
+                    super::on_endpoints(overlay, super::cases::$case);
+                }
             }
 
             #[test]
             fn in_the_service_simulator() {
-                super::in_the_service_simulator(super::cases::$case);
+                for overlay in super::overlays(stringify!($case)) {
+                    super::in_the_service_simulator(overlay, super::cases::$case);
+                }
             }
 
             #[tokio::test]
             async fn over_tcp() {
-                super::on_tokio(super::cases::$case, Default::default()).await.unwrap();
+                super::over_tcp(super::overlays(stringify!($case)), super::cases::$case).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn with_two_threads() {
-                super::on_tokio(super::cases::$case, Default::default()).await.unwrap();
+                super::over_tcp(super::overlays(stringify!($case)), super::cases::$case).await;
             }
         }
     )*};
@@ -72,12 +82,7 @@ macro_rules! under_every_driver {
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
 under_every_driver!(steps, crash, oldest_first, panics, last_step, late_requests);
-
-fn config() -> Config {
-    let mut config = Config::default();
-    (config.calls.max_served, config.calls.max_asked) = (cases::MAX_SERVED, cases::MAX_ASKED);
-    config
-}
+under_every_driver!(watches, groups, topics);
 
 fn named(text: &str) -> SpawnOptions {
     SpawnOptions { name: Some(name(text)), ..SpawnOptions::default() }
@@ -95,51 +100,48 @@ fn assert_lines(lines: &[String], expected: &[&str], driver: &str) {
     assert_eq!(lines, expected[same..expected.len().min(same + 3)], "{driver}, line {same}");
 }
 
-fn in_a_world(make: MakeCase) {
-    for seed in tier::seeds(0..10) {
-        let (lines, expected) = run_world(seed, make);
-        assert_lines(&lines, &expected, &format!("seed {seed}"));
+/// The overlays for a case: in the quick tier the mesh, and one that its name picks.
+fn overlays(case: &str) -> Vec<Overlay> {
+    let other = 1 + case.bytes().map(usize::from).sum::<usize>() % (Overlay::ALL.len() - 1);
+    tier::pick(vec![Overlay::Mesh, Overlay::ALL[other]], Overlay::ALL.to_vec())
+}
+
+fn in_a_world(overlay: Overlay, make: MakeCase) {
+    for seed in tier::seeds(0..if overlay == Overlay::Mesh { 10 } else { 2 }) {
+        let (lines, expected) = run_world(overlay, seed, make);
+        assert_lines(&lines, &expected, &format!("{overlay:?}, seed {seed}"));
     }
 }
 
 /// Returns the lines that a case logs in a world, and those that it expects.
-fn run_world(seed: u64, make: MakeCase) -> (Vec<String>, Vec<&'static str>) {
-    let config = Arc::new(config());
-    let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
-    world.register_spawnable(name(WAITER), Arc::new(|_| Ok(waiter())));
-    world.add_nodes(3);
-    (1..3).for_each(|node| _ = world.join(node, 0));
-    world.run_for(Duration::from_secs(10));
+fn run_world(overlay: Overlay, seed: u64, make: MakeCase) -> (Vec<String>, Vec<&'static str>) {
+    let (mut world, nodes) = overlay.world(seed, |world| {
+        world.register_spawnable(name(WAITER), Arc::new(|_| Ok(waiter())));
+    });
     let log = Log::default();
-    let case = make([0, 1, 2].map(|node| world.hosts()[node].name().id()), &log);
+    let case = make(nodes.map(|node| world.hosts()[node].name().id()), &log);
     for (node, name, actor) in case.processes {
-        world.spawn_with(node, Box::new(actor), named(name)).unwrap();
+        world.spawn_with(nodes[node], Box::new(actor), named(name)).unwrap();
         world.run_for(Duration::from_millis(1));
     }
     if let Some(node) = case.stops {
         world.run_until(|_| log.len() > 0, DEADLINE);
-        world.shut_down(node, GRACE);
+        world.shut_down(nodes[node], GRACE);
     }
     // Each step of a process takes time here.
     world.run_until(|_| log.len() >= case.expected.len(), 20 * DEADLINE);
     (log.lines(), case.expected)
 }
 
-fn on_endpoints(make: MakeCase) {
-    let mut network = Network::default();
-    for node in 0..3 {
-        network.start(|options| options.config = config()).unwrap();
+fn on_endpoints(overlay: Overlay, make: MakeCase) {
+    let (mut network, nodes) = overlay.endpoints();
+    for node in nodes {
         network[node].register_spawnable(name(WAITER), |_| Ok(waiter())).unwrap();
     }
-    let now = network.now();
-    for node in 1..3 {
-        network[node].join(now, Contact::at(Network::address(0))).unwrap();
-    }
-    network.run_for(Duration::from_secs(10));
     let (log, now) = (Log::default(), network.now());
-    let case = make([0, 1, 2].map(|node| network[node].id()), &log);
+    let case = make(nodes.map(|node| network[node].id()), &log);
     for (node, name, actor) in case.processes {
-        network[node].spawn(now, actor, named(name)).unwrap();
+        network[nodes[node]].spawn(now, actor, named(name)).unwrap();
     }
     let await_lines = |network: &mut Network, count| {
         while log.len() < count && network.now() < now + DEADLINE {
@@ -149,34 +151,44 @@ fn on_endpoints(make: MakeCase) {
     if let Some(node) = case.stops {
         await_lines(&mut network, 1);
         let now = network.now();
-        network[node].stop(now);
+        network[nodes[node]].stop(now);
     }
     await_lines(&mut network, case.expected.len());
-    assert_lines(&log.lines(), &case.expected, "endpoints");
+    assert_lines(&log.lines(), &case.expected, &format!("{overlay:?}"));
 }
 
-fn in_the_service_simulator(make: MakeCase) {
-    Sweep::new(tier::seeds(0..3)).once().run(|simulation| on_tokio(make, simulation.driver()));
+fn in_the_service_simulator(overlay: Overlay, make: MakeCase) {
+    let seeds = tier::seeds(0..if overlay == Overlay::Mesh { 3 } else { 1 });
+    Sweep::new(seeds).once().run(|simulation| on_tokio(overlay, make, simulation.driver()));
 }
 
-async fn on_tokio(make: MakeCase, driver: DriverConfig) -> Result<(), Box<dyn Error>> {
-    let cluster = LocalCluster::builder(3).config(config()).driver(driver).start().await?;
-    for node in cluster.nodes() {
+/// Runs a case in several clusters at once, since it spends its time waiting.
+async fn over_tcp(overlays: Vec<Overlay>, make: MakeCase) {
+    let runs = overlays.into_iter().map(|overlay| on_tokio(overlay, make, DriverConfig::default()));
+    futures_util::future::try_join_all(runs).await.unwrap();
+}
+
+async fn on_tokio(
+    overlay: Overlay,
+    make: MakeCase,
+    driver: DriverConfig,
+) -> Result<(), Box<dyn Error>> {
+    let (_all, nodes) = overlay.nodes(&driver).await?;
+    for node in &nodes {
         let waiter = |mut process: Process, (): ()| async move { _ = process.receive().await };
         node.register_spawnable(WAITER, waiter)?;
     }
-    cluster.join_all(DEADLINE).await?;
     let log = Log::default();
-    let case = make([0, 1, 2].map(|node| cluster.node(node).id()), &log);
+    let case = make(nodes.each_ref().map(Node::id), &log);
     for (node, text, actor) in case.processes {
         let options = partisan_tokio::SpawnOptions::default().name(name(text));
-        cluster.node(node).spawn_actor_with(options, actor).await?;
+        nodes[node].spawn_actor_with(options, actor).await?;
     }
     if let Some(node) = case.stops {
         log.await_lines(1, DEADLINE).await;
-        cluster.node(node).shutdown().await;
+        nodes[node].shutdown().await;
     }
     log.await_lines(case.expected.len(), DEADLINE).await;
-    assert_lines(&log.lines(), &case.expected, "tokio");
+    assert_lines(&log.lines(), &case.expected, &format!("{overlay:?}"));
     Ok(())
 }

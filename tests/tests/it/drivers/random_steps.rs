@@ -14,10 +14,12 @@ use partisan_proto::{
 };
 use partisan_sim::tier;
 
+use super::overlays::Overlay;
 use super::scripted::{Log, Scripted, describe, name};
 use super::{Case, run_world};
 
-static REFERENCE: LazyLock<Vec<String>> = LazyLock::new(|| run_world(1_000, rounds).0);
+static REFERENCE: LazyLock<Vec<String>> =
+    LazyLock::new(|| run_world(Overlay::Mesh, 1_000, rounds).0);
 
 /// What the processes of the present round share.
 #[derive(Default)]

@@ -10,14 +10,14 @@ use partisan_proto::{
 };
 
 #[derive(Debug)]
-pub(super) struct Star {
+pub(crate) struct Star {
     /// This node and its connected peers.
     members: BTreeMap<NodeId, Member>,
     joining: Joining,
 }
 
 impl Star {
-    pub(super) fn create(options: &NodeOptions) -> Result<Box<dyn Manager>, ConfigError> {
+    pub(crate) fn create(options: &NodeOptions) -> Result<Box<dyn Manager>, ConfigError> {
         let me = Member { incarnation: options.me().instance.incarnation, spec: options.me().spec };
         let members = BTreeMap::from([(me.spec.id(), me)]);
         Ok(Box::new(Self { members, joining: Joining::new(8, true) }))

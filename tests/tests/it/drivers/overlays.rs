@@ -1,0 +1,175 @@
+//! The clusters in which the cases run. Outside a mesh, the three nodes of a case are no neighbors.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use partisan_proto::config::{
+    ClientServerConfig, HyParViewConfig, ManagerConfig, OnDemandConfig, PluggableConfig,
+    ScampConfig, StaticConfig, StrategyConfig,
+};
+use partisan_proto::endpoint::{EndpointOptions, Network};
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Contact, Duration, NodeName};
+use partisan_sim::{World, WorldOptions};
+use partisan_tokio::{DriverConfig, Node, Settings, View};
+
+use super::{DEADLINE, cases};
+use crate::overlay::star::Star;
+
+/// So short that sessions on demand end within the cases.
+pub(super) const IDLE: Duration = Duration::from_millis(30);
+const BETWEEN_JOINS: Duration = Duration::from_millis(200);
+const SETTLING: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overlay {
+    Mesh,
+    HyParView,
+    Scamp,
+    ClientServer,
+    Static,
+    Custom,
+}
+
+impl Overlay {
+    pub(super) const ALL: [Self; 6] =
+        [Self::Mesh, Self::HyParView, Self::Scamp, Self::ClientServer, Self::Static, Self::Custom];
+
+    /// Returns a world, and the three nodes of a case.
+    pub(super) fn world(self, seed: u64, prepare: impl FnOnce(&mut World)) -> (World, [usize; 3]) {
+        let config = Arc::new(self.config());
+        let options = WorldOptions { seed, config: config.clone(), ..WorldOptions::default() };
+        let mut world = World::new(options);
+        prepare(&mut world);
+        for node in 0..self.size() {
+            match self {
+                Self::Custom => world.add_custom(config.clone(), Star::create),
+                _ => world.add_tagged(config.clone(), self.tags(node)),
+            };
+        }
+        for (node, contact) in self.joins() {
+            world.join(node, contact);
+            world.run_for(BETWEEN_JOINS);
+        }
+        world.run_for(SETTLING);
+        let three = self.choose(|one, other| world.members(one).contains(&other));
+        (world, three)
+    }
+
+    /// Returns endpoints, and the three of a case.
+    pub(super) fn endpoints(self) -> (Network, [usize; 3]) {
+        let mut network = match self {
+            Self::Custom => Network::with_manager(Star::create),
+            _ => Network::default(),
+        };
+        for node in 0..self.size() {
+            let change = |options: &mut EndpointOptions| {
+                (options.config, options.tags) = (self.config(), self.tags(node));
+            };
+            network.start(change).unwrap();
+        }
+        for (node, contact) in self.joins() {
+            let now = network.now();
+            network[node].join(now, Contact::at(Network::address(contact))).unwrap();
+            network.run_for(BETWEEN_JOINS);
+        }
+        network.run_for(SETTLING);
+        let three = self
+            .choose(|one, other| network[one].node().routes().peer(network[other].id()).is_some());
+        (network, three)
+    }
+
+    /// Returns all nodes, and the three of a case.
+    pub(super) async fn nodes(
+        self,
+        driver: &DriverConfig,
+    ) -> Result<(Vec<Node>, [Node; 3]), Box<dyn Error>> {
+        let mut nodes = Vec::new();
+        for node in 0..self.size() {
+            let name = NodeName::new(&format!("n{node}@127.0.0.1"))?;
+            let mut settings = Settings::new(name).config(self.config()).driver(driver.clone());
+            settings.tags = self.tags(node);
+            nodes.push(match self {
+                Self::Custom => Node::start_with(settings, Star::create).await?,
+                _ => Node::start(settings).await?,
+            });
+        }
+        for (node, contact) in self.joins() {
+            let (node, contact) = (&nodes[node], Contact::from(&*nodes[contact].spec()));
+            match self {
+                // A peer is connected only once it has listed this node too.
+                Self::Static => node.join(contact).await?,
+                _ => _ = node.sync_join(contact, DEADLINE).await?,
+            }
+        }
+        for node in &nodes {
+            let others = || nodes.iter().map(Node::id).filter(|id| *id != node.id());
+            let is_ready = |view: &View| match self {
+                Self::Mesh => others().all(|other| view.is_fully_connected(other)),
+                _ => !view.neighbors.is_empty(),
+            };
+            node.wait_until(DEADLINE, is_ready).await?;
+        }
+        let three = self.choose(|one, other| nodes[one].is_connected(nodes[other].id()));
+        let three = three.map(|number| nodes[number].clone());
+        Ok((nodes, three))
+    }
+
+    const fn size(self) -> usize {
+        match self {
+            Self::Mesh => 3,
+            Self::HyParView | Self::Scamp => 10,
+            Self::ClientServer | Self::Static | Self::Custom => 4,
+        }
+    }
+
+    fn config(self) -> Config {
+        let manager = match self {
+            Self::Mesh => ManagerConfig::default(),
+            Self::HyParView => {
+                HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into()
+            }
+            Self::Scamp => {
+                let scamp = ScampConfig { copies: 0, ..ScampConfig::default() };
+                let strategy = StrategyConfig::ScampV2(scamp);
+                ManagerConfig::Pluggable(PluggableConfig { strategy, ..PluggableConfig::default() })
+            }
+            Self::ClientServer => ManagerConfig::ClientServer(ClientServerConfig::default()),
+            Self::Static => ManagerConfig::Static(StaticConfig::default()),
+            Self::Custom => ManagerConfig::Custom,
+        };
+        let enabled = self != Self::Mesh;
+        let on_demand = OnDemandConfig { enabled, idle: IDLE, ..OnDemandConfig::default() };
+        let mut config = Config { manager, on_demand, ..Config::default() };
+        (config.calls.max_served, config.calls.max_asked) = (cases::MAX_SERVED, cases::MAX_ASKED);
+        config
+    }
+
+    fn tags(self, node: usize) -> Vec<Tag> {
+        let ClientServerConfig { server_tag, client_tag, .. } = ClientServerConfig::default();
+        match (self, node) {
+            (Self::ClientServer, 0) => vec![server_tag],
+            (Self::ClientServer, _) => vec![client_tag],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Who joins through whom, in order.
+    fn joins(self) -> Vec<(usize, usize)> {
+        let join = |node| match self {
+            Self::HyParView | Self::Scamp => vec![(node, node - 1)],
+            Self::Static => vec![(node, 0), (0, node)],
+            Self::Mesh | Self::ClientServer | Self::Custom => vec![(node, 0)],
+        };
+        (1..self.size()).flat_map(join).collect()
+    }
+
+    /// Three nodes of which no two are connected; in a mesh, all its nodes.
+    fn choose(self, is_connected: impl Fn(usize, usize) -> bool) -> [usize; 3] {
+        let apart = |a, b| self == Self::Mesh || !(is_connected(a, b) || is_connected(b, a));
+        let pairs = (0..self.size()).flat_map(|c| (0..c).map(move |b| (b, c)));
+        let mut triples = pairs.flat_map(|(b, c)| (0..b).map(move |a| [a, b, c]));
+        let three = triples.find(|&[a, b, c]| apart(a, b) && apart(a, c) && apart(b, c));
+        three.unwrap_or_else(|| panic!("{self:?} has no three nodes that are apart"))
+    }
+}

@@ -1,0 +1,150 @@
+//! The cases of monitors that last, groups, cluster names and topics.
+
+use bytes::Bytes;
+use partisan_proto::interface::Server;
+use partisan_proto::processes::behaviour::ServerRef;
+use partisan_proto::processes::groups::{GroupCall, GroupReply, GroupServer};
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::{ChannelId, Duration, ExitReason, NodeId, Signal, Target};
+
+use super::Case;
+use super::overlays::IDLE;
+use super::scripted::{Log, Scripted, Steps, describe, name};
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+fn wake_after(cx: &mut ActorContext<'_>, span: Duration) {
+    cx.send_after(span, cx.me(), Bytes::new());
+}
+
+fn start(cx: &mut ActorContext<'_>, services: impl IntoIterator<Item = Service>) {
+    for (actor, options) in services.into_iter().map(Service::program) {
+        cx.spawn_with(actor, options);
+    }
+}
+
+/// A monitor and a link are silent for longer than a session may be idle, and then tell the true end.
+pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
+    let ends = |cx: &mut ActorContext<'_>, _| cx.end(ExitReason::Shutdown);
+    let later = move |node| {
+        move |cx: &mut ActorContext<'_>, _| {
+            cx.send_after(10 * IDLE, Target::Name(node, name("watched")), Bytes::new())
+        }
+    };
+    let client = Steps::default()
+        .then(move |cx, input| {
+            cx.trap_exit(true);
+            cx.monitor(Target::Name(b, name("watched")));
+            later(b)(cx, input)
+        })
+        .then(move |cx, input| {
+            let me = write_whole(&cx.me()).unwrap();
+            cx.send(&Target::Name(c, name("watched")), me);
+            later(c)(cx, input)
+        });
+    let linker = Scripted::on_input(move |cx, input| match input {
+        Input::Message { payload, .. } => match read_whole(&payload) {
+            Ok(client) => cx.link(client),
+            Err(_) => cx.end(ExitReason::Shutdown),
+        },
+        _ => cx.end(ExitReason::Shutdown),
+    });
+    let processes = vec![
+        (1, "watched", Scripted::on_input(ends)),
+        (2, "watched", linker),
+        (0, "client", client.client(log)),
+    ];
+    Case { processes, expected: vec!["down Shutdown", "exit Shutdown"], stops: None }
+}
+
+/// A client finds the member of a group and the holder of a cluster name, and calls them.
+pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
+    let member = |call: fn(_, _) -> GroupCall, answer: &'static str| {
+        Scripted::new(move |cx, input| match input {
+            None => {
+                start(cx, [Service::Groups]);
+                let call = call(name("wanted"), cx.me());
+                GroupServer::on(cx.me().node).call(cx, &call, None).unwrap();
+            }
+            Some(Input::Request { reply_to, .. }) => cx.reply(reply_to, Ok(answer.into())),
+            Some(_) => {}
+        })
+    };
+    let questions = [GroupCall::Processes(name("wanted")), GroupCall::Whereis(name("wanted"))];
+    let (log, mut calling) = (log.clone(), None);
+    let client = Scripted::new(move |cx, input| match &input {
+        None => {
+            start(cx, [Service::Groups]);
+            wake_after(cx, PAUSE);
+        }
+        Some(input @ Input::Signal(Signal::Answer { number, .. })) if calling == Some(*number) => {
+            log.push(describe(input));
+            wake_after(cx, PAUSE);
+        }
+        Some(Input::Signal(Signal::Answer { result, .. })) => {
+            let found = match ServerRef::<GroupServer>::read_reply(result.as_ref().unwrap()) {
+                Ok(GroupReply::Processes(members)) => members.first().copied(),
+                Ok(GroupReply::Taken(holder)) => Some(holder),
+                _ => None,
+            };
+            calling = found.map(|it| cx.call(Server::Process(it.into()), Bytes::new(), None));
+            if calling.is_none() {
+                wake_after(cx, PAUSE);
+            }
+        }
+        Some(_) => {
+            if let Some(question) = questions.get(log.len()) {
+                GroupServer::on(a).call(cx, question, None).unwrap();
+            }
+        }
+    });
+    let processes = vec![
+        (1, "member", member(GroupCall::Join, "member")),
+        (2, "holder", member(GroupCall::Register, "holder")),
+        (0, "client", client),
+    ];
+    Case { processes, expected: vec!["answer member", "answer holder"], stops: None }
+}
+
+/// Once a subscriber has got a publication, it gets the next ones in order, also after silences in which
+/// sessions end.
+pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
+    let (topic, mut number) = (|| TopicName::new("news").unwrap(), 0_u32);
+    let publisher = Scripted::new(move |cx, input| match input {
+        None => {
+            start(cx, [Service::Groups, Service::Topics]);
+            wake_after(cx, PAUSE);
+        }
+        Some(Input::Signal(Signal::Answer { .. })) => wake_after(cx, IDLE * (number % 4)),
+        Some(_) => {
+            number += 1;
+            let call = TopicCall::publish(&topic(), ChannelId::DEFAULT, &number).unwrap();
+            TopicServer::on(b).call(cx, &call, None).unwrap();
+        }
+    });
+    let (log, mut last) = (log.clone(), None);
+    let subscriber = Scripted::new(move |cx, input| match input {
+        None => {
+            start(cx, [Service::Groups, Service::Topics]);
+            let call = TopicCall::Subscribe(topic(), cx.me(), WhenFull::Wait);
+            TopicServer::on(a).call(cx, &call, None).unwrap();
+        }
+        Some(Input::Message { payload, .. }) if log.len() < 8 => {
+            match (TopicEvent::<u32>::read(&payload).unwrap().1, last) {
+                (TopicEvent::Message(number), None) => last = Some(number),
+                (TopicEvent::Message(number), Some(before)) if number == before + 1 => {
+                    last = Some(number);
+                    log.push("the next");
+                }
+                (_, None) => {}
+                (event, Some(before)) => log.push(format!("{event:?} after {before}")),
+            }
+        }
+        Some(_) => {}
+    });
+    let processes = vec![(1, "publisher", publisher), (0, "subscriber", subscriber)];
+    Case { processes, expected: vec!["the next"; 8], stops: None }
+}

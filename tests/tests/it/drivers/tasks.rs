@@ -1,0 +1,136 @@
+//! What tasks do through a `Node`, under every overlay. The nodes have no session when a feature begins.
+
+use std::error::Error;
+
+use partisan_sim::services::Sweep;
+use partisan_tokio::{
+    CallOptions, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions, SendReliable,
+    SpawnOptions,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::DEADLINE;
+use super::overlays::{IDLE, Overlay};
+use super::scripted::name;
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// Waits for a time in which an idle session ends. Nothing may arrive meanwhile.
+async fn silence(node: &Node) -> Outcome {
+    let mut listener = node.attach(SpawnOptions::default()).await?;
+    assert!(timeout(4 * IDLE, listener.receive()).await.is_err());
+    Ok(())
+}
+
+async fn messages(a: &Node, b: &Node) -> Outcome {
+    // The receiver holds the sender all the time.
+    let mut receiver = b.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await?;
+    let to = receiver.id();
+    let send = async {
+        a.cast(to, &0_u32).await;
+        for number in 1..200_u32 {
+            a.send_to(to, &number, &SendOptions::default()).await?;
+            if number % 70 == 0 {
+                silence(a).await?;
+            }
+        }
+        Outcome::Ok(())
+    };
+    let receive = async {
+        for number in 0..200_u32 {
+            let Some(Input::Message(message)) = receiver.receive().await else { panic!() };
+            assert_eq!(message.decode::<u32>()?, number);
+        }
+        Ok(())
+    };
+    tokio::try_join!(biased; send, receive).map(drop)
+}
+
+async fn acknowledged(a: &Node, b: &Node) -> Outcome {
+    let mut inbox = b.inbox()?;
+    a.send_reliable(SendReliable::new(b.id(), vec![7])).await?;
+    assert_eq!(inbox.recv().await.ok_or("stopped")?.decode::<u8>()?, 7);
+    Ok(())
+}
+
+async fn function(a: &Node, b: &Node) -> Outcome {
+    b.register_function("double", async |number: u32| Ok::<_, ()>(2 * number))?;
+    assert_eq!(a.rpc::<_, u32>(b.id(), "double", &21_u32, DEADLINE).await?, 42);
+    Ok(())
+}
+
+async fn stream(a: &Node, b: &Node) -> Outcome {
+    let mut listener = b.listen_for_streams(name("files")).await?;
+    let write = async {
+        let mut writer =
+            a.open_stream((b.id(), name("files")), &(), CallOptions::default()).await?;
+        writer.write_all(&[1; 100_000]).await?;
+        silence(a).await?;
+        writer.write_all(&[2; 100_000]).await?;
+        Outcome::Ok(writer.finish().await?)
+    };
+    let read = async {
+        let (mut reader, mut bytes) = (listener.accept().await.ok_or("stopped")?, Vec::new());
+        reader.read_to_end(&mut bytes).await?;
+        assert!(bytes == [[1; 100_000], [2; 100_000]].concat());
+        Ok(reader.confirm()?)
+    };
+    tokio::try_join!(biased; write, read).map(drop)
+}
+
+async fn presence(a: &Node, b: &Node) -> Outcome {
+    let (here, member) = (a.group("users").await?, b.attach(SpawnOptions::default()).await?);
+    b.group("users").await?.join_with(member.id(), "typing").await?;
+    let mut changes = here.changes().await?;
+    while here.value::<String>(member.id()).await?.is_none() {
+        changes.recv().await;
+    }
+    assert_eq!(here.pick().await?, Some(member.id()));
+    Ok(())
+}
+
+async fn lease(a: &Node, b: &Node) -> Outcome {
+    let options = LeaseOptions::new(&[b.name().clone()]).length(DEADLINE / 30);
+    let (here, there) = (a.leases(options.clone()).await?, b.leases(options).await?);
+    let holder = a.attach(SpawnOptions::default()).await?;
+    let mut lease = loop {
+        match here.hold("writer", holder.id()).await {
+            Ok(lease) => break lease,
+            // The voter has just started.
+            Err(LeaseError::Unavailable) => silence(a).await?,
+            Err(error) => return Err(error.into()),
+        }
+    };
+    silence(a).await?;
+    lease.fence().await?;
+    assert_eq!(there.holder("writer").await?, Some(holder.id()));
+    Ok(())
+}
+
+async fn all_features(overlay: Overlay, driver: DriverConfig) -> Outcome {
+    let (_all, [a, b, _]) = overlay.nodes(&driver).await?;
+    macro_rules! each {
+        ($($feature:ident),*) => {$(
+            silence(&a).await?;
+            let outcome = timeout(DEADLINE, $feature(&a, &b)).await;
+            let is_done = matches!(outcome, Ok(Ok(())));
+            assert!(is_done, "{overlay:?}, {}: {outcome:?}", stringify!($feature));
+        )*};
+    }
+    each!(messages, acknowledged, function, stream, presence, lease);
+    Ok(())
+}
+
+#[test]
+fn in_the_service_simulator() {
+    for overlay in Overlay::ALL {
+        Sweep::new(0..1).once().run(|simulation| all_features(overlay, simulation.driver()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn over_tcp() {
+    let runs = Overlay::ALL.map(|overlay| all_features(overlay, DriverConfig::default()));
+    futures_util::future::try_join_all(runs).await.unwrap();
+}
