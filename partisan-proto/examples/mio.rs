@@ -21,11 +21,13 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use partisan_proto::config::Secret;
 use partisan_proto::endpoint::{EncryptionMode, Endpoint, EndpointEvent, EndpointOptions, Io};
+use partisan_proto::interface::{Delivery, Snapshot};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::supervisor::Strategy;
 use partisan_proto::processes::behaviour::*;
+use partisan_proto::types::{ConnectionId, OpenError};
 use partisan_proto::wire::Destination;
-use partisan_proto::{Address, ConnectionId, Contact, Delivery, Instant, OpenError, Snapshot};
+use partisan_proto::{Address, Contact, Instant};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

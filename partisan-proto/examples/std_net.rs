@@ -19,10 +19,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs};
 
 use partisan_proto::endpoint::{Endpoint, EndpointEvent, EndpointOptions, Io};
+use partisan_proto::interface::Snapshot;
+use partisan_proto::types::{ConnectionId, OpenError};
 use partisan_proto::wire::Destination;
-use partisan_proto::{
-    ConnectionId, Contact, Instant, Notification, OpenError, SendReliable, Snapshot,
-};
+use partisan_proto::{Contact, Instant, Notification, SendReliable};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use common::{DEADLINE, Failure, Say, conclude, demand, eventually};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Activation, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Activation, Keyed, KeyedError, KeyedOptions, Node, NodeId};
 
 /// How many virtual actors there are.
 const ACTORS: usize = 30;

@@ -3,7 +3,7 @@
 //!
 //!     cargo run --release -p partisan-sim --features examples --example cache
 //!
-//! The caches are those of `partisan_sim::applications::cache`, which sweeps also test. The
+//! The caches are those of `partisan_sim::showcase::applications::cache`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;
@@ -12,10 +12,10 @@ use std::process::ExitCode;
 
 use common::{Failure, Say, conclude, demand, eventually};
 use partisan_proto::processes::behaviour::AsyncServerProcess;
-use partisan_sim::applications::cache::{
+use partisan_sim::showcase::applications::cache::{
     self, Cache, CacheCall, CacheReply, Database, server_name,
 };
-use partisan_tokio::{ServerHandle, StartOptions};
+use partisan_tokio::behaviour::{ServerHandle, StartOptions};
 
 #[tokio::main]
 async fn main() -> ExitCode {

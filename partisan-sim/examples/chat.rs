@@ -3,7 +3,7 @@
 //!
 //!     cargo run --release -p partisan-sim --features examples --example chat
 //!
-//! The rooms are those of `partisan_sim::applications::chat`, which sweeps also test. The
+//! The rooms are those of `partisan_sim::showcase::applications::chat`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;
@@ -12,10 +12,11 @@ use std::process::ExitCode;
 
 use common::{DEADLINE, Failure, Say, conclude, demand, eventually};
 use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_sim::applications::chat::{self, ChatCall, ChatReply, Line, Room};
-use partisan_tokio::{
-    Input, Node, Process, Registration, ServerHandle, SpawnOptions, StartOptions,
-};
+use partisan_sim::showcase::applications::chat::{self, ChatCall, ChatReply, Line, Room};
+use partisan_tokio::Node;
+use partisan_tokio::behaviour::{ServerHandle, StartOptions};
+use partisan_tokio::messaging::Registration;
+use partisan_tokio::process::{Input, Process, SpawnOptions};
 
 #[tokio::main]
 async fn main() -> ExitCode {

@@ -3,7 +3,7 @@
 //!
 //!     cargo run --release -p partisan-sim --features examples --example kv
 //!
-//! The servers are those of `partisan_sim::applications::kv`, which sweeps also test. The
+//! The servers are those of `partisan_sim::showcase::applications::kv`, which sweeps also test. The
 //! example checks its results and exits with code 1 if one is wrong.
 
 mod common;
@@ -12,8 +12,13 @@ use std::process::ExitCode;
 
 use common::{DEADLINE, Failure, Say, conclude, demand, eventually};
 use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_sim::applications::kv::{self, Context, Kv, KvCall, KvReply, Limits, Object};
-use partisan_tokio::{LocalCluster, Node, Registration, ServerHandle, StartOptions};
+use partisan_sim::showcase::applications::kv::{
+    self, Context, Kv, KvCall, KvReply, Limits, Object,
+};
+use partisan_tokio::Node;
+use partisan_tokio::behaviour::{ServerHandle, StartOptions};
+use partisan_tokio::messaging::Registration;
+use partisan_tokio::testing::LocalCluster;
 
 #[tokio::main]
 async fn main() -> ExitCode {

@@ -2,7 +2,7 @@
 //!
 //!     cargo run --release -p partisan-sim --features examples --example router
 //!
-//! The routers are those of `partisan_sim::applications::router`, which sweeps also test.
+//! The routers are those of `partisan_sim::showcase::applications::router`, which sweeps also test.
 //! The example checks its results and exits with code 1 if one is wrong.
 
 mod common;
@@ -12,10 +12,11 @@ use std::process::ExitCode;
 
 use common::{DEADLINE, Failure, Say, conclude, demand, eventually};
 use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_sim::applications::router::{
+use partisan_sim::showcase::applications::router::{
     self, Event, Listener, Router, RouterCall, RouterReply, Session,
 };
-use partisan_tokio::{Node, ServerHandle, StartOptions};
+use partisan_tokio::Node;
+use partisan_tokio::behaviour::{ServerHandle, StartOptions};
 
 /// How many publishers each node has.
 const SESSIONS: usize = 4;

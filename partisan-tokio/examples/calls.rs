@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use partisan_tokio::{
-    Contact, Input, Node, NodeName, Process, ProcessName, Reference, Settings, SpawnOptions,
-};
+use partisan_tokio::process::{Input, Process, Reference, SpawnOptions};
+use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings};
 
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -11,7 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_tokio::{Broadcast, Config, LocalCluster, Node, NodeId, Overflow};
+use partisan_tokio::messaging::{Broadcast, Overflow};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

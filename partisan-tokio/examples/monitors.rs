@@ -13,10 +13,11 @@ mod proxy;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use partisan_tokio::{
-    Address, Config, Contact, ExitReason, Input, Node, NodeName, Process, ProcessId, Reference,
-    Settings, Signal, SpawnOptions, Target,
-};
+use partisan_tokio::membership::Address;
+use partisan_tokio::messaging::Target;
+use partisan_tokio::process::{Input, Process, Reference, Signal, SpawnOptions};
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Contact, ExitReason, Node, NodeName, ProcessId, Settings};
 use proxy::{Cut, Proxy};
 use tokio::sync::watch;
 

@@ -40,19 +40,33 @@ mod shares;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+
+// The documentation shows what is for drivers in `crate::driver` alone.
 #[cfg(feature = "tls")]
-pub mod tls;
+#[path = ""]
+mod for_drivers {
+    pub mod tls;
+}
+#[cfg(feature = "tls")]
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use for_drivers::tls;
 
 #[doc(no_inline)]
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use on_demand::OnDemandCounters;
 pub(crate) use on_demand::Users;
-pub use pending::{Overflow, Pending};
-pub use queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits};
-pub use records::RecordFrame;
 pub use round_trips::RoundTrips;
-pub use shares::LaneShares;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use {
+    pending::{Overflow, Pending},
+    queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits},
+    records::RecordFrame,
+    shares::LaneShares,
+};
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

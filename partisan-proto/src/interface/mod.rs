@@ -29,9 +29,8 @@ pub use alias::{Alias, AliasUntil, MonitorOptions};
 pub use call::{Call, Request, Servant, Server};
 pub use change::{Change, ContactId, Parcel};
 pub use command::{Broadcast, Command, Contact, ExchangeSelector, Send, SendReliable};
-pub use context::{Context, Me, Receivers};
+pub use context::{Context, Me};
 pub use event::{Event, TlsBinding};
-pub use held::HeldSenders;
 pub use neighbors::Neighbors;
 pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
 #[doc(hidden)]
@@ -43,10 +42,17 @@ pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOption
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
-pub use room::{Room, Share};
 pub(crate) use routes::Gate;
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
 pub(crate) use spread::Spread;
 pub use timers::{BroadcastTimer, Timer, Timers};
+
 pub(crate) use transport::Transport;
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use {
+    context::Receivers,
+    held::HeldSenders,
+    room::{Room, Share},
+};

@@ -14,7 +14,6 @@
 pub mod client_server;
 mod commands;
 pub mod custom;
-pub mod discovery;
 pub mod fixed;
 mod former;
 pub mod hyparview;
@@ -23,6 +22,15 @@ mod outdated;
 pub mod pluggable;
 #[cfg(test)]
 pub(crate) mod testing;
+
+// The documentation shows what is for drivers in `crate::driver` alone.
+#[path = ""]
+mod for_drivers {
+    pub mod discovery;
+}
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use for_drivers::discovery;
 
 #[doc(no_inline)]
 pub use crate::types::Member;

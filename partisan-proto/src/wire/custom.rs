@@ -24,8 +24,9 @@ pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
 /// of one that is deployed. Bound its collections with [`Bounded`], since peers are not trusted.
 ///
 /// ```
+/// use partisan_proto::interface::Context;
+/// use partisan_proto::types::Instance;
 /// use partisan_proto::wire::{ControlMessage, Custom};
-/// use partisan_proto::{Context, Instance};
 ///
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// enum Message {

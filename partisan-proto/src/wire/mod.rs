@@ -80,7 +80,7 @@ pub use frame::{
     encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable, encode_reply,
     encode_request, missing, peek_kind,
 };
-pub use frames::{BroadcastRun, Frames, ReliableRun, detach};
+pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
 #[deprecated(note = "it is called `DisconnectReason`")]
@@ -118,3 +118,7 @@ pub use relay::{
 pub use scamp::{Introduction, ScampMessage};
 pub use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use frames::detach;

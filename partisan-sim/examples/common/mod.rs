@@ -4,7 +4,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use partisan_tokio::{Config, LocalCluster};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
 
 /// The time limit for each step. Usually a step takes a few milliseconds.
 pub const DEADLINE: Duration = Duration::from_secs(30);

@@ -16,12 +16,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
+use partisan_proto::interface::{Change, Context, Timer};
 use partisan_proto::membership::joining::Joining;
+use partisan_proto::membership::{JoinInfo, Manager, Views};
+use partisan_proto::types::{CloseReason, ConfigError, Instance, JoinError, Refusal, Ticket};
 use partisan_proto::wire::{Bounded, ControlMessage, Custom, CustomError, StableHasher};
 use partisan_proto::{
-    Answer, Change, CloseReason, Command, CommandError, ConfigError, Context, Duration,
-    Incarnation, Instance, Instant, JoinError, JoinInfo, Manager, Member, Node, NodeId,
-    NodeOptions, Notification, Refusal, Ticket, Timer, Views,
+    Answer, Command, CommandError, Duration, Incarnation, Instant, Member, Node, NodeId,
+    NodeOptions, Notification,
 };
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,8 @@
 //! use std::error::Error;
 //! use std::time::Duration;
 //! use partisan_sim::services::{Simulation, Sweep};
-//! use partisan_tokio::{LocalCluster, SendOptions};
+//! use partisan_tokio::SendOptions;
+//! use partisan_tokio::testing::LocalCluster;
 //!
 //! async fn a_greeting_arrives(simulation: Simulation) -> Result<(), Box<dyn Error>> {
 //!     let cluster = LocalCluster::builder(2).driver(simulation.driver()).start().await?;

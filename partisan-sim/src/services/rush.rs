@@ -31,8 +31,8 @@ type Request = dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + S
 /// use std::time::Duration;
 ///
 /// use partisan_sim::services::{Rush, Simulation, Sweep};
-/// use partisan_tokio::LocalCluster;
 /// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+/// use partisan_tokio::testing::LocalCluster;
 ///
 /// #[derive(Debug)]
 /// struct Clerk;

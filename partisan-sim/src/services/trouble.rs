@@ -106,7 +106,8 @@ impl Simulation {
     /// ```
     /// use std::time::Duration;
     /// use partisan_sim::services::{Simulation, Sweep};
-    /// use partisan_tokio::{LocalCluster, NodeError};
+    /// use partisan_tokio::NodeError;
+    /// use partisan_tokio::testing::LocalCluster;
     ///
     /// async fn the_cluster_recovers(simulation: Simulation) -> Result<(), NodeError> {
     ///     let cluster = LocalCluster::builder(3).driver(simulation.driver()).start();

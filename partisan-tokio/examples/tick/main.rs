@@ -9,9 +9,10 @@ mod sockets;
 
 use std::time::Duration;
 
-use partisan_tokio::{
-    Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeName, TopicEvent,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::Input;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Keyed, KeyedOptions, Node, NodeName, TopicEvent};
 
 use self::game::{Score, play};
 use self::sockets::{Result, Sockets};

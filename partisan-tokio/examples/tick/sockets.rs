@@ -11,7 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use partisan_proto::endpoint::{Endpoint, EndpointOptions, Io};
-use partisan_proto::{ConnectionId, Instant, NodeName, OpenError, Snapshot};
+use partisan_proto::interface::Snapshot;
+use partisan_proto::types::{ConnectionId, OpenError};
+use partisan_proto::{Instant, NodeName};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 

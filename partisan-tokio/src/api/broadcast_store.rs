@@ -13,6 +13,7 @@ use crate::api::broadcasts::{BroadcastHandler, Exchange, HandlerError, Registrat
 use crate::api::calls::{CallOptions, RequestError};
 use crate::types::error::NodeError;
 
+/// # Broadcasts that a server keeps
 impl Node {
     /// Registers a server as the store for the messages of a handler. The node asks it by calls.
     /// The same server also works in the simulator.

@@ -5,6 +5,7 @@ use crate::config::discovery::DiscoveryConfig;
 use crate::discovery::{Discover, Discovery, Task};
 use crate::types::error::StartError;
 
+/// # Discovery
 impl Node {
     /// Finds other nodes through a provider and joins them, for as long as the returned guard
     /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time. Must

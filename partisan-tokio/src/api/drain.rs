@@ -8,6 +8,7 @@ use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};
 use crate::api::sending::Recipient;
 
+/// # Drain
 impl Node {
     /// Moves all shards of one kind of [keyed servers](crate::Keyed) off `host`, which is this node or a
     /// connected one. They move as for a join, so no call fails. The host takes no more until

@@ -106,6 +106,7 @@ pub enum GroupError {
     ValuesFull,
 }
 
+/// # Groups, and names for the whole cluster
 impl Node {
     /// Returns a group of processes. Its name is any text of at most 255 bytes, as that of a topic is.
     /// Nodes before 0.1.3 share the groups whose text is a valid [`ProcessName`], except

@@ -29,7 +29,9 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// ```
 /// use std::time::Duration;
 /// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-/// use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, LocalCluster};
+/// use partisan_tokio::leases::LeaseOptions;
+/// use partisan_tokio::testing::LocalCluster;
+/// use partisan_tokio::{Keyed, KeyedOptions};
 ///
 /// #[derive(Debug, Default)]
 /// struct Room(Vec<String>);

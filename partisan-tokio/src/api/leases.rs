@@ -82,6 +82,7 @@ pub enum LeaseError {
     Ended(ProcessId),
 }
 
+/// # Leases
 impl Node {
     /// Returns the leases of the cluster. A lease is a name that never belongs to two processes.
     /// What leases promise is documented in [`partisan_proto::processes::leases`].
@@ -92,7 +93,8 @@ impl Node {
     /// server may start also if the future is dropped.
     ///
     /// ```
-    /// use partisan_tokio::{LeaseOptions, LocalCluster};
+    /// use partisan_tokio::leases::LeaseOptions;
+    /// use partisan_tokio::testing::LocalCluster;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -9,6 +9,7 @@ use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};
 use crate::api::sending::Recipient;
 
+/// # Overview
 impl Node {
     /// The fullest mailboxes, and the groups, topics, leases and keyed servers of this node. Metrics,
     /// `partisan ctl overview` and the live page show the same.
@@ -18,7 +19,8 @@ impl Node {
     /// million.
     ///
     /// ```
-    /// use partisan_tokio::{LocalCluster, SendOptions};
+    /// use partisan_tokio::SendOptions;
+    /// use partisan_tokio::testing::LocalCluster;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -7,6 +7,7 @@ use crate::api::Node;
 use crate::driver::reliable::DeliveryHandle;
 use crate::types::error::{NodeError, SendError};
 
+/// # Acknowledged messages
 impl Node {
     /// Sends a message until it is acknowledged. Returns when it is in its receiver's mailbox. With
     /// a label, messages are delivered in causal order: see
@@ -18,10 +19,12 @@ impl Node {
     /// message for a name waits until the name is registered. One for a process that has ended fails
     /// with [`CommandError::NoReceiver`].
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// ```
     /// # async fn doc(node: &partisan_tokio::Node, to: partisan_tokio::NodeId)
     /// # -> Result<(), Box<dyn std::error::Error>> {
-    /// use partisan_tokio::SendReliable;
+    /// use partisan_tokio::messaging::SendReliable;
     ///
     /// let message = SendReliable::of(to, "it is your turn")?;
     /// node.send_reliable(message.clone()).await?;
@@ -42,10 +45,12 @@ impl Node {
     /// task can have many messages on their way. They are sent in the order of these calls.
     /// Cancel safe: when this future is dropped, nothing is sent.
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// ```
     /// # async fn doc(node: &partisan_tokio::Node, to: partisan_tokio::NodeId)
     /// # -> Result<(), Box<dyn std::error::Error>> {
-    /// use partisan_tokio::SendReliable;
+    /// use partisan_tokio::messaging::SendReliable;
     ///
     /// let mut on_their_way = Vec::new();
     /// for part in ["one", "two", "three"] {

@@ -69,6 +69,7 @@ fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestErr
     Ok(Server::Function(node.into().id(), ProcessName::new(name)?))
 }
 
+/// # Functions, and processes of other nodes
 impl Node {
     /// Registers a function that other nodes and this one can call by name. Requests that run at
     /// the same time have different tasks, so a slow one does not delay others. At most
@@ -124,6 +125,8 @@ impl Node {
 
     /// Calls a function on a node and waits for its result (`rpc:call/5`).
     ///
+    /// See [which way to call](Node#choose-a-way-to-call).
+    ///
     /// # Errors
     /// [`RequestError`], which contains the class of the failure.
     pub async fn rpc<T: Serialize + ?Sized, R: DeserializeOwned>(
@@ -138,6 +141,8 @@ impl Node {
     }
 
     /// As [`Node::rpc`], with bytes that are not serialized.
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
     /// [`RequestError`].
@@ -155,6 +160,8 @@ impl Node {
     /// Calls a function whose result can be awaited later (`rpc:async_call/4`).
     /// [`RequestHandle::answer`] corresponds to `yield`, [`RequestHandle::wait`] to `nb_yield`.
     ///
+    /// See [which way to call](Node#choose-a-way-to-call).
+    ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
     pub async fn rpc_async<T: Serialize + ?Sized, R: DeserializeOwned>(
@@ -170,6 +177,8 @@ impl Node {
 
     /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only the wait for
     /// room on the lane.
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent: [`Failure::Overloaded`] while
@@ -198,6 +207,8 @@ impl Node {
 
     /// Calls a function on several nodes at the same time, with one timeout for all
     /// (`rpc:multicall/5`). Returns the results in the order of `nodes`.
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     pub async fn rpc_multicall<T: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,

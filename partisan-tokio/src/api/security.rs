@@ -9,6 +9,7 @@ use crate::io::tls::CertificateStatus;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::error::NodeError;
 
+/// # Security
 impl Node {
     /// Replaces the shared secret while the node runs. New connections use the new one; open
     /// connections stay. The `previous` secret is accepted, too.

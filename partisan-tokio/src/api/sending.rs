@@ -130,6 +130,7 @@ impl SendOptions {
     }
 }
 
+/// # Send
 impl Node {
     /// Sends a message to a node of the cluster, or to this node itself. Delivery is best effort.
     ///
@@ -141,6 +142,8 @@ impl Node {
     ///
     /// The message is serialized with postcard. The receiver reads it with
     /// [`Message::decode`](crate::Message::decode).
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
     /// [`SendError`]. `QueueFull` and `LaneDown` occur only after a deadline, since this waits
@@ -171,6 +174,8 @@ impl Node {
     /// destination in `options` is replaced. When the process has ended, its node drops the
     /// message.
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// # Errors
     /// As [`Node::send`].
     pub async fn send_to<T: Serialize + ?Sized + Sync>(
@@ -185,6 +190,8 @@ impl Node {
     }
 
     /// As [`Node::send_to`], with a payload that is sent unchanged.
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
     /// As [`Node::send`].
@@ -202,6 +209,8 @@ impl Node {
     /// Sends a message as [`Node::send`] does, but does not wait. It cannot relay messages, because
     /// only the event loop knows the next hop.
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// # Errors
     /// [`SendError`]; [`SendError::is_full`] is true when there is no room.
     pub fn try_send<T: Serialize + ?Sized>(
@@ -218,6 +227,8 @@ impl Node {
     }
 
     /// Sends a payload unchanged, and waits as [`Node::send`] does. Long payloads are not copied.
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
     /// As [`Node::send`].
@@ -347,6 +358,8 @@ impl Node {
     }
 
     /// Sends a payload unchanged, and does not wait.
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
     /// As [`Node::try_send`].

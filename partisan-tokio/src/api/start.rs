@@ -11,6 +11,7 @@ use crate::driver::events::EventStream;
 use crate::driver::start::{Started, start};
 use crate::types::error::StartError;
 
+/// # Start
 impl Node {
     /// Starts a node: binds its listeners, reads its stored membership and runs it in the
     /// background. For a whole service, with a settings file, joins and signals, use `Service::start`.

@@ -9,6 +9,7 @@ use partisan_proto::{NodeId, Tag};
 
 use crate::api::Node;
 
+/// # Tags
 impl Node {
     /// The tags of this node, sorted: those of its settings, or those of [`Node::set_tags`].
     #[must_use]

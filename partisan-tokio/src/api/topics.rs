@@ -85,6 +85,7 @@ pub enum TopicError {
     Send(#[from] SendError),
 }
 
+/// # Topics
 impl Node {
     /// Returns a topic. Its name is any text of at most 255 bytes. The first use of topics on a node
     /// starts its servers for topics and groups.

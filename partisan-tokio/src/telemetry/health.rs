@@ -73,6 +73,7 @@ pub struct ReadyGuard {
     _count: Arc<()>,
 }
 
+/// # Health
 impl Node {
     /// Whether the node does its work: it answers, stores its membership, is not alone, and its
     /// [leases](Node::leases) work. A node

@@ -8,6 +8,7 @@ use super::metrics::{Histogram, Kind, Labels, Metric, histograms, metrics as met
 use super::sample::Sample;
 use crate::api::Node;
 
+/// # Metrics in a recorder
 impl Node {
     /// Records all metrics of the node in the installed recorder of the crate `metrics`. Call this as
     /// often as the values should be renewed.

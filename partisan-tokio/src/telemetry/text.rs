@@ -10,6 +10,7 @@ use crate::api::Node;
 /// cluster stay small.
 const NAMED_PEERS: usize = 100;
 
+/// # Metrics as text
 impl Node {
     /// All metrics of the node, in the text format of Prometheus. `docs/operations.md` lists them.
     ///

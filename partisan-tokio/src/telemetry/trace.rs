@@ -5,6 +5,7 @@ use tracing::Span;
 
 use crate::api::Node;
 
+/// # Traces
 impl Node {
     /// Lets the calls of this node carry the trace context of the current span, so that the spans of all nodes
     /// form one trace. Call it on each node, before that starts its servers. Only the first call counts.

@@ -44,6 +44,9 @@ pub(crate) mod tests;
 mod tree;
 
 pub use info::{BroadcastCounters, BroadcastTree};
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
 pub use sending::{Burst, Pace};
 
 use alloc::boxed::Box;

@@ -4,7 +4,7 @@
 //! takes its next step:
 //!
 //! ```
-//! use partisan_proto::process_host::{HostEvent, ProcessHost};
+//! use partisan_proto::driver::process_host::{HostEvent, ProcessHost};
 //! use partisan_proto::{Action, Event, Instant, Node, Outbox};
 //!
 //! /// Handles an event and all that follows from it. Returns the actions for the network.

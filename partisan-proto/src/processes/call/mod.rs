@@ -82,7 +82,6 @@ pub(crate) use self::queue::Take;
 pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
 pub use self::table::CallTable;
-#[doc(hidden)]
 pub use self::trace::HandlerObserver;
 use crate::interface::{Lane, Request};
 use crate::types::{

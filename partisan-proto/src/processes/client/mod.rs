@@ -21,7 +21,6 @@ mod request;
 mod source;
 mod topics;
 
-pub use downs::Downs;
 pub use error::ServiceError;
 pub use groups::{GlobalName, Group};
 pub use keyed::Keyed;
@@ -29,6 +28,10 @@ pub use leases::{Lease, Leases};
 pub use request::Request;
 pub use source::Source;
 pub use topics::Topic;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use downs::Downs;
 
 use crate::types::{ChannelId, Channels, CommandError};
 

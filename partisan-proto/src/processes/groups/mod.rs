@@ -72,16 +72,22 @@ mod server;
 mod tests;
 mod values;
 
-pub use super::offer::RECHECK;
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
-pub use fanout::{Fanout, OFFER_PATIENCE};
 pub use members::{
     GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
 pub(super) use news::{is_announcement, meaning};
-pub use sending::{MAX_COURIERS, Recipient, SendOutcome};
+pub use sending::{MAX_COURIERS, SendOutcome};
 pub use server::GroupServer;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use {
+    super::offer::RECHECK,
+    fanout::{Fanout, OFFER_PATIENCE},
+    sending::Recipient,
+};
 
 use alloc::vec::Vec;
 

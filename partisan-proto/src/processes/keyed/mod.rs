@@ -111,12 +111,17 @@ mod work;
 pub(crate) use directory::HOST_HANDLER;
 pub use error::KeyedError;
 pub(crate) use local::is_look;
-pub use local::nested_request;
-pub use locations::{Locations, SharedLocations};
 pub(crate) use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use {
+    local::nested_request,
+    locations::{Locations, SharedLocations},
+};
 
 use alloc::format;
 use alloc::string::String;

@@ -116,7 +116,6 @@ mod unconfirmed;
 mod votes;
 
 pub(crate) use bids::{Bid, HolderCall};
-pub use clocks::Clocks;
 pub(crate) use clocks::Offset;
 pub use fences::FenceRequest;
 pub use options::LeaseOptions;
@@ -124,6 +123,10 @@ pub use server::LeaseServer;
 pub use votes::MAX_VOTES;
 
 pub use crate::interface::{LeaseLoss, LeaseStatus};
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use clocks::Clocks;
 
 use serde::{Deserialize, Serialize};
 

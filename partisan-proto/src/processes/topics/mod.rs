@@ -79,11 +79,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use draft::{CopyWay, Draft, WaitingCopy};
 pub use progress::NODE_PATIENCE;
 pub(super) use record::HEAD as RECORD_HEAD;
 pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use draft::{CopyWay, Draft, WaitingCopy};
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -18,6 +18,7 @@ pub struct ServerGroup<P> {
     protocol: PhantomData<fn() -> P>,
 }
 
+/// # Servers on many nodes
 impl Node {
     /// The servers with this name on these nodes. Nothing checks that they exist or use `P`.
     pub fn servers<P: Protocol>(

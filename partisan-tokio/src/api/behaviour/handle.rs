@@ -279,6 +279,7 @@ impl<P: Protocol> ServerHandle<P> {
     }
 }
 
+/// # Late answers
 impl Node {
     /// Answers a call that was sent to another process (`gen_server:reply/2`). Only the first
     /// answer counts.

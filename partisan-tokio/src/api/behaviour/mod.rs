@@ -56,10 +56,12 @@
 //! | `reason` | the exit reason, if something ended |
 //! | `message` | the whole report as a sentence |
 
+// First, for the order on the page of `Node`.
+mod start;
+
 mod error;
 mod group;
 mod handle;
-mod start;
 
 pub use partisan_proto::processes::ActorContext;
 pub use partisan_proto::processes::behaviour::*;

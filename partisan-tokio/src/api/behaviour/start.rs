@@ -66,6 +66,7 @@ impl StartOptions {
     }
 }
 
+/// # Servers and supervisors
 impl Node {
     /// Starts a server and waits until its `init` has run (`gen_server:start/3`).
     ///

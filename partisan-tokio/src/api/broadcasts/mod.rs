@@ -23,6 +23,7 @@ use crate::driver::event_loop::LoopRequest;
 use crate::driver::sending::Awaited;
 use crate::types::error::{NodeError, SendError};
 
+/// # Broadcasts
 impl Node {
     /// The broadcast handler with this name, if it is configured. `default` always exists.
     #[must_use]
@@ -57,6 +58,8 @@ impl Node {
     /// for neighbors that fall behind. In a quick series of broadcasts it may return before the
     /// subscribers of this node have the message.
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// # Errors
     /// [`SendError`].
     pub async fn broadcast<T: Serialize + ?Sized + Sync>(
@@ -70,6 +73,8 @@ impl Node {
 
     /// Sends a payload unchanged to all nodes of the cluster. Handlers that store their messages
     /// find them by `key`; it may be empty for others. This waits as [`Node::broadcast`] does.
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
     /// [`SendError`].

@@ -23,7 +23,8 @@ use crate::types::sync::Mutex;
 /// ```
 /// # async fn doc(node: &partisan_tokio::Node, shops: Vec<partisan_tokio::NodeId>)
 /// # -> Result<(), Box<dyn std::error::Error>> {
-/// use partisan_tokio::{CallOptions, ProcessName, RequestCollection};
+/// use partisan_tokio::calls::RequestCollection;
+/// use partisan_tokio::{CallOptions, ProcessName};
 ///
 /// let name = ProcessName::new("stock")?;
 /// let mut pending = RequestCollection::new();

@@ -85,6 +85,7 @@ pub struct MultiReply<R> {
     pub bad_nodes: Vec<(NodeId, RequestError)>,
 }
 
+/// # Calls
 impl Node {
     /// Makes a call to a process on this node or another one, and waits for the answer
     /// (`gen_server:call/3`). This takes one round trip and has exactly one outcome. Request and
@@ -93,6 +94,8 @@ impl Node {
     /// While the lane is full, the call waits for room, within the timeout. When the wait is
     /// canceled, the call is abandoned. A server does not begin a request that has timed out or was
     /// abandoned, unless it has no timeout.
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
     /// [`RequestError`].
@@ -107,6 +110,8 @@ impl Node {
 
     /// As [`Node::call`], with bytes that are not serialized.
     ///
+    /// See [which way to call](Node#choose-a-way-to-call).
+    ///
     /// # Errors
     /// [`RequestError`].
     pub async fn call_bytes(
@@ -120,6 +125,8 @@ impl Node {
 
     /// Sends a request. The answer can be awaited later (`gen_server:send_request/2`).
     ///
+    /// See [which way to call](Node#choose-a-way-to-call).
+    ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
     pub async fn send_request<T: Serialize + ?Sized, R: DeserializeOwned>(
@@ -132,6 +139,8 @@ impl Node {
     }
 
     /// As [`Node::send_request`], with bytes that are not serialized.
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -147,6 +156,8 @@ impl Node {
 
     /// Calls the processes with this name on several nodes at the same time, with one timeout for
     /// all (`gen_server:multi_call/4`).
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
     pub async fn multi_call<T: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -198,6 +209,8 @@ impl Node {
 
     /// Sends a message without waiting for its effect (`gen_server:cast/2`). This waits only while
     /// the queue or the mailbox is full. Errors are logged.
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
         if let Err(error) = self.send_to(target.clone(), message, &SendOptions::default()).await {
@@ -206,6 +219,8 @@ impl Node {
     }
 
     /// As [`Node::cast`], to the processes with this name on several nodes (`gen_server:abcast/3`).
+    ///
+    /// See [which way to send](Node#choose-a-way-to-send).
     pub async fn abcast<T: Serialize + ?Sized + Sync>(
         &self,
         nodes: impl IntoIterator<Item = NodeId, IntoIter: Send>,

@@ -31,6 +31,7 @@ use crate::driver::processes::spawn::{Task, task};
 use crate::io::NodeActivity;
 use crate::types::error::NodeError;
 
+/// # Actors
 impl Node {
     /// Spawns a process that runs `actor`. The same actor runs unchanged in the simulator.
     ///

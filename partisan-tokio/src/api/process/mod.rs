@@ -2,7 +2,8 @@
 //! Erlang.
 //!
 //! ```
-//! use partisan_tokio::{Input, Node, NodeName, Process, Settings};
+//! use partisan_tokio::process::{Input, Process};
+//! use partisan_tokio::{Node, NodeName, Settings};
 //!
 //! async fn counter(mut process: Process) {
 //!     let mut count = 0_u64;
@@ -91,6 +92,7 @@ use crate::api::calls::RequestError;
 use crate::driver::event_loop::LoopRequest;
 use crate::types::error::NodeError;
 
+/// # Processes
 impl Node {
     /// Spawns a process (`spawn/1`): a task that runs `run`. The process ends when `run` returns.
     ///

@@ -98,6 +98,7 @@ impl NodeMonitor {
     }
 }
 
+/// # Monitors
 impl Node {
     /// Monitors a process on this node or another one (`monitor/2`).
     ///

@@ -44,6 +44,7 @@ impl fmt::Debug for StreamListener {
     }
 }
 
+/// # Receive streams
 impl Node {
     /// Accepts streams under a name of this node.
     ///
@@ -66,7 +67,8 @@ impl StreamListener {
     /// 20 MiB/s on a link with a round trip of 50 ms.
     ///
     /// ```
-    /// # use partisan_tokio::{Node, ProcessName, StreamWindow};
+    /// # use partisan_tokio::messaging::StreamWindow;
+    /// # use partisan_tokio::{Node, ProcessName};
     /// # async fn listen(node: Node) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut listener = node.listen_for_streams(ProcessName::new("backups")?).await?;
     /// listener.set_window(StreamWindow::new(8 << 20)?);

@@ -50,6 +50,7 @@ pub struct StreamWriter {
     _process: KillOnDrop,
 }
 
+/// # Send streams
 impl Node {
     /// Opens a stream of bytes to a process that accepts streams ([`Node::listen_for_streams`]), on a
     /// connected node or on this one. The header tells the receiver what the stream is. The options
@@ -59,8 +60,11 @@ impl Node {
     /// A stream has no limit. The receiver slows the sender down: its
     /// [window](super::StreamListener::set_window) bounds what waits there, by default to 1 MiB.
     ///
+    /// See [which way to send](Node#choose-a-way-to-send).
+    ///
     /// ```
-    /// use partisan_tokio::{CallOptions, LocalCluster, ProcessName};
+    /// use partisan_tokio::testing::LocalCluster;
+    /// use partisan_tokio::{CallOptions, ProcessName};
     /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
     ///
     /// # #[tokio::main(flavor = "current_thread")]

@@ -43,7 +43,8 @@ const REPEAT: Duration = Duration::from_secs(1);
 ///
 /// ```
 /// use std::time::Duration;
-/// use partisan_tokio::{DriverConfig, LocalCluster, SimulatedNetwork};
+/// use partisan_tokio::settings::DriverConfig;
+/// use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()?.block_on(async {

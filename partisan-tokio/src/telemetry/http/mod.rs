@@ -107,6 +107,7 @@ struct Site {
     shards: Cache,
 }
 
+/// # HTTP
 impl Node {
     /// Answers HTTP requests for `/metrics`, `/health`, `/ready` and a live page at `/`.
     ///
@@ -116,7 +117,8 @@ impl Node {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use partisan_tokio::{HttpOptions, Node, NodeName, Settings};
+    /// use partisan_tokio::operations::HttpOptions;
+    /// use partisan_tokio::{Node, NodeName, Settings};
     ///
     /// let node = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
     /// let server = node.serve_http(HttpOptions::new("127.0.0.1:0".parse()?)).await?;

@@ -53,7 +53,10 @@ fn first_pages_show_few_names() {
         let count = |is: fn(char) -> bool| names.iter().filter(|name| name.starts_with(is)).count();
         let (types, modules) = (count(char::is_uppercase), count(char::is_lowercase));
         assert!(types <= types_max, "{path} shows {types} types: move some to their subject");
-        assert!(modules <= modules_max, "{path} shows {modules} modules and functions: join two subjects");
+        assert!(
+            modules <= modules_max,
+            "{path} shows {modules} modules and functions: join two subjects"
+        );
     }
 }
 
