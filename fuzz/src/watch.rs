@@ -177,9 +177,9 @@ impl Watched {
         let seed = [name.as_str().as_bytes()[0] & 0x0f; 32];
         let spec = NodeSpec::new(name, addresses, &config.channels, tags);
         let spec = spec.expect("a good spec");
-        let birth = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
+        let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
         let mut outbox = Outbox::default();
-        let node = Node::start(Instant::ZERO, birth, config, &mut outbox);
+        let node = Node::start(Instant::ZERO, options, config, &mut outbox);
         let mut watched = Self {
             node: node.expect("a good configuration"),
             outbox,

@@ -56,11 +56,11 @@ pub const fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-/// The seed of node `node` at its start number `birth`.
+/// The seed of node `node` at its start number `start`.
 #[must_use]
-pub fn node_seed(seed: u64, node: usize, birth: u32) -> Seed {
+pub fn node_seed(seed: u64, node: usize, start: u32) -> Seed {
     let mut out = [0; 32];
-    let mut state = draw(seed, Label::Node, node as u64, u64::from(birth));
+    let mut state = draw(seed, Label::Node, node as u64, u64::from(start));
     for chunk in out.chunks_exact_mut(8) {
         state = mix(state);
         chunk.copy_from_slice(&state.to_le_bytes());

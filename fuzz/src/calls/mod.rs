@@ -19,7 +19,7 @@ use partisan_proto::{
 use self::model::Model;
 
 const ME: NodeId = NodeId::from_u64(0);
-const BIRTH: Incarnation = Incarnation(1);
+const INCARNATION: Incarnation = Incarnation(1);
 const LIMITS: CallConfig = CallConfig { max_asked: 4, max_served: 3, max_waiting_bytes: 1 << 30 };
 /// Processes 0 to 2 take requests. This one has a full mailbox, and later ones do not exist.
 const BUSY: Serial = Serial(3);
@@ -79,7 +79,7 @@ impl Step {
                     1 => Ok(vec![0; MAX_FRAME].into()),
                     _ => Ok(Bytes::new()),
                 };
-                Self::Reply(ReplyTo { node, birth: BIRTH, request: id }, result)
+                Self::Reply(ReplyTo { node, birth: INCARNATION, request: id }, result)
             }
             11 => Self::PeerReply(route, id),
             12 => Self::Abandon(id),
@@ -167,7 +167,7 @@ impl Real {
             }
             Step::Call(request, route, serial, timeout) => {
                 let node = route.map_or(ME, |route| route.peer);
-                let server = Server::from(ProcessId { node, birth: BIRTH, serial });
+                let server = Server::from(ProcessId { node, birth: INCARNATION, serial });
                 let key = route.map(|route| route.connection.as_u64());
                 let lane = Lane { key, ..Lane::default() };
                 calls.call(Call { request, server, payload, timeout, lane }, request);
@@ -177,11 +177,11 @@ impl Real {
             }
             Step::Reply(reply_to, result) => calls.reply(reply_to, result),
             Step::PeerReply(route, request) => {
-                let header = ReplyHeader { birth: BIRTH, request, failure: None };
+                let header = ReplyHeader { birth: INCARNATION, request, failure: None };
                 calls.on_reply(route, header, payload);
             }
             Step::Abandon(id) => calls.abandon(id),
-            Step::PeerAbandon(peer, id) => calls.on_abandon(peer, BIRTH, id),
+            Step::PeerAbandon(peer, id) => calls.on_abandon(peer, INCARNATION, id),
             Step::Pass(_) => {
                 calls.on_timer();
                 self.table.next_deadline(self.outside.now);
@@ -198,7 +198,7 @@ impl CallDriver for &mut Real {
     type Caller = RequestId;
 
     fn instance(&self) -> Instance {
-        Instance { node: ME, incarnation: BIRTH }
+        Instance { node: ME, incarnation: INCARNATION }
     }
 
     fn now(&self) -> Instant {
@@ -246,8 +246,8 @@ const fn default_route(peer: NodeId) -> CallRoute {
 
 const fn header(request: RequestId, serial: Serial) -> RequestHeader {
     RequestHeader {
-        birth: BIRTH,
+        birth: INCARNATION,
         request,
-        to: ServerAt::Process(ProcessAt { birth: BIRTH, serial }),
+        to: ServerAt::Process(ProcessAt { birth: INCARNATION, serial }),
     }
 }

@@ -8,7 +8,7 @@ use partisan_proto::types::{CallError, Duration, Failure, ReplyTo, RequestId};
 use partisan_proto::wire::{Frame, ProcessMessage, ReplyHeader};
 use partisan_proto::{CommandError, ExitReason, NodeId, Serial};
 
-use super::{BIRTH, BUSY, Effect, LIMITS, ME, Outside, Step, default_route, header};
+use super::{BUSY, Effect, INCARNATION, LIMITS, ME, Outside, Step, default_route, header};
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -178,7 +178,7 @@ impl Model {
         if let Some(route) = call.route.filter(|_| call.route != by) {
             self.send(
                 route,
-                Frame::Signal(ProcessMessage::Abandon { birth: BIRTH, request }.into()),
+                Frame::Signal(ProcessMessage::Abandon { birth: INCARNATION, request }.into()),
             );
         }
         self.outside.effects.extend(outcome.map(|outcome| Effect::Outcome(request, outcome)));
@@ -246,10 +246,10 @@ impl Model {
 }
 
 const fn address(node: NodeId, request: RequestId) -> ReplyTo {
-    ReplyTo { node, birth: BIRTH, request }
+    ReplyTo { node, birth: INCARNATION, request }
 }
 
 fn reply(request: RequestId, result: Result<Bytes, Failure>) -> Frame {
-    let header = ReplyHeader { birth: BIRTH, request, failure: result.clone().err() };
+    let header = ReplyHeader { birth: INCARNATION, request, failure: result.clone().err() };
     Frame::Reply { header: header.into(), payload: result.unwrap_or_default() }
 }

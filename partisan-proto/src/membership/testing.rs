@@ -159,9 +159,9 @@ impl<M: Manager> Machine<M> {
     }
 
     /// Marks a peer as connected, with every lane open or one missing.
-    pub(crate) fn route(&mut self, peer: Instance, anchor: ConnectionId, full: bool) {
-        let other = full.then(|| ConnectionId::accepted(anchor.as_u64() + 1_000));
-        self.node.route(peer, anchor, other);
+    pub(crate) fn route(&mut self, peer: Instance, membership: ConnectionId, full: bool) {
+        let other = full.then(|| ConnectionId::accepted(membership.as_u64() + 1_000));
+        self.node.route(peer, membership, other);
     }
 
     /// A session begins.
@@ -169,11 +169,11 @@ impl<M: Manager> Machine<M> {
         &mut self,
         spec: &Arc<NodeSpec>,
         incarnation: u64,
-        anchor: ConnectionId,
+        membership: ConnectionId,
         contact: Option<ContactId>,
     ) -> Output {
         let instance = instance(spec, incarnation);
-        self.route(instance, anchor, true);
+        self.route(instance, membership, true);
         self.change(Change::PeerUp { instance, spec: spec.clone(), epoch: Epoch(1), contact })
     }
 
@@ -272,11 +272,11 @@ impl<M: Manager> Mesh<M> {
         }
         self.sessions.push((from, to));
         let (dialer, acceptor) = (self.machines[from].me.clone(), self.machines[to].me.clone());
-        let anchors = [ConnectionId::dialled(to as u64), ConnectionId::accepted(from as u64)];
+        let memberships = [ConnectionId::dialled(to as u64), ConnectionId::accepted(from as u64)];
         let incarnation = dialer.instance.incarnation.0;
-        let accepted = self.machines[to].up(&dialer.spec, incarnation, anchors[1], None);
+        let accepted = self.machines[to].up(&dialer.spec, incarnation, memberships[1], None);
         let incarnation = acceptor.instance.incarnation.0;
-        let reached = self.machines[from].up(&acceptor.spec, incarnation, anchors[0], contact);
+        let reached = self.machines[from].up(&acceptor.spec, incarnation, memberships[0], contact);
         self.take(to, accepted);
         self.take(from, reached);
         for (one, other) in [(from, acceptor), (to, dialer)] {

@@ -97,12 +97,12 @@ impl Node {
     /// zero, a snapshot of another node, or a custom manager that is not given.
     pub fn start(
         now: Instant,
-        birth: NodeOptions,
+        options: NodeOptions,
         config: Arc<Config>,
         out: &mut Outbox,
     ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let NodeOptions { spec, incarnation, seed, snapshot, manager } = birth;
+        let NodeOptions { spec, incarnation, seed, snapshot, manager } = options;
         if *spec.channels() != *sorted(config.channels.specs()) {
             return Err(ConfigError::ForeignChannels);
         }

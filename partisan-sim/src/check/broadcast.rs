@@ -28,7 +28,7 @@ const LARGE: usize = 32;
 #[derive(Clone, Copy, Debug)]
 struct Held {
     /// The start of the node, counted from 1, and its incarnation.
-    birth: u32,
+    start: u32,
     life: Instance,
     at: Instant,
 }
@@ -101,14 +101,14 @@ impl Known {
         stored: bool,
     ) -> Option<()> {
         let host = &world.hosts()[step.node];
-        let birth = host.births();
+        let start = host.starts();
         // During its start the node is not yet stored in its host.
         let life = host.node().map_or(message.id.origin, Node::instance);
         let kind = if stored { &mut self.merged } else { &mut self.held };
         self.handlers.entry(message.id).or_insert(message.handler);
         let nodes = kind.entry(message.id).or_default();
-        let held = Held { birth, life, at: step.now };
-        let before = nodes.insert(step.node, held).filter(|before| before.birth == birth);
+        let held = Held { start, life, at: step.now };
+        let before = nodes.insert(step.node, held).filter(|before| before.start == start);
         // The store of the origin had the entry before it was sent.
         let own = stored && message.id.origin == life;
         (before.is_none() && !own).then_some(())
@@ -204,12 +204,12 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
             let Some(holder) = holder else { continue };
             let handler = known.handlers.get(id).copied();
             let lacks = |node: &&usize| {
-                let birth = world.hosts()[**node].births();
+                let start = world.hosts()[**node].starts();
                 let handles = handler.is_some_and(|handler| handles(world, **node, handler));
                 // A node that lost its state and whose clock went back may reuse an earlier
                 // incarnation. It then treats the messages of that incarnation as its own.
                 let own = world.hosts()[**node].node().is_some_and(|it| it.instance() == id.origin);
-                handles && !own && held.get(*node).is_none_or(|held| held.birth != birth)
+                handles && !own && held.get(*node).is_none_or(|held| held.start != start)
             };
             if let Some(node) = part.iter().find(lacks) {
                 return violation(*node, format!("lacks {id}, which node {holder} has"));
@@ -246,7 +246,7 @@ fn is_held(world: &World, number: usize, held: Option<&Held>) -> bool {
     };
     let age = world.now().since(held.at);
     let kept = node.config().broadcast.cache.age;
-    held.birth == host.births() && held.life == node.instance() && age + SPREADING < kept
+    held.start == host.starts() && held.life == node.instance() && age + SPREADING < kept
 }
 
 /// How long the last copy of a message may take to reach all nodes.

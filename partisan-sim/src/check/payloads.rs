@@ -40,7 +40,7 @@ impl Stamp {
         (from, to): (usize, usize),
         (channel, key, relay): (ChannelId, Option<u64>, bool),
     ) -> Self {
-        let life = world.hosts()[from].births();
+        let life = world.hosts()[from].starts();
         let number = world.next_message();
         Self { from: from as u32, to: to as u32, life, channel, key, relay, number }
     }

@@ -85,7 +85,7 @@ impl Relays {
             return None;
         }
         self.arrived.insert(stamp.number);
-        if !self.delivered.insert((node, world.hosts()[node].births(), stamp.number)) {
+        if !self.delivered.insert((node, world.hosts()[node].starts(), stamp.number)) {
             return Some((ViolationKind::Duplicate, format!("{stamp:?} arrived twice")));
         }
         let text = || format!("{stamp:?} arrived after its sender was told about a failure");
@@ -100,7 +100,7 @@ impl Relays {
         peer: Option<usize>,
     ) -> Problem {
         let (node, host) = (step.node, &world.hosts()[step.node]);
-        let life = (node, host.births(), header.id);
+        let life = (node, host.starts(), header.id);
         let passed = self.passed.entry(life).or_default();
         if peer.is_some_and(|peer| !passed.insert(peer)) {
             let text = format!("sends {:?} to {peer:?} twice", header.id);

@@ -27,7 +27,7 @@ struct Gone {
     /// The newest incarnation that left or was removed.
     last: Incarnation,
     /// How often the node had been started by then.
-    births: u32,
+    starts: u32,
     at: Instant,
 }
 
@@ -46,7 +46,7 @@ impl Checker for NoResurrection {
                     let gone = self.gone.get(&key).filter(|gone| {
                         *incarnation <= gone.last
                             && step.now.since(gone.at) < memory
-                            && !is_back(world, spec.id(), *incarnation, gone.births)
+                            && !is_back(world, spec.id(), *incarnation, gone.starts)
                     });
                     if let Some(Gone { last, .. }) = gone {
                         let text = format!(
@@ -59,7 +59,7 @@ impl Checker for NoResurrection {
                 }
                 Action::Notify(Notification::MemberLeft { node }) => {
                     if let Some(last) = self.known.remove(&(observer, *node)) {
-                        let gone = Gone { last, births: births(world, *node), at: step.now };
+                        let gone = Gone { last, starts: starts(world, *node), at: step.now };
                         self.gone.insert((observer, *node), gone);
                     }
                 }
@@ -88,15 +88,15 @@ impl Checker for NoResurrection {
 /// Whether a node was restarted after it left, in this incarnation or a later one. Such a node may
 /// join with an old incarnation. Its clock may have gone back, and a member that has forgotten the
 /// removal lets it in. Or an earlier incarnation of it is announced before the current one.
-fn is_back(world: &World, node: NodeId, incarnation: Incarnation, births_then: u32) -> bool {
+fn is_back(world: &World, node: NodeId, incarnation: Incarnation, starts_then: u32) -> bool {
     let host = world.number(node).and_then(|number| world.hosts().get(number));
     let present = host.and_then(NodeHost::node).map(|node| node.instance().incarnation);
-    present.is_some_and(|present| present >= incarnation) && births(world, node) > births_then
+    present.is_some_and(|present| present >= incarnation) && starts(world, node) > starts_then
 }
 
-fn births(world: &World, node: NodeId) -> u32 {
+fn starts(world: &World, node: NodeId) -> u32 {
     let host = world.number(node).and_then(|number| world.hosts().get(number));
-    host.map_or(0, NodeHost::births)
+    host.map_or(0, NodeHost::starts)
 }
 
 /// For how long a node remembers removals.

@@ -64,7 +64,7 @@ struct Station {
     alive: bool,
     /// How often the node was started. It is part of the hash, so that the connections of each run
     /// of the node draw different numbers.
-    births: u32,
+    starts: u32,
     port: u16,
     /// How many connections the node accepted since its start.
     accepted: u64,
@@ -144,7 +144,7 @@ impl Network {
     pub fn add_station(&mut self) -> usize {
         let station = Station {
             alive: false,
-            births: 0,
+            starts: 0,
             port: FIRST_PORT,
             accepted: 0,
             links: Numbers::default(),
@@ -156,7 +156,7 @@ impl Network {
     pub fn start(&mut self, node: usize, new_port: bool) {
         let station = &mut self.stations[node];
         station.alive = true;
-        station.births += 1;
+        station.starts += 1;
         station.accepted = 0;
         if new_port {
             station.port = station.port.wrapping_add(1).max(FIRST_PORT);
@@ -208,8 +208,8 @@ impl Network {
         timeout: Duration,
         queue: &mut Queue<Happening>,
     ) {
-        let births = u64::from(self.stations[node].births);
-        let key = draw(births << 32 | node as u64, Label::Latency, id.as_u64(), 0);
+        let starts = u64::from(self.stations[node].starts);
+        let key = draw(starts << 32 | node as u64, Label::Latency, id.as_u64(), 0);
         let dialler = End { node: node as u32, id, state: EndState::Dialling };
         let nobody = End { node: u32::MAX, id: ConnectionId::accepted(0), state: EndState::Closed };
         let dial = Dial { addresses, timeout, attempt: 0, began: now };

@@ -83,7 +83,7 @@ impl World {
         }
         let place = self.delayed.last_key_value().map_or(0, |(last, _)| last + 1);
         self.queue.push(self.now + passage.delay, Happening::Interposed(place));
-        let start = self.hosts[node].rest.births;
+        let start = self.hosts[node].rest.starts;
         self.delayed.insert(place, Delayed { node, start, side, connection, passage });
         None
     }
@@ -113,7 +113,7 @@ impl World {
         else {
             return;
         };
-        if self.hosts[node].rest.births != start {
+        if self.hosts[node].rest.starts != start {
             return;
         }
         for frame in passage.into_frames() {

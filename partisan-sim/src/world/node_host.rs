@@ -62,7 +62,7 @@ pub(crate) struct Rest {
     pub(crate) config: Arc<Config>,
     pub(crate) manager: Option<ManagerStarter>,
     pub(crate) tags: Vec<Tag>,
-    pub(crate) births: u32,
+    pub(crate) starts: u32,
     /// Whether the node ever knew another member.
     pub(crate) knew_members: bool,
     /// Whether the node was dead when it should have joined, or died during a join.
@@ -134,7 +134,7 @@ impl NodeHost {
             config,
             manager,
             tags: Vec::new(),
-            births: 0,
+            starts: 0,
             knew_members: false,
             lost_join: false,
             incarnation: Incarnation::NONE,
@@ -174,8 +174,16 @@ impl NodeHost {
 
     /// How often the node was started.
     #[must_use]
+    pub const fn starts(&self) -> u32 {
+        self.rest.starts
+    }
+
+    /// The same as [`NodeHost::starts`].
+    #[deprecated(note = "it is called `starts`")]
+    #[doc(hidden)]
+    #[must_use]
     pub const fn births(&self) -> u32 {
-        self.rest.births
+        self.starts()
     }
 
     /// Whether the node is live but paused: it handles no events.
@@ -201,7 +209,7 @@ impl fmt::Debug for NodeHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeHost")
             .field("name", &self.rest.name)
-            .field("births", &self.rest.births)
+            .field("starts", &self.rest.starts)
             .field("node", &self.node)
             .finish_non_exhaustive()
     }

@@ -100,7 +100,7 @@ impl World {
         let Some(program) = self.program.clone() else {
             return;
         };
-        for (actor, options) in program(number, self.hosts[number].rest.births) {
+        for (actor, options) in program(number, self.hosts[number].rest.starts) {
             self.spawn_with(number, actor, options);
         }
     }
@@ -203,7 +203,7 @@ impl World {
     }
 
     fn plan_at(&mut self, at: Instant, number: usize, process: Serial) {
-        let (node, life) = (number as u32, self.hosts[number].rest.births);
+        let (node, life) = (number as u32, self.hosts[number].rest.starts);
         self.queue.push(at, Happening::Process { node, life, serial: process.0 });
     }
 
@@ -220,7 +220,7 @@ impl World {
     pub(super) fn take_turn(&mut self, number: usize, life: u32, serial: Serial) {
         let host = &mut self.hosts[number];
         let (true, Some(node), Some(processes)) =
-            (host.rest.births == life, &host.node, &mut host.rest.processes)
+            (host.rest.starts == life, &host.node, &mut host.rest.processes)
         else {
             return;
         };

@@ -34,7 +34,7 @@ impl World {
         let (now, clock) = (self.time_at(number), self.wall_clock(number));
         let addresses = self.told_addresses(number);
         let host = &mut self.hosts[number];
-        host.rest.births += 1;
+        host.rest.starts += 1;
         let snapshot = host.rest.disk.as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
         let rest = &host.rest;
@@ -43,7 +43,7 @@ impl World {
         let mut options = NodeOptions {
             spec: spec.expect("the number of addresses is within the limit"),
             incarnation: stored.unwrap_or(Incarnation(clock)),
-            seed: node_seed(self.options.seed, number, host.rest.births),
+            seed: node_seed(self.options.seed, number, host.rest.starts),
             snapshot,
             manager: None,
         };

@@ -60,7 +60,7 @@ impl Net {
             let config = Config::default();
             let name = NodeName::new(&format!("n{node}")).unwrap();
             let spec = NodeSpec::new(name, vec![address(node)], &config.channels, vec![]);
-            let birth = NodeOptions {
+            let options = NodeOptions {
                 spec: spec.unwrap(),
                 incarnation: Incarnation(1_000),
                 seed: [node as u8; 32],
@@ -68,7 +68,7 @@ impl Net {
                 manager: None,
             };
             let mut out = Outbox::default();
-            net.nodes.push(Node::start(net.now, birth, Arc::new(config), &mut out).unwrap());
+            net.nodes.push(Node::start(net.now, options, Arc::new(config), &mut out).unwrap());
             net.perform(node, out);
         }
         for node in 1..NODES {

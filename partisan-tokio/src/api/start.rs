@@ -42,9 +42,9 @@ impl Node {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let settings = Settings::new(NodeName::new("alice@127.0.0.1")?);
-    /// let alice = Node::start_with(settings, |birth| {
-    ///     let (me, config) = (birth.me(), PluggableConfig::default());
-    ///     Ok(Box::new(Pluggable::new(&me, config, &birth.seed, birth.snapshot.clone())?))
+    /// let alice = Node::start_with(settings, |options| {
+    ///     let (me, config) = (options.me(), PluggableConfig::default());
+    ///     Ok(Box::new(Pluggable::new(&me, config, &options.seed, options.snapshot.clone())?))
     /// })
     /// .await?;
     /// # alice.shutdown().await;
@@ -58,7 +58,7 @@ impl Node {
         settings: Settings,
         manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
-        Ok(Self::start_as(settings, false, |birth| manager(birth).map(Some)).await?.0)
+        Ok(Self::start_as(settings, false, |options| manager(options).map(Some)).await?.0)
     }
 
     async fn start_as(

@@ -152,9 +152,9 @@ impl CostOracle for Seven {
 async fn a_custom_manager_runs_and_the_oracle_answers_its_questions() {
     let cost = Arc::new(AtomicU32::new(0));
     let told = Arc::clone(&cost);
-    let a = Node::start_with(settings("a@127.0.0.1"), |birth| {
-        let (me, config) = (birth.me(), PluggableConfig::default());
-        let inner = Pluggable::new(&me, config, &birth.seed, birth.snapshot.clone())?;
+    let a = Node::start_with(settings("a@127.0.0.1"), |options| {
+        let (me, config) = (options.me(), PluggableConfig::default());
+        let inner = Pluggable::new(&me, config, &options.seed, options.snapshot.clone())?;
         Ok(Box::new(CostAsking { inner, cost: told }))
     });
     let a = a.await.unwrap();

@@ -252,7 +252,7 @@ impl Net {
         incarnation: u64,
         manager: Option<Box<dyn Manager>>,
     ) {
-        let birth = NodeOptions {
+        let options = NodeOptions {
             spec,
             incarnation: Incarnation(incarnation),
             seed: [index as u8 + incarnation as u8; 32],
@@ -260,7 +260,7 @@ impl Net {
             manager,
         };
         let mut out = Outbox::default();
-        let mut node = Node::start(self.now, birth, Arc::new(config.clone()), &mut out).unwrap();
+        let mut node = Node::start(self.now, options, Arc::new(config.clone()), &mut out).unwrap();
         if let Some(encryption) = &self.encryption {
             node.encrypt(encryption.clone());
         }

@@ -111,7 +111,7 @@ const PAGES: usize = 8;
 
 impl Trial {
     fn say(self: Rc<Self>, world: &mut World, node: usize) {
-        let life = (node, world.hosts()[node].births());
+        let life = (node, world.hosts()[node].starts());
         let number = {
             let mut ledger = self.0.borrow_mut();
             let mut read = Context::default();
@@ -132,7 +132,7 @@ impl Trial {
 
     /// Reads more lines, starting where the last read since the start of the node ended.
     fn read(self: Rc<Self>, world: &mut World, node: usize) {
-        let life = (node, world.hosts()[node].births());
+        let life = (node, world.hosts()[node].starts());
         let first = self.0.borrow().shown.get(&life).map_or(0, |shown| shown.len());
         // The last line is read again. It must not have changed.
         let first = first.saturating_sub(1);

@@ -153,7 +153,7 @@ impl Application for Trial {
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
         let (key, operation) = Operation::of(dice);
-        let life = (node, world.hosts()[node].births());
+        let life = (node, world.hosts()[node].starts());
         let server = server_of::<Kv>(world, node, &server_name());
         match operation {
             Operation::Read => {
@@ -237,7 +237,7 @@ impl Trial {
                     format!("the request for contents got the reply {reply:?}"),
                 );
             };
-            let life = (node, world.hosts()[node].births());
+            let life = (node, world.hosts()[node].starts());
             for (key, object) in &objects {
                 self.read(world, life, key, object);
             }

@@ -148,12 +148,12 @@ impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, _: usize) {
         world.check(self.1.clone());
         let channel = channel(world.config());
-        world.set_program(Rc::new(move |node, births| {
+        world.set_program(Rc::new(move |node, starts| {
             let mut program =
                 vec![process(server_name(), ServerProcess::new(Router::new(channel)))];
             for pick in 0..EACH {
                 for topic in first_topics(pick) {
-                    self.0.borrow_mut().want((node, births, pick), &topic);
+                    self.0.borrow_mut().want((node, starts, pick), &topic);
                 }
                 let listener = ServerProcess::new(Listener::new(first_topics(pick)));
                 program.push(process(Listener::name(pick as usize), listener));
@@ -163,15 +163,15 @@ impl Application for Trial {
     }
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let births = world.hosts()[node].births();
+        let starts = world.hosts()[node].starts();
         match Operation::of(dice) {
             Operation::Publish { pick, topic: number } => {
-                self.publish(world, (node, births), pick, topic(number));
+                self.publish(world, (node, starts), pick, topic(number));
             }
             Operation::Subscribe { pick, topic: number, on } => {
-                self.subscribe(world, (node, births, pick), topic(number), on);
+                self.subscribe(world, (node, starts, pick), topic(number), on);
             }
-            Operation::Listen { pick } => self.listen(world, (node, births, pick)),
+            Operation::Listen { pick } => self.listen(world, (node, starts, pick)),
         }
     }
 
@@ -196,8 +196,8 @@ impl Application for Trial {
         world.run_for(PATIENCE);
         self.0.borrow_mut().answered.clear();
         for _ in 0..BURST {
-            for (node, births, pick) in &listeners {
-                self.clone().publish(world, (*node, *births), *pick, topic(*pick));
+            for (node, starts, pick) in &listeners {
+                self.clone().publish(world, (*node, *starts), *pick, topic(*pick));
             }
             world.run_for(Duration::from_millis(50));
         }
@@ -213,8 +213,8 @@ impl Application for Trial {
 
 impl Trial {
     fn listeners(&self, world: &World) -> Vec<ListenerId> {
-        let life = |node: usize| (node, world.hosts()[node].births());
-        let listeners = |(node, births)| (0..EACH).map(move |pick| (node, births, pick));
+        let life = |node: usize| (node, world.hosts()[node].starts());
+        let listeners = |(node, starts)| (0..EACH).map(move |pick| (node, starts, pick));
         world.live().map(life).flat_map(listeners).collect()
     }
 

@@ -103,8 +103,8 @@ impl Causality {
     fn impatience(&mut self, world: &World, node: usize) -> u64 {
         let host = &world.hosts()[node];
         let now = host.node().map_or(0, |node| node.counters().delivery.out_of_patience);
-        let before = self.impatient.insert(node, (host.births(), now));
-        let before = before.filter(|(births, _)| *births == host.births());
+        let before = self.impatient.insert(node, (host.starts(), now));
+        let before = before.filter(|(starts, _)| *starts == host.starts());
         now - before.map_or(0, |(_, count)| count)
     }
 

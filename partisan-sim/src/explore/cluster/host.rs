@@ -107,7 +107,7 @@ pub struct Host {
     /// A hash of the node.
     identity: u64,
     /// How often the node started.
-    births: u32,
+    starts: u32,
     /// What was stored when the node started, and what is stored now.
     disk: [Option<Bytes>; 2],
     ends: Vec<End>,
@@ -120,9 +120,9 @@ pub struct Host {
 impl Host {
     /// What distinguishes two hosts. The rest follows from it.
     fn key(&self) -> impl Hash + Eq + '_ {
-        let Self { identity, births, disk, ends, dialed, accepted, wake, record, .. } = self;
+        let Self { identity, starts, disk, ends, dialed, accepted, wake, record, .. } = self;
         let is_up = self.past.is_some();
-        (is_up, identity, births, (disk, ends, dialed, accepted), wake, record)
+        (is_up, identity, starts, (disk, ends, dialed, accepted), wake, record)
     }
 }
 
@@ -145,7 +145,7 @@ impl Host {
         let mut host = Self {
             past: None,
             identity: 0,
-            births: 0,
+            starts: 0,
             disk: [None, None],
             ends: Vec::new(),
             dialed: 0,
@@ -158,7 +158,7 @@ impl Host {
     }
 
     pub(super) fn restart(&mut self, setup: &Setup, out: &mut Output<Packet>) {
-        self.births += 1;
+        self.starts += 1;
         self.disk[0] = self.disk[1].clone();
         self.past = None;
         let running = self.create(setup, out.me(), out.now());
@@ -349,8 +349,8 @@ impl Host {
         let spec = NodeSpec::new(node_name(me), vec![address_of(me)], &config.channels, tags);
         let mut options = NodeOptions {
             spec: spec.expect("one address is within the limit"),
-            incarnation: stored.unwrap_or_else(|| Incarnation(self.births.into())),
-            seed: node_seed(0, me, self.births),
+            incarnation: stored.unwrap_or_else(|| Incarnation(self.starts.into())),
+            seed: node_seed(0, me, self.starts),
             snapshot,
             manager: None,
         };

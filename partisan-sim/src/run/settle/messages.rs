@@ -41,7 +41,7 @@ pub(super) fn end_partitions(world: &mut World) {
         resolve(world, first, *node);
     }
     world.run_for(WAY);
-    let forgetful = world.hosts().iter().any(|host| host.births() > 1);
+    let forgetful = world.hosts().iter().any(|host| host.starts() > 1);
     let reached = reached(world, first);
     for node in &live {
         if !forgetful && reached.contains(node) {

@@ -129,7 +129,7 @@ impl World {
         expires: Option<Duration>,
     ) -> Ticket {
         let number = self.next_message();
-        let life = self.hosts()[from].births();
+        let life = self.hosts()[from].starts();
         let label = label_number;
         let odd = key.filter(|key| label.is_none() && !key.is_multiple_of(2));
         let order = odd.map(|key| (channel.0, key));

@@ -60,13 +60,13 @@ impl Troubles {
 impl Recording {
     pub(super) fn on_fault(&mut self, at: Duration, node: NodeId, activity: NodeActivity<'_>) {
         match activity {
-            NodeActivity::Started(birth, config) => {
-                self.processes.on_node_started(node, birth, config);
+            NodeActivity::Started(incarnation, config) => {
+                self.processes.on_node_started(node, incarnation, config);
                 self.troubles.down.remove(&node);
                 self.troubles.update();
                 self.add_text(at, Some(node), Tone::Change, "starts".into());
             }
-            NodeActivity::Stopped(birth) if self.processes.is_running(node, birth) => {
+            NodeActivity::Stopped(incarnation) if self.processes.is_running(node, incarnation) => {
                 self.on_down(at, node, Tone::Change, "stops");
             }
             NodeActivity::LostPower => self.on_down(at, node, Tone::Fault, "loses its power"),

@@ -20,7 +20,7 @@ const MAX_ENDED: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct Processes {
     /// The incarnation of each node that runs.
-    births: BTreeMap<NodeId, Incarnation>,
+    incarnations: BTreeMap<NodeId, Incarnation>,
     known: BTreeMap<ProcessId, Receiver>,
     names: BTreeMap<(NodeId, String), ProcessId>,
     ended: VecDeque<ProcessId>,
@@ -51,7 +51,7 @@ impl Receiver {
 
 impl Processes {
     pub(super) fn on_node_started(&mut self, node: NodeId, birth: Incarnation, config: &Config) {
-        self.births.insert(node, birth);
+        self.incarnations.insert(node, birth);
         let always = Service::NAMES.iter().chain(&[BroadcastConfig::DEFAULT_HANDLER]);
         let always = always.filter_map(|name| HandlerName::new(name).ok());
         for name in always.chain(config.broadcast.handlers.keys().cloned()) {
@@ -60,7 +60,7 @@ impl Processes {
     }
 
     pub(super) fn on_node_ended(&mut self, node: NodeId) {
-        let birth = self.births.remove(&node);
+        let birth = self.incarnations.remove(&node);
         let is_gone = |process: &&ProcessId| (process.node, Some(process.birth)) == (node, birth);
         let gone: Vec<_> = self.known.keys().filter(is_gone).copied().collect();
         gone.into_iter().for_each(|process| self.forget_later(process));
@@ -68,7 +68,7 @@ impl Processes {
 
     /// Whether a node runs in this incarnation.
     pub(super) fn is_running(&self, node: NodeId, birth: Incarnation) -> bool {
-        self.births.get(&node) == Some(&birth)
+        self.incarnations.get(&node) == Some(&birth)
     }
 
     /// Returns the words for the start, if reports show it.
@@ -158,7 +158,7 @@ impl Processes {
     }
 
     fn id(&self, node: NodeId, serial: Serial) -> Option<ProcessId> {
-        Some(ProcessId { node, birth: *self.births.get(&node)?, serial })
+        Some(ProcessId { node, birth: *self.incarnations.get(&node)?, serial })
     }
 
     fn forget_later(&mut self, process: ProcessId) {

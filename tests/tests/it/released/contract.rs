@@ -143,7 +143,7 @@ fn starts(member: Member, seed: [u8; 32]) -> (NodeOptions, Settings) {
     let snapshot =
         Snapshot { name: name.clone(), incarnation, joined: incarnation, entries: vec![entry] };
     let spec = (*spec).clone();
-    let birth = NodeOptions { spec, incarnation, seed, snapshot: Some(snapshot), manager: None };
+    let options = NodeOptions { spec, incarnation, seed, snapshot: Some(snapshot), manager: None };
     let address = Address { host: Host::Ip([127, 0, 0, 1].into()), port: 0 };
     let settings = Settings {
         name,
@@ -154,7 +154,7 @@ fn starts(member: Member, seed: [u8; 32]) -> (NodeOptions, Settings) {
         config: Config::default(),
         driver: DriverConfig::default(),
     };
-    (birth, settings)
+    (options, settings)
 }
 
 /// The commands to a node.

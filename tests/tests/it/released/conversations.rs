@@ -85,7 +85,7 @@ impl Present {
         let config = Arc::new(config);
         let address = "127.0.0.1:2".parse().unwrap();
         let name = "present@127.0.0.1".parse().unwrap();
-        let birth = NodeOptions {
+        let options = NodeOptions {
             spec: NodeSpec::new(name, vec![address], &config.channels, vec![]).unwrap(),
             incarnation: Incarnation(7),
             seed: [2; 32],
@@ -93,7 +93,7 @@ impl Present {
             manager: None,
         };
         let mut outbox = Outbox::default();
-        let node = Node::start(Instant::ZERO, birth, config, &mut outbox).unwrap();
+        let node = Node::start(Instant::ZERO, options, config, &mut outbox).unwrap();
         outbox.actions.clear();
         Self { node, outbox, told: Vec::new() }
     }

@@ -54,14 +54,14 @@ fn known_after_restart(manager: ManagerConfig, number: usize, state: &[u8]) -> B
     let role = if number == 3 { "client" } else { "server" };
     let tags = vec![Tag::new(role).unwrap()];
     let address = "127.0.0.1:1".parse().unwrap();
-    let birth = NodeOptions {
+    let options = NodeOptions {
         spec: NodeSpec::new(name(number), vec![address], &config.channels, tags).unwrap(),
         incarnation: Incarnation(snapshot.incarnation.0 + 1),
         seed: [7; 32],
         snapshot: Some(snapshot),
         manager: None,
     };
-    let node = Node::start(Instant::ZERO, birth, config, &mut Outbox::default()).unwrap();
+    let node = Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap();
     let members = node.members().into_iter().map(|member| member.spec.id());
     let views = node.views();
     members.chain(views.active).chain(views.passive).collect()

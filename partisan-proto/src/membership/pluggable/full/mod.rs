@@ -380,8 +380,8 @@ impl Strategy for Full {
         _joining: bool,
     ) {
         let node = peer.0.node;
-        let anchor = cx.routes.membership_connection(node);
-        let dialled = anchor.is_some_and(|connection| connection.is_dialled());
+        let membership = cx.routes.membership_connection(node);
+        let dialled = membership.is_some_and(|connection| connection.is_dialled());
         let session = Session { dialled, since: cx.now, ..Session::default() };
         self.sessions.insert(node, session);
         self.on_session_begun(cx, peer.0);

@@ -40,14 +40,14 @@ fn introduce(spec: &Arc<NodeSpec>, incarnation: u64) -> Introduction {
     Introduction { incarnation: Incarnation(incarnation), spec: spec.clone() }
 }
 
-fn anchor(port: u16) -> ConnectionId {
+fn membership(port: u16) -> ConnectionId {
     ConnectionId::accepted(u64::from(port))
 }
 
 /// A connected peer that is in the view, because the node had to keep a copy of its subscription.
 fn viewed(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
     let spec = spec_at(name, port);
-    machine.up(&spec, 1, anchor(port), None);
+    machine.up(&spec, 1, membership(port), None);
     let node = introduce(&spec, 1);
     let forced = ScampMessage::Forward { node, hops: u16::MAX };
     machine.receive(instance(&spec, 1), scamp(forced));
@@ -57,7 +57,7 @@ fn viewed(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSp
 /// A connected peer that has the machine in its view.
 fn holding(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
     let spec = spec_at(name, port);
-    machine.up(&spec, 1, anchor(port), None);
+    machine.up(&spec, 1, membership(port), None);
     machine.receive(instance(&spec, 1), scamp(ScampMessage::Holds(true)));
     spec
 }
@@ -80,10 +80,10 @@ fn a_newcomer_subscribes_through_its_contact_and_takes_it_into_its_view() {
     let mut machine = v2();
     let contact = spec_at("k", 2);
     machine.command(1, Command::Join(Contact::at(contact.addresses()[0].clone())));
-    let output = machine.up(&contact, 1, anchor(2), Some(ContactId(0)));
+    let output = machine.up(&contact, 1, membership(2), Some(ContactId(0)));
     let node = introduce(&machine.me.spec.clone(), 10);
     let subscribe = ScampMessage::Subscribe { node, hops: 0, renewed: false };
-    let expected = [(anchor(2), ScampMessage::Holds(true)), (anchor(2), subscribe)];
+    let expected = [(membership(2), ScampMessage::Holds(true)), (membership(2), subscribe)];
     assert_eq!(sent(&output), expected);
     assert_eq!(names(&machine), ["k", "m"]);
     let output = machine.receive(instance(&contact, 1), scamp(ScampMessage::Subscribed));
@@ -98,7 +98,7 @@ fn a_contact_sends_a_copy_to_each_of_its_view_and_c_more() {
         viewed(&mut machine, &alloc::format!("p{port}"), port);
     }
     let newcomer = spec_at("n", 9);
-    machine.up(&newcomer, 1, anchor(9), None);
+    machine.up(&newcomer, 1, membership(9), None);
     let node = introduce(&newcomer, 1);
     let subscribe = ScampMessage::Subscribe { node: node.clone(), hops: 0, renewed: false };
     let output = machine.receive(instance(&newcomer, 1), scamp(subscribe));
@@ -106,8 +106,8 @@ fn a_contact_sends_a_copy_to_each_of_its_view_and_c_more() {
     let copies = sent(&output).into_iter().filter(|(_, message)| *message == copy);
     let copies: Vec<_> = copies.map(|(to, _)| to).collect();
     assert_eq!(copies.len(), 4 + 5);
-    assert!((2..6).all(|port| copies.contains(&anchor(port))));
-    assert!(sent(&output).contains(&(anchor(9), ScampMessage::Subscribed)));
+    assert!((2..6).all(|port| copies.contains(&membership(port))));
+    assert!(sent(&output).contains(&(membership(9), ScampMessage::Subscribed)));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_removal_is_passed_on_once_and_the_removed_stay_does_not_return() {
     let gone = spec_at("g", 9);
     let remove = ScampMessage::Remove { node: gone.id(), upto: Incarnation(5) };
     let first = machine.receive(instance(&a, 1), scamp(remove.clone()));
-    assert_eq!(sent(&first), [(anchor(3), remove.clone())]);
+    assert_eq!(sent(&first), [(membership(3), remove.clone())]);
     let second = machine.receive(instance(&b, 1), scamp(remove));
     assert!(sent(&second).is_empty());
     for (incarnation, there) in [(5, false), (6, true)] {
@@ -285,7 +285,7 @@ fn the_size_of_the_view_is_limited_and_refusals_are_counted() {
     }
     let third = spec_at("t", 9);
     machine.command(1, Command::Join(Contact::at(third.addresses()[0].clone())));
-    machine.up(&third, 1, anchor(9), Some(ContactId(0)));
+    machine.up(&third, 1, membership(9), Some(ContactId(0)));
     assert_eq!(machine.manager.members().len(), 3);
     assert_eq!(machine.manager.counters().refused, 1);
 }
@@ -302,7 +302,7 @@ fn a_restart_restores_the_view_and_the_removals() {
     let mut second = machine(StrategyConfig::ScampV2(plain()), Some(stored));
     assert_eq!(names(&second), ["m", "p"]);
     let knock = Change::Knock {
-        connection: anchor(3),
+        connection: membership(3),
         instance: instance(&gone, 1),
         spec: gone,
         known: None,

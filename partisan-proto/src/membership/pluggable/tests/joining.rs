@@ -6,7 +6,7 @@ use crate::interface::{Answer, DialError};
 use crate::types::{Duration, OpenError};
 
 const DEADLINE: Duration = Duration::from_secs(5);
-const ANCHOR: ConnectionId = ConnectionId::dialled(2);
+const MEMBERSHIP: ConnectionId = ConnectionId::dialled(2);
 
 fn dialled(output: &Output) -> Vec<ContactId> {
     let dial = |change: &Change| match change {
@@ -53,7 +53,7 @@ fn a_join_is_answered_at_once_and_ends_when_the_state_is_merged() {
     let output = machine.command(1, Join(contact(&a)));
     assert_eq!(output.replies(), [done(1)]);
     let id = dialled(&output)[0];
-    let up = machine.up(&a, 1, ANCHOR, Some(id));
+    let up = machine.up(&a, 1, MEMBERSHIP, Some(id));
     assert!(up.notifications().is_empty());
     let end = exchange(&mut machine, &a);
     let result = Ok(a.id());
@@ -75,7 +75,7 @@ fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
         });
         let (contact, failures) = dial.expect("no further dial");
         assert_eq!(failures, if lost == 0 { 0 } else { lost - 1 });
-        machine.up(&a, 1, ANCHOR, Some(contact));
+        machine.up(&a, 1, MEMBERSHIP, Some(contact));
         output = machine.down(instance(&a, 1));
     }
 }
@@ -84,7 +84,7 @@ fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
 fn a_contact_with_another_manager_is_dialed_again() {
     let (mut machine, a) = (started(), spec_at("a", 2));
     let contact = dialled(&machine.command(1, sync(&a)))[0];
-    machine.up(&a, 1, ANCHOR, Some(contact));
+    machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = machine.down_for(instance(&a, 1), CloseReason::OTHER_MANAGER);
     assert!(end.replies().is_empty());
     assert_eq!(dialled(&end).len(), 1);
@@ -99,7 +99,7 @@ fn a_join_is_stored_before_it_is_notified() {
     member(&mut machine, "b", 3);
     machine.receive(instance(&spec_at("b", 3), 1), delta(&[entry_of(&spec_at("c", 4), 1, 1)]));
     let contact = dialled(&machine.command(1, Join(contact(&a))))[0];
-    machine.up(&a, 1, ANCHOR, Some(contact));
+    machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = exchange(&mut machine, &a);
     let stored = end.actions.iter().position(|action| match action {
         Action::Persist(bytes) => {
@@ -117,8 +117,8 @@ fn a_join_is_stored_before_it_is_notified() {
 #[test]
 fn the_side_that_dialed_sends_itself_and_its_digest() {
     let (mut machine, a) = (started(), spec_at("a", 2));
-    let output = machine.up(&a, 1, ANCHOR, None);
-    assert_eq!(told(&output, ANCHOR), [entry_of(&machine.me.spec, 10, 10)]);
+    let output = machine.up(&a, 1, MEMBERSHIP, None);
+    assert_eq!(told(&output, MEMBERSHIP), [entry_of(&machine.me.spec, 10, 10)]);
     assert_eq!(digests(&output), 1);
     let output = machine.up(&spec_at("b", 3), 1, ConnectionId::accepted(3), None);
     assert_eq!(digests(&output), 0);
@@ -206,7 +206,7 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
     let output = machine.command(1, sync(&a));
     assert!(output.replies().is_empty());
     let contact = Some(dialled(&output)[0]);
-    machine.route(instance(&a, 1), ANCHOR, false);
+    machine.route(instance(&a, 1), MEMBERSHIP, false);
     machine.change(Change::PeerUp {
         instance: instance(&a, 1),
         spec: a.clone(),
@@ -223,7 +223,7 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
 fn a_sync_join_fully_connected_before_it_is_merged_waits_for_the_merge() {
     let (mut machine, a) = (started(), spec_at("a", 2));
     let output = machine.command(1, sync(&a));
-    machine.up(&a, 1, ANCHOR, Some(dialled(&output)[0]));
+    machine.up(&a, 1, MEMBERSHIP, Some(dialled(&output)[0]));
     let output = machine.change(Change::FullyConnected { node: a.id() });
     assert!(output.replies().is_empty());
     assert_eq!(exchange(&mut machine, &a).replies(), [joined(1, &a)]);
@@ -246,7 +246,7 @@ fn all_sync_joins_of_one_contact_are_answered() {
         let output = machine.command(ticket, sync(&a));
         assert!(dialled(&output).is_empty());
     }
-    machine.up(&a, 1, ANCHOR, Some(dialled(&output)[0]));
+    machine.up(&a, 1, MEMBERSHIP, Some(dialled(&output)[0]));
     let replies = exchange(&mut machine, &a).replies();
     assert_eq!(replies, [joined(1, &a), joined(2, &a), joined(3, &a)]);
 }
@@ -262,7 +262,7 @@ fn a_sync_join_times_out_with_the_last_failure_and_the_join_goes_on() {
     let last = Some(JoinError::Open(OpenError::Refused));
     let late = failed(1, CommandError::JoinTimeout { last });
     assert_eq!(output.replies(), [late]);
-    machine.up(&a, 1, ANCHOR, Some(contact));
+    machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let output = exchange(&mut machine, &a);
     let result = Ok(a.id());
     let ended = Notification::JoinEnded { result };
@@ -275,11 +275,11 @@ fn a_contact_lost_before_the_merge_is_dialed_again() {
     let (mut machine, a) = (started(), spec_at("a", 2));
     let output = machine.command(1, Join(contact(&a)));
     let first = dialled(&output)[0];
-    machine.up(&a, 1, ANCHOR, Some(first));
+    machine.up(&a, 1, MEMBERSHIP, Some(first));
     let second = dialled(&machine.down(instance(&a, 1)));
     assert_eq!(second.len(), 1);
     assert_ne!(second[0], first);
-    machine.up(&a, 1, ANCHOR, Some(second[0]));
+    machine.up(&a, 1, MEMBERSHIP, Some(second[0]));
     exchange(&mut machine, &a);
     assert_eq!(machine.names(), ["a", "m"]);
     assert!(dialled(&machine.down(instance(&a, 1))).is_empty());
@@ -290,7 +290,7 @@ fn a_join_ends_when_the_contact_is_a_connected_member() {
     let mut machine = started();
     let (mut other, a) = (Contact::at("127.0.0.1:9".parse().unwrap()), spec_at("a", 2));
     other.name = None;
-    machine.up(&a, 1, ANCHOR, None);
+    machine.up(&a, 1, MEMBERSHIP, None);
     exchange(&mut machine, &a);
     let output = machine.command(1, Join(other));
     let contact = dialled(&output)[0];

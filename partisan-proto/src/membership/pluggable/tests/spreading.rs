@@ -73,11 +73,11 @@ fn a_newcomer_without_members_is_told_everything_at_once() {
     });
     alone.start();
     let question = own_digest(&mut alone);
-    let anchor = ConnectionId::accepted(50);
-    machine.up(&joiner, 1, anchor, None);
+    let membership = ConnectionId::accepted(50);
+    machine.up(&joiner, 1, membership, None);
     machine.receive(instance(&joiner, 1), delta(&[entry_of(&joiner, 1, 1)]));
     let output = machine.receive(instance(&joiner, 1), question);
-    assert_eq!(told(&output, anchor).len(), 7);
+    assert_eq!(told(&output, membership).len(), 7);
     assert!(summaries(&output).is_empty());
     assert_eq!(digests(&output), 1);
 }

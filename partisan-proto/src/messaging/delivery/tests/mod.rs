@@ -222,8 +222,8 @@ fn messages_lost_with_a_connection_are_delivered_once() {
             let message = message(&net, 1, number);
             send(&mut net, 0, message);
         }
-        let anchor = (0, net.node(0).routes().membership_connection(net.id(1)).unwrap());
-        net.lose(|a, b| session_too || (a != anchor && b != anchor));
+        let membership = (0, net.node(0).routes().membership_connection(net.id(1)).unwrap());
+        net.lose(|a, b| session_too || (a != membership && b != membership));
         net.run_for(20 * SECOND);
         let mut got = delivered(&mut net, 1);
         got.sort_unstable();

@@ -135,11 +135,11 @@ proptest! {
                 Step::Deliver(choice) => _ = net.step(choice),
                 Step::Cut { one, other, lanes } => {
                     let between = |a: usize, b: usize| [(a, b), (b, a)].contains(&(one, other));
-                    let anchor = |a: usize, b: usize| {
+                    let membership = |a: usize, b: usize| {
                         net.node(a).routes().membership_connection(net.id(b)).map(|id| (a, id))
                     };
-                    let anchors = [anchor(one, other), anchor(other, one)];
-                    let spared = |end| lanes && anchors.contains(&Some(end));
+                    let memberships = [membership(one, other), membership(other, one)];
+                    let spared = |end| lanes && memberships.contains(&Some(end));
                     net.lose(|a, b| between(a.0, b.0) && !spared(a) && !spared(b));
                 }
                 Step::Pass(millis) => net.run_for(Duration::from_millis(millis)),

@@ -11,7 +11,7 @@ use crate::types::{ExitReason, Incarnation, ProcessId, RequestId};
 use crate::wire::{ProcessAt, ProcessMessage, RequestHeader};
 
 const ME: NodeId = NodeId::from_u64(1);
-const BIRTH: Incarnation = Incarnation(1);
+const INCARNATION: Incarnation = Incarnation(1);
 const CALLER: Serial = Serial(1);
 const SERVER: Serial = Serial(2);
 
@@ -30,7 +30,7 @@ impl CallDriver for &mut Recorder {
     type Caller = u64;
 
     fn instance(&self) -> Instance {
-        Instance { node: ME, incarnation: BIRTH }
+        Instance { node: ME, incarnation: INCARNATION }
     }
 
     fn now(&self) -> Instant {
@@ -100,7 +100,8 @@ impl Recorder {
     }
 
     fn call_peer(&mut self, number: u64) {
-        let server = Server::from(ProcessId { node: route(2).peer, birth: BIRTH, serial: SERVER });
+        let server =
+            Server::from(ProcessId { node: route(2).peer, birth: INCARNATION, serial: SERVER });
         let (payload, lane) = (Bytes::new(), Lane::default());
         Calls(self)
             .call(Call { request: id(number), server, payload, timeout: None, lane }, number);
@@ -112,10 +113,10 @@ impl Recorder {
     }
 
     fn receive(&mut self, peer: u64, number: u64) -> ReplyTo {
-        let (request, to) = (id(number), ProcessAt { birth: BIRTH, serial: SERVER });
-        let header = RequestHeader { birth: BIRTH, request, to: ServerAt::Process(to) };
+        let (request, to) = (id(number), ProcessAt { birth: INCARNATION, serial: SERVER });
+        let header = RequestHeader { birth: INCARNATION, request, to: ServerAt::Process(to) };
         Calls(self).on_request(route(peer), header, Bytes::new());
-        ReplyTo { node: route(peer).peer, birth: BIRTH, request }
+        ReplyTo { node: route(peer).peer, birth: INCARNATION, request }
     }
 
     fn pass_to(&mut self, seconds: u64) {
@@ -217,7 +218,7 @@ fn calls_are_found_however_many_came_and_went_after_them() {
         for number in 0..3_000 {
             driver.call_local(number, None);
             if !stays(number) {
-                let reply_to = ReplyTo { node: ME, birth: BIRTH, request: id(number) };
+                let reply_to = ReplyTo { node: ME, birth: INCARNATION, request: id(number) };
                 Calls(&mut driver).reply(reply_to, Ok(bytes("done")));
             }
         }
@@ -237,7 +238,8 @@ fn a_trace_context_is_kept_only_here_and_only_while_its_call_is_open() {
     driver.call_peer(1);
     driver.call_local(2, None);
     assert_eq!(driver.sent, [("request", 1)]);
-    let [remote, local] = [1, 2].map(|it| ReplyTo { node: ME, birth: BIRTH, request: id(it) });
+    let [remote, local] =
+        [1, 2].map(|it| ReplyTo { node: ME, birth: INCARNATION, request: id(it) });
     assert_eq!([remote, local].map(|it| driver.table.trace_of(&it).is_some()), [false, true]);
     Calls(&mut driver).abandon(id(2));
     assert_eq!(driver.table.trace_of(&local), None);
