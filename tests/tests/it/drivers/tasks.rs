@@ -94,7 +94,7 @@ async fn lease(a: &Node, b: &Node) -> Outcome {
     let options = LeaseOptions::new(&[b.name().clone()]).length(DEADLINE / 30);
     let (here, there) = (a.leases(options.clone()).await?, b.leases(options).await?);
     let holder = a.attach(SpawnOptions::default()).await?;
-    let mut lease = loop {
+    let lease = loop {
         match here.hold("writer", holder.id()).await {
             Ok(lease) => break lease,
             // The voter has just started.

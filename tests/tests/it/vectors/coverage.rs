@@ -42,7 +42,7 @@ kinds! {
     Frame { Hello App Control Refuse Broadcast Relayed Signal Reliable Newest Request Reply }
     ControlMessage {
         Confirm Accept Ping Pong Goodbye Gossip HyParView Scamp Star Plumtree Relay Partition
-        Process Acknowledge Flow Silent ConfirmEither Lease Certificate Custom
+        Process Acknowledge Flow Silent ConfirmEither Lease Certificate Custom OnDemand
     }
     Role { Connector Acceptor }
     GoodbyeReason { Left Removed Stopping Requested NotWanted OtherManager }
