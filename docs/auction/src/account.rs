@@ -32,7 +32,7 @@ impl Protocol for Account {
 }
 
 impl AsyncServer for Account {
-    async fn init(&mut self, _: &AsyncContext) -> Result<()> {
+    async fn before_start(&mut self, _: &AsyncContext) -> Result<()> {
         self.bills.load().await
     }
 

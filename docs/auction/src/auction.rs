@@ -26,7 +26,7 @@ impl Protocol for Auction {
 }
 
 impl AsyncServer for Auction {
-    async fn init(&mut self, cx: &AsyncContext) -> Result<()> {
+    async fn before_start(&mut self, cx: &AsyncContext) -> Result<()> {
         self.lot.load().await?;
         self.set_deadline(cx);
         Ok(())
@@ -45,7 +45,7 @@ impl AsyncServer for Auction {
         }
     }
 
-    async fn handle_timer(&mut self, name: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         if self.settle(cx).await.is_err() {
             cx.set_timer(name, Duration::from_secs(1));
         }

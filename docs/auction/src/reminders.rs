@@ -1,7 +1,7 @@
 //! Deadlines that fire although their node has died.
 //!
 //! A timer ends with its server, and a server starts only when it is called. So a server stores the time of its
-//! deadline with its state, and sets its timer in `init`. This singleton calls the keys whose time has come. A
+//! deadline with its state, and sets its timer in `before_start`. This singleton calls the keys whose time has come. A
 //! reminder stays until its server has done the work, so that work must be safe to repeat.
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl AsyncServer for Reminders {
 
     async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
 
-    async fn handle_timer(&mut self, name: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         match self.0.due(auction::KIND, cx.time_of_day().as_secs()).await {
             Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.call(key, &Ask::Show))).await,
             Err(error) => tracing::warn!(%error, "the reminders cannot be read"),

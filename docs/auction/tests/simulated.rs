@@ -6,12 +6,17 @@ use auction::messages::{Ask, Auctions, Bid, Lot, Refusal, Stage};
 use auction::{House, Result, Store};
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
 use partisan_tokio::prelude::*;
-use tokio::time::sleep;
+use tokio::time::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: [&str; 3] = ["a@one", "b@two", "c@three"];
 const JOIN: &str = "join = ['one:9000', 'two:9000', 'three:9000']";
 const LEASES: &str = "leases = { voters = ['a@one', 'b@two', 'c@three'], length = '5s' }";
+
+/// Lets virtual time pass.
+async fn pass(span: Duration) {
+    tokio::time::sleep_until(Instant::now() + span).await;
+}
 
 /// Starts the nodes and a client. The database outlasts all of them.
 async fn start(simulation: &Simulation, store: &Store) -> Result<(Service, Auctions)> {
@@ -52,7 +57,7 @@ fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
         ids.iter().for_each(|id| simulation.crash(*id));
         let others = ids.iter().cycle().skip(simulation.seed() as usize).take(2);
         others.for_each(|id| simulation.restart(*id));
-        sleep(30 * SECOND).await;
+        pass(30 * SECOND).await;
 
         // A call to the vase would start its server. So another lot shows that Ada has her bill.
         ask(&auctions, "lamp", Ask::Open { seconds: 60 }).await?;
@@ -79,13 +84,13 @@ fn no_accepted_bid_is_lost_under_faults() {
                     Err(Refusal::Closed) => break,
                     Err(_) => {}
                 }
-                sleep(SECOND).await;
+                pass(SECOND).await;
             }
         };
         let faults = [ServiceFault::Pause, ServiceFault::Stop, ServiceFault::RollingRestart];
         tokio::join!(bids, simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, &faults));
 
-        sleep(30 * SECOND).await;
+        pass(30 * SECOND).await;
         let lot = ask(&auctions, "vase", Ask::Show).await?;
         assert!(lot.stage == Stage::Settled && lot.price() >= accepted, "{lot:?} after {accepted}");
         Ok(())

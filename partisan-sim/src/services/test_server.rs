@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(3_600);
 ///         cx.set_timer("off", span);
 ///     }
 ///
-///     async fn handle_timer(&mut self, _: &str, _: &AsyncContext) {
+///     async fn handle_named_timer(&mut self, _: &str, _: &AsyncContext) {
 ///         self.is_on = false;
 ///     }
 /// }
@@ -70,6 +70,8 @@ const PATIENCE: Duration = Duration::from_secs(3_600);
 ///
 /// # Panics
 /// Each method panics if a handler does, or if the handlers have not finished after an hour of virtual time.
+/// That hour passes at once while a handler awaits a socket or another thread: use a fake, or `spawn_blocking` of
+/// the prelude. Timers that leave the server no pause never let it finish either.
 #[derive(Debug)]
 pub struct TestServer<S: AsyncServer> {
     solo: Solo<AsyncServerProcess<S>>,
@@ -78,7 +80,7 @@ pub struct TestServer<S: AsyncServer> {
 }
 
 impl<S: AsyncServer> TestServer<S> {
-    /// Starts a server, and runs its `init` and `started`. The time of day is the same in each test.
+    /// Starts a server, and runs its `before_start` and `started`. The time of day is the same in each test.
     ///
     /// # Errors
     /// [`ServerStartError::Init`] if the server ends in its start.
@@ -149,7 +151,7 @@ impl<S: AsyncServer> TestServer<S> {
                 }
                 assert!(
                     now < end + PATIENCE,
-                    "the handlers of the server have not finished in an hour"
+                    "the handlers of the server have not finished in an hour of virtual time; fake their real I/O, and leave pauses between timers"
                 );
                 let limit = if now < end { end } else { end + PATIENCE };
                 let timer = self.solo.next_timer().filter(|_| self.exit_reason().is_none());

@@ -48,7 +48,7 @@ impl<D: Database> Protocol for Room<D> {
 }
 
 impl<D: Database> AsyncServer for Room<D> {
-    async fn init(&mut self, _: &AsyncContext) -> Result<()> {
+    async fn before_start(&mut self, _: &AsyncContext) -> Result<()> {
         self.count = self.database.open(&self.activation).await?;
         Ok(())
     }

@@ -25,6 +25,7 @@ struct App {
     journal: std::path::PathBuf,
 }
 
+/// Runs one node of the chat.
 #[tokio::main]
 pub async fn main() -> Result<()> {
     let options = ServiceOptions::from_env().toml(DEFAULTS);

@@ -199,7 +199,7 @@ impl Protocol for Bell {
 }
 
 impl AsyncServer for Bell {
-    async fn init(&mut self, _: &AsyncContext) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn before_start(&mut self, _: &AsyncContext) -> Result<(), Box<dyn Error + Send + Sync>> {
         let key = self.0.key.clone();
         spawn_blocking(move || key.parse::<u8>()).await??;
         Ok(())
@@ -209,7 +209,7 @@ impl AsyncServer for Bell {
         cx.set_timer_at("ring", time);
     }
 
-    async fn handle_timer(&mut self, _: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, _: &str, cx: &AsyncContext) {
         self.1.send(cx.time_of_day()).unwrap();
     }
 }

@@ -61,7 +61,10 @@ impl Protocol for Auction {
 }
 
 impl AsyncServer for Auction {
-    async fn init(&mut self, cx: &AsyncContext) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn before_start(
+        &mut self,
+        cx: &AsyncContext,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let (database, key) = (Arc::clone(&self.database), self.activation.key.clone());
         let load = move || match key.as_str() {
             "broken" => Err("the disk is full"),
@@ -94,7 +97,7 @@ impl AsyncServer for Auction {
         cx.cancel_timer("close");
     }
 
-    async fn handle_timer(&mut self, name: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         assert_eq!((name, self.lot.closed_at), ("close", None));
         self.lot.closed_at = Some(cx.time_of_day());
         self.save().await;

@@ -108,7 +108,7 @@ impl AsyncServer for Ticking {
         self.0
     }
 
-    async fn handle_timer(&mut self, name: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         self.0 += 1;
         cx.set_background_timer(name, SECOND);
     }

@@ -123,7 +123,7 @@ impl AsyncServer for Script {
         }
     }
 
-    async fn handle_timer(&mut self, name: &str, cx: &AsyncContext) {
+    async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         self.0.push((name.into(), cx.time_of_day().as_secs()));
     }
 }

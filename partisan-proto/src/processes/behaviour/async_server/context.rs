@@ -161,11 +161,11 @@ impl AsyncContext {
         link.time_of_day.at(link.now)
     }
 
-    /// Lets [`handle_timer`](super::AsyncServer::handle_timer) run once with this name, after a while. This
+    /// Lets [`handle_named_timer`](super::AsyncServer::handle_named_timer) run once with this name, after a while. This
     /// replaces any timer of that name.
     ///
     /// A keyed server is not idle while it has such a timer. Timers still end with their server, when it moves
-    /// or crashes: set them again in [`init`](super::AsyncServer::init). Each counts toward
+    /// or crashes: set them again in [`before_start`](super::AsyncServer::before_start). Each counts toward
     /// `processes.max_timers`, and one beyond that limit ends its server.
     pub fn set_timer(&self, name: &str, after: Duration) {
         self.change_timer(name, Some(Due::After(after)));

@@ -35,7 +35,7 @@ pub struct AsyncEngine<S: AsyncServer> {
     cx: Option<AsyncContext>,
     /// Why the server ends, once [`AsyncServer::terminate`] has begun.
     ending: Option<Box<ExitReason>>,
-    /// Whether [`AsyncServer::init`] has succeeded.
+    /// Whether [`AsyncServer::before_start`] has succeeded.
     is_initialized: bool,
     /// Whether the last handler has left a timer that keeps the server.
     is_kept: bool,
@@ -120,7 +120,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         }
         let name = String::from(name);
         self.handle(cx, move |mut server: S, cx| async move {
-            server.handle_timer(&name, &cx).await;
+            server.handle_named_timer(&name, &cx).await;
             (server, None)
         })
     }
@@ -133,7 +133,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
         self.handle(cx, |mut server: S, cx| async move {
-            if let Err(error) = server.init(&cx).await {
+            if let Err(error) = server.before_start(&cx).await {
                 cx.end(ExitReason::from_text(&error.to_string()));
             }
             (server, None)

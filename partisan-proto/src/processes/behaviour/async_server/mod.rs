@@ -74,7 +74,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
     /// # Errors
     /// An error fails the start, without [`AsyncServer::terminate`]. Its text becomes the exit reason, which the
     /// callers of a keyed server get in [`KeyedError::Start`](crate::processes::keyed::KeyedError::Start).
-    fn init(
+    fn before_start(
         &mut self,
         cx: &AsyncContext,
     ) -> impl Future<Output = Result<(), Box<dyn Error + Send + Sync>>> + Send {
@@ -82,7 +82,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         async { Ok(()) }
     }
 
-    /// Called after [`AsyncServer::init`], once the process that starts the server knows that it runs.
+    /// Called after [`AsyncServer::before_start`], once the process that starts the server knows that it runs.
     fn started(&mut self, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
         _ = cx;
         core::future::ready(())
@@ -106,7 +106,11 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
     }
 
     /// Handles the timer that [`AsyncContext::set_timer`] has set under this name. By default it is ignored.
-    fn handle_timer(&mut self, name: &str, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
+    fn handle_named_timer(
+        &mut self,
+        name: &str,
+        cx: &AsyncContext,
+    ) -> impl Future<Output = ()> + Send {
         _ = (name, cx);
         core::future::ready(())
     }
