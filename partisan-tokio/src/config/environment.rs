@@ -67,6 +67,11 @@ impl Variables {
     pub(crate) fn apply<T: DeserializeOwned>(self, table: &mut Table) {
         let is_set = |key| self.settings.iter().any(|(keys, _)| keys == &[CONFIG, key]);
         let secrets = ["secret", "previous_secret"].map(|key| (key, is_set(key)));
+        if self.settings.iter().any(|(keys, _)| keys == &["leases", "voters"])
+            && let Some(Value::Table(leases)) = table.get_mut("leases")
+        {
+            leases.remove("single_node");
+        }
         for (keys, value) in self.settings {
             put::<T>(table, &keys, 0, value);
         }
@@ -85,7 +90,11 @@ impl Variables {
 /// that is called `partisan`.
 fn is_of_kubernetes(key: &str, value: &str) -> bool {
     let is_link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
-    key.contains("SERVICE_") || key.contains("PORT_") || is_link
+    match key.strip_prefix("APP_") {
+        // The keys of an application may have such words anywhere.
+        Some(key) => ["SERVICE_HOST", "SERVICE_PORT", "PORT"].iter().any(|it| key.starts_with(it)),
+        None => key.contains("SERVICE_") || key.contains("PORT_") || is_link,
+    }
 }
 
 /// The keys that a variable stands for, and what the last one holds.
@@ -140,11 +149,22 @@ fn parse<T: DeserializeOwned>(
         Shape::Text => quoted(),
         Shape::List if !text.starts_with('[') => {
             let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
-            Value::Array(items.map(Value::from).collect())
+            let texts = Value::Array(items.map(Value::from).collect());
+            let as_literal = || parse::<T>(variable, keys, Shape::List, &format!("[{text}]"));
+            return checked::<T>(variable, keys, texts)
+                .or_else(|error| as_literal().or(Err(error)));
         }
         Shape::Choice(_) if !text.starts_with('{') => quoted(),
         _ => literal().unwrap_or_else(quoted),
     };
+    checked::<T>(variable, keys, value)
+}
+
+fn checked<T: DeserializeOwned>(
+    variable: &str,
+    keys: &[String],
+    value: Value,
+) -> Result<Value, StartError> {
     let mut alone = Table::new();
     put::<T>(&mut alone, keys, 0, value.clone());
     let written = toml::to_string(&alone).map_err(|error| wrong(variable, &error.to_string()))?;

@@ -146,7 +146,7 @@ fn is_of_app((name, _): &(OsString, OsString)) -> bool {
 }
 
 /// Lays one table over another, both at `keys`. Of several choices, the new one replaces the old one, and a
-/// secret replaces the file that held one.
+/// secret replaces the file that held one. Voters replace `single_node`.
 fn merge<T: DeserializeOwned>(below: &mut Table, above: Table, keys: &mut Vec<String>) {
     if matches!(shape::<T>(keys), Some(Shape::Choice(_))) {
         below.retain(|key, _| above.contains_key(key));
@@ -155,6 +155,9 @@ fn merge<T: DeserializeOwned>(below: &mut Table, above: Table, keys: &mut Vec<St
         if keys.is_empty() && above.get("config").is_some_and(|it| it.get(secret).is_some()) {
             below.remove(&format!("{secret}_file"));
         }
+    }
+    if *keys == ["leases"] && above.contains_key("voters") {
+        below.remove("single_node");
     }
     for (key, value) in above {
         match (below.get_mut(&key), value) {

@@ -119,7 +119,8 @@ impl Service {
     /// socket, and begins the joins and the discovery. It does not wait for other nodes.
     ///
     /// # Errors
-    /// [`ServiceError`], also for a table `[app]`. Nothing is left running then.
+    /// [`ServiceError`], also for a table `[app]`. Nothing is left running then, but SIGTERM and Ctrl-C may
+    /// no longer end the process: tokio cannot give a signal back.
     pub async fn start(options: impl Into<ServiceOptions>) -> Result<Self, ServiceError> {
         Self::start_with_log(Plan::read(options.into())?).await
     }
@@ -129,7 +130,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError`], also for a key that `A` does not have. A struct within a list or an enum needs
-    /// `deny_unknown_fields` for that.
+    /// `deny_unknown_fields` for that, and `flatten` hides all unknown keys of its table.
     pub async fn start_with_app<A: DeserializeOwned>(
         options: impl Into<ServiceOptions>,
     ) -> Result<(Self, A), ServiceError> {

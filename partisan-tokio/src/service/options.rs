@@ -131,4 +131,32 @@ mod tests {
         assert!(is_on(&[("PARTISAN_ON_DEMAND_ENABLED", "true")]));
         assert!(!is_on(&[voters, ("PARTISAN_ON_DEMAND_ENABLED", "false")]));
     }
+
+    #[test]
+    fn voters_replace_the_single_node_of_an_earlier_place() {
+        let read = |variables: Environment, later: &str| {
+            let options = ServiceOptions::of(Origin::Process(variables));
+            let options = options.toml("name = 'a'\nleases.single_node = true").toml(later);
+            Plan::read(options).map(|plan| plan.leases)
+        };
+        let variable = ("PARTISAN_LEASES_VOTERS".into(), "a,b,c".into());
+        let three = read(vec![variable], "").unwrap();
+        assert_ne!(three, read(Vec::new(), "").unwrap());
+        assert_eq!(three, read(Vec::new(), "leases.voters = ['a', 'b', 'c']").unwrap());
+        assert!(read(Vec::new(), "leases = { voters = ['a'], single_node = true }").is_err());
+    }
+
+    #[test]
+    fn the_variables_of_an_application_may_hold_numbers_and_none_passes_for_one_of_kubernetes() {
+        #[derive(serde::Deserialize)]
+        struct App {
+            ports: Vec<u16>,
+        }
+        let all = [("NAME", "a"), ("APP_PORTS", "1, 2"), ("APP_DB_URI", "tcp://db")];
+        let all = all.map(|(name, value)| (format!("PARTISAN_{name}").into(), value.into()));
+        let options = ServiceOptions::of(Origin::Process(all.into()));
+        let (plan, App { ports }) = Plan::read_with_app(options).unwrap();
+        assert_eq!(ports, [1, 2]);
+        assert!(plan.warnings.concat().contains("PARTISAN_APP_DB_URI is no setting"));
+    }
 }

@@ -241,6 +241,8 @@ fn the_example_settings_file_is_valid_and_shows_the_defaults() {
     let mut all = toml::Table::try_from(&settings).unwrap();
     // Without this key the node advertises the addresses at which it listens.
     all.remove("advertise");
+    // Without this one a service decides by the manager.
+    all["config"]["on_demand"].as_table_mut().unwrap().remove("enabled");
     for table in [&mut all, &mut written] {
         table["config"].as_table_mut().unwrap().remove("channels");
     }
