@@ -1,6 +1,7 @@
 //! The events of a node, and the streams in which subscribers receive them.
 
 use std::fmt;
+use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -8,6 +9,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use partisan_proto::Notification;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::task::coop::cooperative;
 
 use crate::io::files::store::Recovered;
 use crate::types::sync::Mutex;
@@ -59,8 +61,9 @@ pub struct EventStream {
     first: Option<NodeEvent>,
 }
 
-/// The receiver of a channel of events, which can be polled.
-pub(crate) struct Events<T>(Mutex<BoxStream<'static, T>>);
+/// The receiver of a channel of events, which can be polled. After the last event it gives `None` again and
+/// again, and still lets other tasks run.
+pub(crate) struct Events<T>(Mutex<BoxStream<'static, Option<T>>>);
 
 impl EventStream {
     pub(crate) fn new(receiver: Option<broadcast::Receiver<NodeEvent>>) -> Self {
@@ -98,18 +101,23 @@ impl<T: Clone + Send + 'static> Events<T> {
     /// `missed` makes the event that stands for those that a slow receiver has missed.
     pub(crate) fn new(receiver: Option<broadcast::Receiver<T>>, missed: fn(u64) -> T) -> Self {
         let events = stream::unfold(receiver, move |mut receiver| async move {
-            match receiver.as_mut()?.recv().await {
-                Ok(event) => Some((event, receiver)),
-                Err(RecvError::Lagged(count)) => Some((missed(count), receiver)),
+            let received = match &mut receiver {
+                Some(receiver) => receiver.recv().await,
+                None => cooperative(ready(Err(RecvError::Closed))).await,
+            };
+            let event = match received {
+                Ok(event) => Some(event),
+                Err(RecvError::Lagged(count)) => Some(missed(count)),
                 Err(RecvError::Closed) => None,
-            }
+            };
+            Some((event, receiver))
         });
-        Self(Mutex::new(events.fuse().boxed()))
+        Self(Mutex::new(events.boxed()))
     }
 
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         // The lock only makes the type `Sync`.
-        self.0.lock().poll_next_unpin(cx)
+        self.0.lock().poll_next_unpin(cx).map(Option::flatten)
     }
 }
 
