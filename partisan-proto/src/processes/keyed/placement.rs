@@ -182,6 +182,11 @@ impl Placement {
         if is_new {
             self.asked.clear();
         }
+        if let Some(kind) = self.kind.as_ref().filter(|_| is_new || role != before) {
+            let has_other =
+                self.peers.all().any(|it| it.role == Role::Host && it.router != cx.me());
+            kind.counts.set_alone(!has_other);
+        }
         if (is_new || role != before) && !self.is_leaving {
             for (shard, process) in &self.shards {
                 // Without any host, a shard stays as long as its lease.

@@ -200,6 +200,7 @@ impl KeyRouter {
 impl Actor for KeyRouter {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.trap_exit(true);
+        self.counts.begin(cx.now());
         self.placement = Some(Placement::start(cx, &self.options, self.kind.clone()));
         self.options.kept.iter().for_each(|key| self.requests.keep(cx.now(), key.clone()));
         self.run(cx);

@@ -517,7 +517,7 @@ impl Shard {
     fn report_move(&self, cx: &mut ActorContext<'_>) {
         let (now, grace) = (cx.now(), self.kind.options.grace);
         let waited = match (&self.moving, self.deadline) {
-            _ if self.permit.is_none() => return,
+            _ if self.permit.is_none() || self.kind.counts.is_alone() => return,
             (Some(moving), _) => now.since(moving.began),
             (None, Some(deadline)) => (now + grace).since(deadline),
             (None, None) => return,

@@ -38,6 +38,8 @@ pub struct KeyedCounts {
 struct Totals {
     moves: AtomicUsize,
     vote_waits: AtomicUsize,
+    /// Whether no other host could take a shard.
+    is_alone: AtomicBool,
     crashes: AtomicUsize,
     /// The earliest second for the next report of a wait.
     next_wait_report: AtomicUsize,
@@ -166,6 +168,21 @@ impl KeyedCounts {
     #[must_use]
     pub fn crashes(&self) -> usize {
         self.totals.crashes.load(Relaxed)
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.totals.is_alone.load(Relaxed)
+    }
+
+    pub(super) fn set_alone(&self, is_alone: bool) {
+        self.totals.is_alone.store(is_alone, Relaxed);
+    }
+
+    /// Reports no wait for a while. At a start the node has yet to meet the voters, and they may give no votes
+    /// for the length of a lease.
+    pub(super) fn begin(&self, now: Instant) {
+        let second = now.since(Instant::ZERO).as_secs() as usize;
+        self.totals.next_wait_report.store(second.saturating_add(2 * WAIT_REPORT_PAUSE), Relaxed);
     }
 
     pub(super) fn note_move(&self) {

@@ -221,6 +221,23 @@ fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
 }
 
 #[test]
+fn a_start_reports_no_wait_and_the_last_host_no_move() {
+    let kind = kind(options());
+    kind.counts.begin(Instant::ZERO);
+    kind.counts.set_alone(true);
+    for fence in [None, Some(3)] {
+        let lease = options().lease_name(7).unwrap();
+        let mut solo =
+            Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)));
+        give_lease(&mut solo, fence);
+        solo.message(MOVE.write(&true));
+        solo.advance(SECOND);
+        assert_eq!(reports(&mut solo), []);
+    }
+    assert_eq!((kind.counts.moves(), kind.counts.vote_waits()), (0, 1));
+}
+
+#[test]
 fn a_shard_that_may_stay_after_all_serves_again() {
     let mut solo = serving(options());
     locate(&mut solo, "a");
