@@ -25,7 +25,7 @@ use super::{
     MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
     TopicReply,
 };
-use crate::interface::{NodeFilter, OnDemandNews, Signal};
+use crate::interface::{NodeFilter, ReachNews, Signal};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
@@ -233,8 +233,8 @@ impl TopicServer {
                 }
                 self.on_node_down(cx, *instance);
             }
-            Signal::OnDemand(OnDemandNews::Enabled) => self.dialing.is_enabled = true,
-            Signal::OnDemand(OnDemandNews::Lost(node)) => {
+            Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
+            Signal::Reach(ReachNews::Lost(node)) => {
                 self.on_session_lost(now, *node);
                 self.publish_all_queued(cx);
             }
@@ -307,7 +307,9 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            let is_asked = self.rounds.has_newcomers || peer.attendance.is_asked();
+            // Its round may wait for the answers to an earlier one.
+            let is_next = peer.confirmed.is_none() && !peer.is_held();
+            let is_asked = self.rounds.has_newcomers || peer.attendance.is_asked() || is_next;
             !peer.is_known
                 && !peer.is_late(cx.now())
                 && (is_asked || directory.is_connected(server.node))
@@ -315,6 +317,10 @@ impl TopicServer {
         let is_ready = cx.now() >= catch_up
             || !(directory.is_awaited(cx.now()) || self.peers.iter().any(is_awaited));
         if !core::mem::replace(&mut self.is_ready, is_ready) && is_ready {
+            // The receipt must not come behind a publication, or the servers would tell of a gap.
+            if self.rounds.owed.is_some() {
+                self.send_round(cx, None, Vec::new());
+            }
             self.publish_all_queued(cx);
         }
         if is_ready {

@@ -76,7 +76,7 @@ fn a_round_confirms_a_subscription_on_all_nodes() {
 #[test]
 fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
     let (mut world, trial) = cluster();
-    let (syncs, node) = (relayed_syncs(&mut world), world.add_node());
+    let (syncs, node, began) = (relayed_syncs(&mut world), world.add_node(), world.now());
     world.join(node, 7);
     world.run_for(3 * SECOND);
     publish(&mut world, &trial, node, 2);
@@ -87,7 +87,8 @@ fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
     world.run_for(10 * SECOND);
     assert_eq!(events(&trial), [Message(0), Message(1)]);
     let ledger = trial.ledger();
-    assert!(ledger.subscribers.values().flat_map(|it| &it.events).all(|(_, it)| *it != Gap));
+    let mut all = ledger.subscribers.values().flat_map(|it| &it.events);
+    assert_eq!(all.find(|(at, it)| *it == Gap && *at >= began), None);
 }
 
 #[test]

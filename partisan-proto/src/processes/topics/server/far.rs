@@ -72,7 +72,7 @@ impl TopicServer {
         }
     }
 
-    fn send_round(
+    pub(super) fn send_round(
         &mut self,
         cx: &mut ActorContext<'_>,
         changes: Option<Changes>,

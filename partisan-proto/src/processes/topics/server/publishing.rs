@@ -9,6 +9,7 @@ use crate::interface::{Lane, Routes};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::processes::topics::audiences::Receiver;
+use crate::processes::topics::dialing::Dial;
 use crate::processes::topics::directory::Directory;
 use crate::processes::topics::news::Stamp;
 use crate::processes::topics::peer::Peer;
@@ -105,7 +106,12 @@ impl TopicServer {
                 return CopyWay::Direct;
             }
             Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
-                (CopyWay::Direct, None)
+                // A dial shows no progress, so its time must not count as a stall.
+                if when_full != Some(WhenFull::Miss) || now.since(since) < CUT_PATIENCE {
+                    return CopyWay::Direct;
+                }
+                peer.progress.dial = Dial::Failed(now);
+                (peer.progress.relay(now, when_full), None)
             }
             // The server learns in a moment that the session has ended.
             Err(_)
