@@ -37,7 +37,7 @@ pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notif
 pub use on_demand::OnDemandChange;
 pub(crate) use on_demand::{Peer, Step};
 #[doc(hidden)]
-pub use process::OnDemandNews;
+pub use process::ReachNews;
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,

@@ -39,6 +39,8 @@ pub(crate) enum Step {
     Call(NodeId),
     /// A signal must wait for a session.
     Signal(NodeId, Lane, ProcessMessage),
+    /// A peer has sent an acknowledged message, but this later incarnation of it has sent some before.
+    Outdated(Instance),
     /// A server of the library has learned the address of a node.
     Address(Instance, Arc<NodeSpec>),
 }

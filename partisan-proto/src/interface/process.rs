@@ -283,18 +283,22 @@ pub enum Signal {
         /// All members that this node knows, including itself.
         members: Arc<[Member]>,
     },
-    /// News of [sessions on demand](crate::config::OnDemandConfig). Only the servers of the library get it.
+    /// News of how this node reaches others. Only the servers of the library get it.
     #[doc(hidden)]
-    OnDemand(OnDemandNews),
+    Reach(ReachNews),
 }
 
-/// What a server of the library that monitors nodes learns of sessions on demand.
+/// What a server of the library that monitors nodes learns of the overlay, and of sessions on demand.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum OnDemandNews {
-    /// This node opens such sessions, and is in no full mesh. Told once, before the first [`Signal::NodeUp`].
-    Enabled,
+pub enum ReachNews {
+    /// The manager replaces live neighbors by itself. Told once, before the first [`Signal::NodeUp`].
+    NeighborsChange,
+    /// This node opens sessions on demand, and is in no full mesh. Told at the same time.
+    OnDemand,
+    /// This node has a session on demand with that one. Told to the routers of keyed servers at a hand-over.
+    Session(NodeId),
     /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.
     Lost(NodeId),
 }
@@ -357,7 +361,7 @@ impl Signal {
             Self::Exit { .. }
             | Self::NodeUp { .. }
             | Self::NodeDown { .. }
-            | Self::OnDemand(_)
+            | Self::Reach(_)
             | Self::NotSpawned { .. } => None,
         }
     }

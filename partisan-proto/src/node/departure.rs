@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::Node;
 use super::parts::Parts;
-use crate::interface::{Action, Answer, Command, Context, Signal, Timer};
+use crate::interface::{Action, Answer, Command, Context, ReachNews, Signal, Timer};
 use crate::processes::host::{Notice, UNSENT_TIME};
 use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::leases::LEASE_SERVER;
@@ -189,8 +189,13 @@ impl Parts<'_> {
 
     fn tell(&mut self, cx: &mut Context<'_>, notice: Notice) {
         let (node, birth) = (cx.me.instance.node, self.services.birth());
-        for serial in self.servers(notice != Notice::HandOver) {
-            cx.act(Action::Deliver(notice.to(ProcessId { node, birth, serial })));
+        for process in self.servers(notice != Notice::HandOver) {
+            if notice == Notice::HandOver {
+                let sessions = cx.routes.on_demand().map(|it| ReachNews::Session(it.instance.node));
+                let signals: Vec<_> = sessions.map(Signal::Reach).collect();
+                signals.into_iter().for_each(|signal| cx.act(Action::Signal { process, signal }));
+            }
+            cx.act(Action::Deliver(notice.to(ProcessId { node, birth, serial: process })));
         }
         if notice != Notice::Left {
             let routers = self.servers(false).into_iter().collect();
@@ -220,12 +225,11 @@ impl Parts<'_> {
         holders.is_empty()
     }
 
-    /// Whether frames of calls may wait for room. A driver with threads keeps its own calls, so a
+    /// Whether frames may wait for room or for a session. A driver with threads keeps its own calls, so a
     /// congested connection counts too.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
         let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
-        let calls = self.services.get().map(|parts| &parts.calls.table);
-        calls.is_some_and(|calls| calls.blocked_routes().next().is_some())
+        self.services.has_unsent()
             || connections.any(|it| self.transport.connections.is_congested(it))
     }
 }

@@ -461,10 +461,10 @@ impl Node {
         routes.into_iter().flatten().map(|route| route.connection)
     }
 
-    /// Whether requests or answers wait for room on their lanes.
+    /// Whether requests or answers wait for room on their lanes, or anything for a session on demand.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
-        self.lanes_with_waiting_calls().next().is_some()
+        self.services.has_unsent()
     }
 
     /// All timers that are set, in the order in which they will fire.

@@ -87,6 +87,15 @@ impl Waiting {
     }
 }
 
+impl Services {
+    /// Whether anything waits for a session, or a frame of a call for room.
+    pub(super) fn has_unsent(&self) -> bool {
+        self.get().is_some_and(|OptionalParts { waiting, calls, .. }| {
+            !waiting.queues.is_empty() || calls.table.has_unsent()
+        })
+    }
+}
+
 impl Users for Services {
     fn need(&self, node: NodeId) -> bool {
         self.get().is_some_and(|OptionalParts { processes, calls, deliveries, waiting, .. }| {
@@ -141,6 +150,7 @@ impl Parts<'_> {
                     CloseReason::NotWanted,
                 );
             }
+            Step::Outdated(known) => transport.connections.tell_outdated(cx, *known),
             Step::Poll(node) => transport.connections.poll(cx, *services, *node),
             Step::Opened(node) => self.end_wait(cx, *node, None),
             Step::Failed(node, reason) => self.end_wait(cx, *node, Some(*reason)),

@@ -211,6 +211,7 @@ impl Parts<'_> {
                 self.services.processes(cx).receive(cx, transport, from, *message);
             }
             ControlMessage::Lease(message) => {
+                transport.connections.on_votes(from.node);
                 self.services.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),

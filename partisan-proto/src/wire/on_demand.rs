@@ -75,6 +75,9 @@ pub enum OnDemandMessage {
         /// The round of the proposal.
         round: u64,
     },
+    /// The sender drops the receiver's acknowledged messages, because it has some of this later incarnation. The
+    /// receiver has lost its state, its clock went back, and none of its neighbors remembers it.
+    Outdated(Incarnation),
 }
 
 /// The payload of a broadcast with which a node tells its address, and asks for those of others. Each of

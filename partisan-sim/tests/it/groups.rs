@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
+use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::groups::{
     GroupCall, GroupReply, GroupServer, MemberChange, MemberRequest, Value,
 };
@@ -177,6 +178,19 @@ fn live_nodes_stay_while_their_sessions_break_and_others_join_crash_and_restart(
         }
         cluster.assert_none_left(&Vec::from_iter(0..NODES - 3));
     }
+}
+
+#[test]
+fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
+    let manager = ManagerConfig::Static(StaticConfig::default());
+    let mut cluster = Cluster::bare(0, Config { manager, ..Config::default() }, |_| {});
+    (1..NODES).for_each(|node| _ = cluster.world.join(node / 2, node));
+    cluster.world.run_for(40 * SECOND);
+    let (mut cluster, leaf) = (cluster.serving(), NODES - 1);
+    cluster.world.remove(leaf / 2, leaf);
+    cluster.world.run_for(SECOND / 50);
+    cluster.crash(leaf);
+    cluster.await_agreement(10 * SECOND);
 }
 
 #[test]

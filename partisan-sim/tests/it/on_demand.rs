@@ -250,6 +250,37 @@ fn a_new_incarnation_is_found_at_its_new_address() {
 }
 
 #[test]
+fn a_node_whose_clock_went_back_learns_that_from_the_only_node_that_remembers_it() {
+    let mut world = row(0, vec![config(); 3]);
+    let is_acknowledged = |world: &mut World, span| {
+        let message = SendReliable::new(id(world, 0), vec![0]);
+        let ticket = world.command(2, Command::SendReliable(message.into()));
+        world.run_for(span);
+        matches!(world.reply(2, ticket), Some(Ok(_)))
+    };
+    // All nodes forget its broadcasts meanwhile.
+    assert!(is_acknowledged(&mut world, 40 * TIMEOUT) && is_acknowledged(&mut world, SOON));
+    [1, 2].into_iter().for_each(|node| world.crash(node));
+    world.turn_clock(2, false, 1_000 * TIMEOUT);
+    for node in [1, 2] {
+        world.restart(node, Restart { keep_state: false, new_address: false });
+    }
+    [(1, 0), (1, 2), (2, 1)].into_iter().for_each(|(node, contact)| _ = world.join(node, contact));
+    world.run_for(TIMEOUT);
+    is_acknowledged(&mut world, TIMEOUT);
+    assert!(is_acknowledged(&mut world, TIMEOUT));
+}
+
+#[test]
+fn a_node_that_stops_in_order_first_sends_what_waits_for_a_session() {
+    let mut world = row(0, vec![config(); 3]);
+    send(&mut world, 0, 2, 1).unwrap();
+    world.shut_down(0, TIMEOUT);
+    world.run_for(TIMEOUT);
+    assert_eq!(received(&world, 0, 2), [1]);
+}
+
+#[test]
 fn a_node_without_an_address_dials_the_node_that_asks_for_it() {
     let mut world = row(0, vec![config(); 2]);
     world.tell_addresses(2, None);

@@ -3,14 +3,16 @@
 use std::error::Error;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use partisan_proto::CommandError;
 use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Never, Protocol};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    CallOptions, Config, Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId,
-    SendError, SendOptions, SpawnOptions,
+    CallOptions, Config, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, LocalCluster, Node,
+    NodeId, SendError, SendOptions, SpawnOptions, TopicEvent,
 };
 
 use crate::pass;
@@ -21,12 +23,18 @@ const NODES: usize = 8;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// HyParView with three neighbors for each node.
-async fn overlay(simulation: &Simulation, idle: Duration) -> Outcome<LocalCluster> {
+fn config(idle: Duration) -> Config {
     let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
     let on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
-    let config = Config { manager, on_demand, ..Config::default() };
-    let cluster =
-        LocalCluster::builder(NODES).config(config).driver(simulation.driver()).start().await?;
+    Config { manager, on_demand, ..Config::default() }
+}
+
+async fn overlay(simulation: &Simulation, idle: Duration) -> Outcome<LocalCluster> {
+    let cluster = LocalCluster::builder(NODES)
+        .config(config(idle))
+        .driver(simulation.driver())
+        .start()
+        .await?;
     for node in 1..NODES {
         cluster.node(node).join(cluster.contact(node / 2)).await?;
         pass(IDLE).await;
@@ -85,6 +93,49 @@ fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
     });
 }
 
+#[test]
+fn a_publication_is_relayed_while_its_session_opens_slowly() {
+    Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
+        let latency = Duration::from_millis(75);
+        _ = simulation.network().clone().latency(latency, latency);
+        let cluster = overlay(&simulation, 10 * IDLE).await?;
+        for node in cluster.nodes() {
+            node.topic::<u8>("t").await?;
+        }
+        pass(Duration::from_secs(10)).await;
+        let (here, there) = strangers(&cluster);
+        let mut subscriber = there.topic::<u8>("t").await?.subscribe().await?;
+        for number in 0..3 {
+            pass(Duration::from_secs(10)).await;
+            here.topic::<u8>("t").await?.publish(&number).await?;
+            assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_first_publication_of_a_node_reaches_nodes_that_are_no_neighbors() {
+    Sweep::new(0..8).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, IDLE).await?;
+        let mut subscribers = Vec::new();
+        for node in &cluster.nodes()[1..] {
+            subscribers.push(node.topic::<u8>("t").await?.subscribe().await?);
+        }
+        pass(Duration::from_secs(5)).await;
+        cluster.node(0).topic::<u8>("t").await?.publish(&7).await?;
+        pass(Duration::from_secs(5)).await;
+        for subscriber in &mut subscribers {
+            let mut events = Vec::new();
+            while let Ok(event) = tokio::time::timeout(IDLE, subscriber.recv()).await {
+                events.extend(event);
+            }
+            assert!(events.contains(&TopicEvent::Message(7)), "{events:?}");
+        }
+        Ok(())
+    });
+}
+
 #[derive(Debug)]
 struct Room(NodeId);
 
@@ -112,16 +163,64 @@ async fn owners(callers: &[Keyed<Room>]) -> Outcome<Vec<NodeId>> {
 }
 
 #[test]
+fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
+    Sweep::new(tier::pick(4..5, 0..8)).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, IDLE).await?;
+        let (client, host) = strangers(&cluster);
+        let (voters, options) = (LeaseOptions::new(&[client.name()]), KeyedOptions::new("rooms")?);
+        let (_voter, id) = (client.leases(voters.clone()).await?, host.id());
+        Keyed::start(&host.leases(voters).await?, options.clone(), move |_| Room(id)).await?;
+        let rooms = Keyed::<Room>::client(client, options).await?;
+        pass(Duration::from_secs(20)).await;
+        let call = async |pause| {
+            pass(Duration::from_micros(pause)).await;
+            loop {
+                if let Err(error) = rooms.call("lobby", &()).await {
+                    break error;
+                }
+            }
+        };
+        let stop = pass(10 * IDLE).then(|()| host.shutdown());
+        let (errors, ()) = tokio::join!(join_all([0, 1_500, 3_000].map(call)), stop);
+        assert!(!errors.contains(&KeyedError::NoConnection), "{errors:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn sessions_with_a_voter_take_no_room_whenever_they_began() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let mut config = config(IDLE);
+        config.on_demand.max_sessions = 1;
+        let cluster = LocalCluster::builder(NODES).config(config).driver(simulation.driver());
+        let cluster = cluster.start().await?;
+        for node in cluster.nodes() {
+            node.leases(LeaseOptions::new(&[cluster.node(0).name()])).await?;
+        }
+        for node in &cluster.nodes()[1..] {
+            node.join(cluster.contact(0)).await?;
+            pass(10 * IDLE).await;
+        }
+        pass(Duration::from_secs(10)).await;
+        for here in cluster.nodes() {
+            for there in cluster.nodes() {
+                here.send(there.id(), &(), &SendOptions::default()).await?;
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
     Sweep::new(tier::pick(0..1, 0..3)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, 10 * IDLE).await?;
-        let voters: Vec<_> = cluster.nodes()[..3].iter().map(|it| it.name().clone()).collect();
+        let voters: Vec<_> = cluster.nodes()[..3].iter().map(Node::name).collect();
         let options = KeyedOptions::new("rooms")?.idle(Duration::from_secs(3_600));
         let mut callers = Vec::new();
         for node in &cluster.nodes()[..NODES - 1] {
             let (leases, id) = (node.leases(LeaseOptions::new(&voters)).await?, node.id());
-            let create = move |_| AsyncServerProcess::of_async(Room(id));
-            callers.push(Keyed::start(&leases, options.clone(), create).await?);
+            callers.push(Keyed::start(&leases, options.clone(), move |_| Room(id)).await?);
         }
         pass(Duration::from_secs(20)).await;
         callers.insert(0, Keyed::client(cluster.node(NODES - 1), options).await?);

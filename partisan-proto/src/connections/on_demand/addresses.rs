@@ -110,7 +110,10 @@ impl Connections {
             *known < instance || (*known > instance && entry.failures > 0)
         });
         if is_new {
-            entry.known = Some((instance, spec.clone()));
+            let before = entry.known.replace((instance, spec.clone()));
+            if before.is_some_and(|(_, before)| before.addresses() != spec.addresses()) {
+                self.abandon_dial(cx, instance.node);
+            }
             self.on_sign_of_life(cx, instance.node);
         }
         is_new

@@ -97,12 +97,13 @@ impl Connections {
             return Some(next_sample);
         }
         let (config, quiet) = (&cx.config.on_demand, self.sample(cx, users, node));
-        let is_crowded =
-            self.peers.len() > config.max_sessions && self.bounded_sessions() > config.max_sessions;
+        let is_crowded = self.peers.len() > config.max_sessions
+            && self.live_session(node).is_some_and(|session| !session.is_for_leases)
+            && self.bounded_sessions() > config.max_sessions;
         let entry = self.use_of(node)?;
         let is_urgent = entry.is_spare || is_crowded;
         let idle = if is_urgent {
-            QUIET_MIN.min(config.idle)
+            (QUIET_MIN * (1 << entry.refusals)).min(config.idle)
         } else {
             config.idle.saturating_mul(1 << entry.refusals)
         };

@@ -24,9 +24,9 @@ use self::ending::Use;
 use self::opening::Demand;
 use super::Connections;
 use super::session::Session;
-use crate::interface::{Context, Step, Timer};
+use crate::interface::{Change, Context, Step, Timer};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Instant, NodeId, ReachError};
+use crate::types::{Instance, Instant, NodeId, ReachError, Refusal};
 use crate::wire::{ControlMessage, OnDemandMessage};
 
 /// What has happened to sessions on demand since the start.
@@ -119,8 +119,18 @@ impl Connections {
             }
             OnDemandMessage::Drained { round } => self.on_drained(node, round),
             OnDemandMessage::Busy { round } => self.on_busy(cx, node, round),
+            OnDemandMessage::Outdated(known) => {
+                cx.change(Change::Outdated { refusal: Refusal::StaleIncarnation(known) });
+            }
         }
         self.poll(cx, users, node);
+    }
+
+    /// Tells a peer of a later incarnation with its name.
+    pub(crate) fn tell_outdated(&self, cx: &mut Context<'_>, known: Instance) {
+        if self.shares_sessions(cx, known.node) {
+            send(cx, known.node, OnDemandMessage::Outdated(known.incarnation));
+        }
     }
 
     /// Notes a session of either kind that has begun.

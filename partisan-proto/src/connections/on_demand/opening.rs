@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 
 use super::{Standing, Users, send};
 use crate::connections::{Connections, Origin, Peer, Slot};
-use crate::interface::{Context, DialError, Gate, Step};
+use crate::interface::{Action, Context, DialError, Gate, Step};
 use crate::types::{
     CloseReason, ConnectionId, Duration, Instant, NodeId, OpenError, ReachError, Refusal,
 };
@@ -151,12 +151,15 @@ impl Connections {
     fn seek(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) -> Option<Instant> {
         let peer = self.peers.get(node);
         let is_busy = peer.is_some_and(|peer| peer.dialling.is_some() || peer.session.is_some());
+        let is_dialing = peer.is_some_and(|peer| peer.dialling.is_some());
         let state = self.on_demand.as_mut()?;
         let (demand, entry) =
             (state.demands.get_mut(&node)?, state.addresses.entry(cx.config, node));
         let can_dial = entry.known.as_ref().is_some_and(|(_, spec)| !spec.addresses().is_empty());
         let mut next = demand.deadline;
-        if demand.doubts_address || !can_dial {
+        // Another program may have the address now, and stay silent.
+        let is_slow = is_dialing && demand.deadline <= cx.now + cx.config.on_demand.timeout / 2;
+        if demand.doubts_address || is_slow || !can_dial {
             next = state.addresses.ask(cx, node);
             let entry = state.addresses.entry(cx.config, node);
             if entry.failures > 0 {
@@ -204,6 +207,16 @@ impl Connections {
         if let Err(error) = opened {
             self.on_demand_dial_failed(cx, node, DialError::Open(error));
         }
+    }
+
+    /// Gives up a dial on demand, since its node has another address now.
+    pub(super) fn abandon_dial(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let peer = self.peers.get(node).filter(|peer| peer.dial_kind != 0);
+        let Some(connection) = peer.and_then(|peer| peer.dialling) else { return };
+        if self.remove(cx, connection).is_some() {
+            cx.act(Action::Close { connection, reason: CloseReason::Surplus, flush: false });
+        }
+        self.on_demand_dial_failed(cx, node, DialError::Open(OpenError::TimedOut));
     }
 
     /// A dial on demand has failed. The manager learns nothing of it.
@@ -269,6 +282,14 @@ impl Connections {
         }
         self.on_demand.iter_mut().for_each(|state| state.counters.refused += 1);
         self.refuse(cx, connection, Refusal::TooMany);
+    }
+
+    /// Notes that a session carries votes, so that it counts toward no bound.
+    pub(crate) fn on_votes(&mut self, node: NodeId) {
+        let peer = self.on_demand.as_ref().and_then(|_| self.peers.get_mut(node));
+        if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
+            session.is_for_leases = true;
+        }
     }
 
     /// How many sessions and dials count toward `max_sessions`.

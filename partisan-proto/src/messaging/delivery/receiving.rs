@@ -11,7 +11,7 @@ use super::causal::Waiting;
 use super::incoming::{Arrival, Incoming, Novelty};
 use super::receivers::is_missing_for_good;
 use super::reused_numbers::hash_content;
-use crate::interface::{Action, Change, Context, Delivery, Parcel, Timer, Transport};
+use crate::interface::{Action, Change, Context, Delivery, Parcel, Step, Timer, Transport};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
 use crate::types::planted::Bug;
 use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
@@ -32,6 +32,10 @@ impl Deliveries {
         let session = peer.map(|routes| (routes.instance, routes.epoch));
         if is_outdated(cx, from, known, session.map(|(instance, _)| instance)) {
             self.counters.refused += 1;
+            let is_peer = session.is_some_and(|(instance, _)| instance == from);
+            if let Some(known) = known.filter(|_| is_peer && cx.config.on_demand.enabled) {
+                cx.on_demand(Step::Outdated(known.from()));
+            }
             return None;
         }
         if known.is_none() {

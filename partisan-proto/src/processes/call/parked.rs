@@ -108,6 +108,12 @@ impl<C> CallTable<C> {
         self.parked.keys().copied()
     }
 
+    /// Whether requests or answers wait for room or for a session.
+    #[must_use]
+    pub fn has_unsent(&self) -> bool {
+        !self.parked.is_empty() || self.blocked_routes().next().is_some()
+    }
+
     /// Whether a call with a node is open, or a frame of one waits.
     #[must_use]
     pub fn has_calls_with(&self, peer: NodeId) -> bool {

@@ -3,7 +3,8 @@
 //! Only the node itself can tell, so it is given up unless its beat grows within [`GRACE`]. The other end
 //! doubts this node in the same way, and must be shown a new beat:
 //!
-//! - An overlay that parts two live nodes in order causes no doubt. Their other neighbors notice an end.
+//! - HyParView and SCAMP part live nodes in order, which causes no doubt. Their other neighbors notice an end.
+//!   Under other managers all peers of a node may part with it so.
 //! - Under a partial view few nodes notice an end, and each broadcasts a new beat.
 //! - In a mesh all notice it. They take turns, and the first one asks for all. A node that lives answers by a
 //!   broadcast, and then the nodes that doubt it broadcast too.
@@ -72,7 +73,8 @@ impl GroupServer {
         });
         believed.collect::<Vec<_>>().iter().for_each(|lost| self.lose(cx, lost));
         let Some(state) = self.records.state(node) else { return };
-        if why == CloseReason::NotWanted && self.records.passes_on(node) {
+        if why == CloseReason::NotWanted && self.do_neighbors_change && self.records.passes_on(node)
+        {
             if began.is_some_and(|began| cx.now().since(began) >= SETTLE_TIME) {
                 self.set(cx, ASK_DELAY, Task::HandOn);
             }

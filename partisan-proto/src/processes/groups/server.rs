@@ -22,6 +22,7 @@ use super::{
     MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER, Place,
     RecordState, ServerRun, Value,
 };
+use crate::interface::ReachNews;
 use crate::interface::{NodeFilter, Signal, Spread};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
@@ -64,6 +65,7 @@ pub struct GroupServer {
     pub(super) reach: Reach,
     pub(super) greetings: Greetings,
     pub(super) doubts: Doubts,
+    pub(super) do_neighbors_change: bool,
     pub(super) gaps: Gaps,
 }
 
@@ -568,6 +570,9 @@ impl GenServer for GroupServer {
                 self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
                 self.greetings.members = members;
                 cx.await_members(Some(version));
+            }
+            Info::Signal(Signal::Reach(ReachNews::NeighborsChange)) => {
+                self.do_neighbors_change = true
             }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, reason }) => {

@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 
 use super::line::{Line, Lines, Load, Place, Receiver};
 use super::retries::Retries;
-use crate::interface::{OnDemandNews, ProcessAct, Send, Signal};
+use crate::interface::{ProcessAct, ReachNews, Send, Signal};
 use crate::processes::behaviour::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
@@ -229,7 +229,7 @@ impl Output {
     pub fn on_failed(&mut self, error: CommandError) {
         let state = self.state.get_or_insert_default();
         if let (CommandError::Unreachable { node, .. }, true) = (&error, self.is_service) {
-            return state.due.push_back(Due::Signal(Signal::OnDemand(OnDemandNews::Lost(*node))));
+            return state.due.push_back(Due::Signal(Signal::Reach(ReachNews::Lost(*node))));
         }
         if !core::mem::replace(&mut state.has_lost, true) {
             state.due.push_back(Due::Report(Report::OutputFailed { error }));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::agenda::Agenda;
 use super::directory::Directory;
 use super::messages::{Presence, QUESTION_TIMEOUT, Question};
-use crate::interface::{NodeFilter, OnDemandNews, Server, Signal};
+use crate::interface::{NodeFilter, ReachNews, Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::Role;
 use crate::types::{
@@ -30,6 +30,8 @@ pub(super) struct Peers {
     pub(super) me: Presence,
     nodes: BTreeMap<NodeId, Option<Peer>>,
     directory: Option<Directory>,
+    /// The nodes with a session on demand when this one began to leave. They may have calls on their way.
+    callers: Vec<NodeId>,
     /// The open calls, each with its node and whether it is a probe.
     calls: BTreeMap<u64, (NodeId, bool)>,
     probes: Agenda<NodeId>,
@@ -55,6 +57,7 @@ impl Peers {
             me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
             nodes: BTreeMap::new(),
             directory: None,
+            callers: Vec::new(),
             calls: BTreeMap::new(),
             probes: Agenda::new(),
             settled: Instant::ZERO,
@@ -125,15 +128,22 @@ impl Peers {
                     self.calls.insert(call, (*node, false));
                 }
             }
+            for node in core::mem::take(&mut self.callers) {
+                let router = Server::Process((node, self.name.clone()).into());
+                let call = cx.call(router, Question::Tell(self.me).write(), Some(QUESTION_TIMEOUT));
+                self.calls.insert(call, (node, false));
+            }
         }
     }
 
-    /// Notes what the router of a connected node says about itself.
+    /// Notes what a router says about itself.
     pub(super) fn on_presence(&mut self, cx: &mut ActorContext<'_>, presence: Presence) {
         let node = presence.router.node;
         // Only a host that lists itself can be reached on demand.
         if let Some(directory) = self.directory.as_mut().filter(|it| it.get(node).is_some()) {
-            self.has_changed |= directory.note(cx.now(), presence);
+            let is_new = directory.note(cx.now(), presence);
+            self.has_changed |= is_new;
+            self.gone.extend((is_new && presence.role == Role::Leaving).then_some(node));
         }
         let Some(known) = self.nodes.get_mut(&node) else { return };
         match known {
@@ -169,11 +179,14 @@ impl Peers {
                     self.doubt(cx.now(), instance.node);
                 }
             }
-            Signal::OnDemand(OnDemandNews::Enabled) => {
+            Signal::Reach(ReachNews::OnDemand) => {
                 let directory = self.directory.insert(Directory::start(cx, self.name.clone()));
                 directory.on_own_change(cx.now(), self.me);
             }
-            Signal::OnDemand(OnDemandNews::Lost(node)) => self.doubt(cx.now(), *node),
+            Signal::Reach(ReachNews::Session(node)) if self.me.role != Role::Leaving => {
+                self.callers.push(*node);
+            }
+            Signal::Reach(ReachNews::Lost(node)) => self.doubt(cx.now(), *node),
             Signal::Down { number, target, .. } => {
                 let node = target.node();
                 if matches!(self.nodes.get(&node), Some(Some(peer)) if peer.monitor == *number) {

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use super::subscriptions::is_about;
 use super::{Processes, Watched, send};
-use crate::interface::{Action, Change, Context, NodeFilter, OnDemandNews, Signal, Transport};
+use crate::config::ManagerConfig;
+use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
 use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial};
 use crate::wire::ProcessMessage;
 
@@ -85,7 +86,7 @@ impl Processes {
     /// Tells the servers of the library that messages to or from a node may be lost.
     pub(crate) fn tell_of_loss(&self, cx: &mut Context<'_>, node: NodeId) {
         for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
-            cx.act(Action::Signal { process, signal: Signal::OnDemand(OnDemandNews::Lost(node)) });
+            cx.act(Action::Signal { process, signal: Signal::Reach(ReachNews::Lost(node)) });
         }
     }
 
@@ -149,12 +150,15 @@ impl Processes {
             Some(false) => return,
             None => return self.kill(cx, transport, serial, ExitReason::SystemLimit),
         }
-        if cx.config.on_demand.enabled
-            && !cx.config.manager.is_full_mesh()
-            && self.is_of_library(serial)
+        let manager = &cx.config.manager;
+        let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
+        let do_change = manager.has_partial_view() && *manager != ManagerConfig::Custom;
+        for (holds, news) in
+            [(do_change, ReachNews::NeighborsChange), (is_on_demand, ReachNews::OnDemand)]
         {
-            let signal = Signal::OnDemand(OnDemandNews::Enabled);
-            cx.act(Action::Signal { process: serial, signal });
+            if holds && self.is_of_library(serial) {
+                cx.act(Action::Signal { process: serial, signal: Signal::Reach(news) });
+            }
         }
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {

@@ -223,7 +223,11 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
 
 /// Counts the message of an actor for a node that cannot be reached.
 fn count_if_lost(node: &Node, error: &CommandError) {
-    if let CommandError::Unreachable { node: to, .. } | CommandError::UnknownNode(to) = error {
+    if let CommandError::Unreachable { node: to, .. }
+    | CommandError::UnknownNode(to)
+    | CommandError::Disconnected(to)
+    | CommandError::NotYetConnected(to) = error
+    {
         node.driver.on_cast_lost(*to, &error.clone().into());
     }
 }

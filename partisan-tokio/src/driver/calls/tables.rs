@@ -81,9 +81,9 @@ impl CallTables {
         sum
     }
 
-    /// Whether frames of calls wait for room.
+    /// Whether frames of calls wait for room or for a session.
     pub(crate) fn has_unsent(&self) -> bool {
-        self.main.table.lock().blocked_routes().next().is_some()
+        self.main.table.lock().has_unsent()
     }
 
     pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {

@@ -53,7 +53,10 @@ impl EventLoop {
         }
         while let Some(Stopping { stop: Some(stop), leaves, replies, .. }) =
             &mut self.processes.stopping
-            && let Some(step) = stop.poll(self.driver.clock(), self.driver.calls.has_unsent())
+            && let Some(step) = stop.poll(
+                self.driver.clock(),
+                self.driver.calls.has_unsent() || self.core.has_unsent_calls(),
+            )
         {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),

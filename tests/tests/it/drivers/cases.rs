@@ -133,6 +133,11 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         let ask = move |cx: &mut ActorContext<'_>, payload: &'static str, timeout| {
             cx.call(Server::Process(at(node, text)), payload.into(), timeout)
         };
+        // A request that is dropped before its session opens is never sent. The monitor keeps that open.
+        steps = steps.then(move |cx, _| {
+            cx.monitor(at(node, "echo"));
+            call(cx, at(node, "echo"), "ahead")
+        });
         steps = steps.then(move |cx, _| {
             for (payload, timeout) in [("dropped", Some(LONG)), ("untimed", None)] {
                 let number = ask(cx, payload, timeout);
@@ -146,7 +151,7 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             ask(cx, "last", Some(LONG));
             is_awake.store(true, Ordering::SeqCst);
         });
-        expected.extend(["Timeout", "answer behind"]);
+        expected.extend(["answer ahead", "Timeout", "answer behind"]);
         expected.extend(match text {
             "erlang" => {
                 &["request dropped", "request untimed", "request expired", "answer last"][..]

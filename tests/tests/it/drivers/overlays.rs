@@ -97,8 +97,8 @@ impl Overlay {
         for (node, contact) in self.joins() {
             let (node, contact) = (&nodes[node], Contact::from(&*nodes[contact].spec()));
             match self {
-                // A peer is connected only once it has listed this node too.
-                Self::Static => node.join(contact).await?,
+                // A static peer is connected only once it has listed this node too.
+                Self::Static | Self::Custom => node.join(contact).await?,
                 _ => _ = node.sync_join(contact, DEADLINE).await?,
             }
         }
@@ -123,7 +123,7 @@ impl Overlay {
         }
     }
 
-    fn config(self) -> Config {
+    pub(super) fn config(self) -> Config {
         let manager = match self {
             Self::Mesh => ManagerConfig::default(),
             Self::HyParView => {

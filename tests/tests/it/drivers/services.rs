@@ -57,7 +57,7 @@ pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
         (2, "watched", linker),
         (0, "client", client.client(log)),
     ];
-    Case { processes, expected: vec!["down Shutdown", "exit Shutdown"], stops: None }
+    Case { processes, expected: vec!["down shutdown", "exit shutdown"], stops: None }
 }
 
 /// A client finds the member of a group and the holder of a cluster name, and calls them.
@@ -125,7 +125,7 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             TopicServer::on(b).call(cx, &call, None).unwrap();
         }
     });
-    let (log, mut last) = (log.clone(), None);
+    let (log, mut last, mut has_gap) = (log.clone(), None, false);
     let subscriber = Scripted::new(move |cx, input| match input {
         None => {
             start(cx, [Service::Groups, Service::Topics]);
@@ -139,8 +139,9 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                     last = Some(number);
                     log.push("the next");
                 }
-                (_, None) => {}
-                (event, Some(before)) => log.push(format!("{event:?} after {before}")),
+                // The publisher began before it knew of the subscription.
+                (TopicEvent::Gap, _) if !has_gap => has_gap = true,
+                (event, before) => log.push(format!("{event:?} after {before:?}")),
             }
         }
         Some(_) => {}

@@ -4,8 +4,8 @@ use std::error::Error;
 
 use partisan_sim::services::Sweep;
 use partisan_tokio::{
-    CallOptions, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions, SendReliable,
-    SpawnOptions,
+    CallOptions, Contact, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions,
+    SendReliable, Settings, SpawnOptions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -91,7 +91,7 @@ async fn presence(a: &Node, b: &Node) -> Outcome {
 }
 
 async fn lease(a: &Node, b: &Node) -> Outcome {
-    let options = LeaseOptions::new(&[b.name().clone()]).length(DEADLINE / 30);
+    let options = LeaseOptions::new(&[b.name()]).length(DEADLINE / 30);
     let (here, there) = (a.leases(options.clone()).await?, b.leases(options).await?);
     let holder = a.attach(SpawnOptions::default()).await?;
     let lease = loop {
@@ -133,4 +133,19 @@ fn in_the_service_simulator() {
 async fn over_tcp() {
     let runs = Overlay::ALL.map(|overlay| all_features(overlay, DriverConfig::default()));
     futures_util::future::try_join_all(runs).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> Outcome {
+    let (all, [a, b, _]) = Overlay::Static.nodes(&DriverConfig::default()).await?;
+    a.send(b.id(), &(), &SendOptions::default()).await?;
+    let (name, old) = (b.name(), b.spec().addresses()[0].to_string());
+    b.shutdown().await;
+    let _silent = std::net::TcpListener::bind(old)?;
+    let (hub, b) =
+        (&all[0], Node::start(Settings::new(name).config(Overlay::Static.config())).await?);
+    hub.join(Contact::from(&*b.spec())).await?;
+    b.join(Contact::from(&*hub.spec())).await?;
+    b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await?;
+    Ok(a.send(b.id(), &(), &SendOptions::default()).await?)
 }

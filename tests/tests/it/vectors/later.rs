@@ -101,7 +101,9 @@ pub(super) fn vectors() -> Vec<Vector> {
 
 /// The messages of sessions on demand.
 pub(super) fn on_demand() -> Vec<Vector> {
-    use OnDemandMessage::{Admitted, Busy, Drained, Ending, Knock, Lanes, Refused, Released};
+    use OnDemandMessage::{
+        Admitted, Busy, Drained, Ending, Knock, Lanes, Outdated, Refused, Released,
+    };
     let of = |message| control(ControlMessage::OnDemand(Box::new(message)));
     vec![
         (
@@ -120,5 +122,6 @@ pub(super) fn on_demand() -> Vec<Vector> {
         ),
         ("on_demand_drained", "all markers have arrived", of(Drained { round: 300 })),
         ("on_demand_busy", "the session goes on", of(Busy { round: 300 })),
+        ("on_demand_outdated", "a later incarnation is known", of(Outdated(Incarnation(300)))),
     ]
 }

@@ -78,7 +78,7 @@ fn the_owner_is_asked_for_its_values_at_once_and_again() {
     let (mut server, old) = greeted(9, true);
     let asked = ValuesAsked { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
     let question = MemberNews::AskValues(asked).write();
-    assert_eq!(sent(&mut server, Duration::ZERO).0, [question.clone()]);
+    assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&question));
     let later = sent(&mut server, 4 * SECOND).0;
     assert_eq!(later.iter().filter(|it| **it == question).count(), 2);
 }
