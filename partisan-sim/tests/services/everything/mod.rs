@@ -2,7 +2,7 @@
 //!
 //! A run passes through a rolling upgrade or other changes, load, a rush, all faults together and
 //! recovery. Each promise is a named check, so one sweep counts the violations of all.
-//! `docs/testing-services.md` lists the variables of the environment that select seeds and sizes.
+//! `../main.rs` lists the variables of the environment that select seeds and sizes.
 
 mod changes;
 mod keys;

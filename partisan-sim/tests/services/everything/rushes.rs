@@ -128,8 +128,11 @@ pub(super) async fn play(ledger: &Ledger, random: &mut Stream) -> Outcome {
             slow_server(ledger, &rush, if is_large { 50 } else { 3 }, CLERK_TIMEOUT).await;
         }
         Scene::Key => {
-            let rush = ledger.records().keys.rushes[&node.id()].clone();
-            slow_server(ledger, &rush, if is_large { 20 } else { 3 }, TIMEOUT).await;
+            // Not every node of a large cluster runs keyed servers.
+            let rushes = ledger.records().keys.rushes.clone();
+            let rush =
+                rushes.get(&node.id()).or_else(|| rushes.values().next()).ok_or("no keys")?;
+            slow_server(ledger, rush, if is_large { 20 } else { 3 }, TIMEOUT).await;
         }
         Scene::Link(load) => {
             slow_link(ledger, (&node, peer), load, if is_large { 6 } else { 2 }).await?;

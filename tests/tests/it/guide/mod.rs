@@ -3,6 +3,7 @@
 
 #[path = "../../../../partisan-tokio/examples/rooms/chat.rs"]
 mod chat;
+mod churn;
 mod faults;
 mod memory;
 
