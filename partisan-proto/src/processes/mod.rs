@@ -29,8 +29,8 @@
 //! **Aliases** ([`Alias`]) are reserved names that stand for a process for a limited time.
 //!
 //! A process lives on one node only, so all of this works with every membership manager. A monitor
-//! or a link to a process of a node that is not connected ends at once with
-//! [`ExitReason::NoConnection`].
+//! or a link to a process of a node that is not connected waits for a session on demand. Without one it
+//! ends with [`ExitReason::NoConnection`].
 //!
 //! Modeled on Partisan's `partisan_monitor`, `partisan_remote_ref` and `partisan_erpc`. The
 //! operations mean what they mean in distributed Erlang.

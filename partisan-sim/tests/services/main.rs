@@ -13,17 +13,17 @@
 //!
 //! Each promise of the manual that it checks has a name. The test prints how often each was checked, and
 //! the first seeds that break it. Promises of safety, such as one holder for a lease, are checked at all
-//! times. Promises of progress are checked in the phases in which they apply; those that need a direct
-//! connection, only in a full mesh.
+//! times. Promises of progress are checked in the phases in which they apply; those that need a session
+//! with any node, in a full mesh and with sessions on demand.
 //!
 //! ```sh
 //! PARTISAN_SIM_SEEDS=0..2000 PARTISAN_SIM_NODES=3..9 \
-//!   cargo test --profile sweep -p partisan-sim --features services --test services -- --nocapture in_a_mesh
+//!   cargo test --profile sweep -p partisan-sim-tests --test services -- --nocapture in_a_mesh
 //! ```
 //!
 //! | selects | how |
 //! |---|---|
-//! | the manager | the filter `in_a_mesh` or `under_hyparview` |
+//! | the manager | the filter `in_a_mesh`, `under_hyparview`, `under_scamp`, `under_client_server`, or `over_relays` for HyParView without sessions on demand |
 //! | seeds | `PARTISAN_SIM_SEEDS=0..500`, or `PARTISAN_SIM_SEED=17` for one |
 //! | the number of nodes | `PARTISAN_SIM_NODES=9..25`, without the upper end. A seed repeats only with the same range. |
 //!

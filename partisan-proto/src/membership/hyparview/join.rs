@@ -277,7 +277,7 @@ impl HyParView {
         }
     }
 
-    /// This node has a neighbor, so it has joined: ends the joins that waited for that.
+    /// Completes the joins that waited for a first neighbor. Called when `node` has become a neighbor.
     pub(super) fn finish_joins(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let (through, me) = (self.joining.is_through(node), cx.me.instance.node);
         if through || self.joining.is_through(me) {

@@ -44,8 +44,7 @@
 //!   still while its machine is suspended, so a driver must also compare it with the time of day ([`Clocks`]).
 //! - Voters keep their votes in memory, so they give none for the length of a lease after their
 //!   start. Only a [single node](LeaseOptions::single_node) does not wait.
-//! - Votes are not relayed. In overlays in which not all nodes are connected, choose voters to which
-//!   all users are connected.
+//! - Votes are not relayed. Outside a full mesh, holders reach the voters by sessions on demand.
 //! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel,
 //!   and these promises do not cover its holders.
 //!

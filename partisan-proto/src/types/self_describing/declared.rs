@@ -41,6 +41,9 @@ use crate::types::limited::DECLARED;
 ///
 /// It takes enums and structs with named fields, without generic parameters. Wrap other types. The types of
 /// the fields need no declaration.
+///
+/// In a hand-written `impl`, call `<Order as Deserialize>::deserialize`: `Order::deserialize` reads the plain
+/// form. With `#[serde(try_from = "Raw")]`, give `Raw` the same name by `#[serde(rename = "Order")]`.
 #[macro_export]
 macro_rules! self_describing {
     ($($(#[$attribute:meta])* $visibility:vis $kind:ident $name:ident { $($body:tt)* })*) => {$(

@@ -239,7 +239,8 @@ pub(crate) struct Cluster {
     #[arg(long = "for", default_value = "60s", value_parser = span)]
     span: Duration,
     /// `none`, `all`, or a list of crash, pause, partition, cut, refuse, black-hole, clog, slow,
-    /// long-message, receiver, shared-name, lost-state, addresses, clock, absence, spec.
+    /// long-message, receiver, shared-name, lost-state, addresses, clock, absence, spec, half-step,
+    /// turned-clock.
     #[arg(long, default_value = "none", value_parser = faults)]
     faults: Faults,
     /// What applications do; by default `churn` with faults and `traffic` without.
