@@ -59,7 +59,8 @@ impl Variables {
     pub(crate) fn names(variables: Vec<(OsString, OsString)>) -> impl Iterator<Item = String> {
         variables.into_iter().filter_map(|(name, value)| {
             let (name, value) = (name.into_string().ok()?, value.to_string_lossy());
-            (!value.trim().is_empty() && !is_of_kubernetes(&name, &value)).then(|| excerpt(&name))
+            let key = name.strip_prefix(PREFIX)?;
+            (!value.trim().is_empty() && !is_of_kubernetes(key, &value)).then(|| excerpt(&name))
         })
     }
 

@@ -157,6 +157,7 @@ mod tests {
         let options = ServiceOptions::of(Origin::Process(all.into()));
         let (plan, App { ports }) = Plan::read_with_app(options).unwrap();
         assert_eq!(ports, [1, 2]);
-        assert!(plan.warnings.concat().contains("PARTISAN_APP_DB_URI is no setting"));
+        let told = plan.warnings.concat();
+        assert!(told.contains("PARTISAN_APP_DB_URI is no setting"), "{told}");
     }
 }
