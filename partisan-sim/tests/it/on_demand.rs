@@ -10,11 +10,12 @@ use partisan_proto::connections::OnDemandCounters;
 use partisan_proto::interface::{SendReliable, Server};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelOptions, Channels, ReachError};
+use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
 use partisan_proto::{
     Answer, ChannelId, Command, CommandError, Config, Duration, ExitReason, NodeId, Notification,
     ProcessId, Signal,
 };
-use partisan_sim::{Cut, Death, Restart, World, WorldOptions, check, tier};
+use partisan_sim::{Cut, Death, InFlight, Restart, Verdict, World, WorldOptions, check, tier};
 
 const IDLE: Duration = Duration::from_millis(200);
 const SOON: Duration = Duration::from_secs(1);
@@ -269,6 +270,25 @@ fn a_node_whose_clock_went_back_learns_that_from_the_only_node_that_remembers_it
     world.run_for(TIMEOUT);
     is_acknowledged(&mut world, TIMEOUT);
     assert!(is_acknowledged(&mut world, TIMEOUT));
+}
+
+#[test]
+fn under_hyparview_a_node_that_takes_a_later_incarnation_keeps_no_session_of_the_old_one() {
+    let mut world =
+        row(0, vec![Config { manager: HyParViewConfig::default().into(), ..config() }; 2]);
+    let incarnation = world.hosts()[0].node().unwrap().instance().incarnation.next();
+    let outdated =
+        Frame::Control(ControlMessage::OnDemand(OnDemandMessage::Outdated(incarnation).into()));
+    let mut outdated = Some(Box::new(outdated));
+    world.rule(move |sent: &InFlight<'_>| {
+        let is_ping = matches!(sent.frame, Frame::Control(ControlMessage::Ping { .. }));
+        outdated.take_if(|_| is_ping && sent.to == 0).map_or(Verdict::Pass, Verdict::Rewrite)
+    });
+    let node = id(&world, 0);
+    probe(&mut world, 1, move |cx| _ = cx.monitor_node(node));
+    world.run_for(6 * TIMEOUT);
+    let session = world.hosts()[1].node().unwrap().routes().session(node).unwrap();
+    assert!(session.instance.incarnation > incarnation);
 }
 
 #[test]

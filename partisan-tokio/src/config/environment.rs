@@ -93,7 +93,11 @@ fn is_of_kubernetes(key: &str, value: &str) -> bool {
     let is_link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
     match key.strip_prefix("APP_") {
         // The keys of an application may have such words anywhere.
-        Some(key) => ["SERVICE_HOST", "SERVICE_PORT", "PORT"].iter().any(|it| key.starts_with(it)),
+        Some("PORT") => is_link,
+        Some(key) => match key.strip_prefix("PORT_") {
+            Some(port) => port.starts_with(|c: char| c.is_ascii_digit()),
+            None => key == "SERVICE_HOST" || key.starts_with("SERVICE_PORT"),
+        },
         None => key.contains("SERVICE_") || key.contains("PORT_") || is_link,
     }
 }

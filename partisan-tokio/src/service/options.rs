@@ -152,12 +152,13 @@ mod tests {
         struct App {
             ports: Vec<u16>,
         }
-        let all = [("NAME", "a"), ("APP_PORTS", "1, 2"), ("APP_DB_URI", "tcp://db")];
+        let all =
+            [("NAME", "a"), ("APP_PORTS", "1, 2"), ("APP_DB_URI", "tcp://db"), ("APP_PORT", "80")];
         let all = all.map(|(name, value)| (format!("PARTISAN_{name}").into(), value.into()));
         let options = ServiceOptions::of(Origin::Process(all.into()));
         let (plan, App { ports }) = Plan::read_with_app(options).unwrap();
         assert_eq!(ports, [1, 2]);
         let told = plan.warnings.concat();
-        assert!(told.contains("PARTISAN_APP_DB_URI is no setting"), "{told}");
+        assert!(told.contains("_APP_DB_URI is no") && told.contains("_APP_PORT is no"), "{told}");
     }
 }

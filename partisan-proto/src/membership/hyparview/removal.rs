@@ -393,6 +393,10 @@ impl HyParView {
                 self.release(cx, node);
             }
         }
+        if cx.config.on_demand.enabled {
+            // Sessions outlive their release then.
+            cx.change(Change::Verify);
+        }
         self.restart_search(cx);
     }
 }

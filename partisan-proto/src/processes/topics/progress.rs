@@ -49,6 +49,8 @@ pub(super) struct Progress {
     /// When its session ended, if it has not been heard since.
     cut_at: Option<Instant>,
     pub(super) dial: Dial,
+    /// When a copy last gave up its wait for a dial.
+    slow_dial_at: Option<Instant>,
 }
 
 /// What a copy waits for.
@@ -124,6 +126,16 @@ impl Progress {
 
     fn silence(&self, now: Instant) -> Duration {
         self.asked_at.filter(|_| self.is_asked).map_or(Duration::ZERO, |at| now.since(at))
+    }
+
+    /// Whether a copy that has waited for a dial since this time should take the relay. Those behind it then
+    /// do not wait.
+    pub(super) fn is_dial_slow(&mut self, now: Instant, since: Instant) -> bool {
+        self.slow_dial_at.take_if(|at| now.since(*at) >= FAR_PATIENCE);
+        if now.since(since) >= CUT_PATIENCE {
+            self.slow_dial_at.get_or_insert(now);
+        }
+        self.slow_dial_at.is_some()
     }
 
     pub(super) fn on_copy(&mut self, way: CopyWay) {

@@ -9,7 +9,6 @@ use crate::interface::{Lane, Routes};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::processes::topics::audiences::Receiver;
-use crate::processes::topics::dialing::Dial;
 use crate::processes::topics::directory::Directory;
 use crate::processes::topics::news::Stamp;
 use crate::processes::topics::peer::Peer;
@@ -107,10 +106,9 @@ impl TopicServer {
             }
             Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
                 // A dial shows no progress, so its time must not count as a stall.
-                if when_full != Some(WhenFull::Miss) || now.since(since) < CUT_PATIENCE {
+                if when_full != Some(WhenFull::Miss) || !peer.progress.is_dial_slow(now, since) {
                     return CopyWay::Direct;
                 }
-                peer.progress.dial = Dial::Failed(now);
                 (peer.progress.relay(now, when_full), None)
             }
             // The server learns in a moment that the session has ended.
