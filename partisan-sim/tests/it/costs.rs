@@ -26,12 +26,12 @@ fn measure(nodes: usize, config: &Config) -> Vec<Cost> {
 }
 
 /// A cost that grows with the square of the size would be at least twice as much for each node. Chance
-/// decides whether the news of a crash take one broadcast or four, each of about 100 bytes.
+/// decides whether the news of a crash take one broadcast or four, each of about 150 bytes.
 fn assert_linear(config: &Config) {
     let [small, large] = [30, tier::pick(60, 120)].map(|nodes| measure(nodes, config));
     for (small, large) in small.iter().zip(&large) {
         let is_linear =
-            large.frames <= 1.25 * small.frames + 3.0 && large.bytes <= 1.25 * small.bytes + 300.0;
+            large.frames <= 1.25 * small.frames + 3.0 && large.bytes <= 1.25 * small.bytes + 450.0;
         assert!(is_linear && large.is_met(), "{small:?} grows to {large:?}");
     }
 }

@@ -130,6 +130,8 @@ fn what_crosses_an_idle_end_arrives_in_order_and_no_monitor_fires() {
     for seed in tier::seeds(0..20) {
         let mut world = row(seed, vec![config(); 3]);
         let (server, served) = probe(&mut world, 2, |_| {});
+        // The server traps exits from its first step on.
+        world.run_for(SOON);
         let mut logs = Vec::new();
         for number in 0..150u8 {
             match (u64::from(number) + seed) % 3 {

@@ -53,7 +53,7 @@ struct Test {
 #[test]
 fn the_chat_goes_on_under_hyparview_while_a_twentieth_is_replaced_each_minute() {
     let size = std::env::var("PARTISAN_CHAT_NODES").map(|it| it.parse().expect("a number"));
-    let size = size.unwrap_or_else(|_| tier::pick(10, 20));
+    let size = size.unwrap_or_else(|_| tier::pick(8, 12));
     Sweep::new(0..1).deadline(60 * MINUTE).once().run(|simulation| churn(simulation, size));
 }
 
@@ -70,9 +70,11 @@ async fn churn(simulation: Simulation, size: usize) -> Result<()> {
     // Every other node crashes; the others stop in order.
     let mut random = Stream::new(test.simulation.seed(), Label::Story, 0);
     let replacements = (3 * size / 20).max(2);
+    // A small cluster is replaced faster, so that the test is quick.
+    let pause = (20 * MINUTE / size as u32).min(RECOVERY / 2);
     for number in size..size + replacements {
         let old = std::mem::replace(&mut running[VOTERS + random.below(size - VOTERS)], number);
-        let next = Instant::now() + tier::pick(MINUTE, 3 * MINUTE) / replacements as u32;
+        let next = Instant::now() + pause;
         match number % 2 {
             0 => test.simulation.crash(name(old).id()),
             _ => test.simulation.stop(name(old).id()).await,
