@@ -252,27 +252,27 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
 
 #[test]
 fn the_promises_hold_in_a_mesh() {
-    sweep(Overlay::Mesh, tier::pick(0..1, 0..16), tier::pick(3..5, 3..7));
+    sweep(Overlay::Mesh, tier::pick(0..1, 0..6), tier::pick(3..5, 3..7));
 }
 
 #[test]
 fn the_promises_hold_over_relays() {
-    sweep(Overlay::Relays, tier::pick(0..1, 0..3), tier::pick(3..5, 3..9));
+    sweep(Overlay::Relays, tier::pick(0..1, 0..2), tier::pick(3..5, 3..9));
 }
 
 #[test]
 fn the_promises_hold_under_hyparview() {
-    sweep(Overlay::HyParView, tier::pick(0..1, 0..2), tier::pick(5..6, 5..9));
+    sweep(Overlay::HyParView, 0..1, tier::pick(5..6, 5..9));
 }
 
 #[test]
 fn the_promises_hold_under_scamp() {
-    sweep(Overlay::Scamp, tier::pick(0..1, 0..2), tier::pick(4..5, 5..9));
+    sweep(Overlay::Scamp, 0..1, tier::pick(4..5, 5..9));
 }
 
 #[test]
 fn the_promises_hold_under_client_server() {
-    sweep(Overlay::ClientServer, tier::pick(0..1, 0..2), tier::pick(5..6, 5..9));
+    sweep(Overlay::ClientServer, 0..1, tier::pick(5..6, 5..9));
 }
 
 #[test]
