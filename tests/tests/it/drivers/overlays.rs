@@ -154,7 +154,7 @@ impl Overlay {
         }
     }
 
-    /// Who joins through whom, in order.
+    /// Each joining node and its contact, in order.
     fn joins(self) -> Vec<(usize, usize)> {
         let join = |node| match self {
             Self::HyParView | Self::Scamp => vec![(node, node - 1)],
