@@ -118,7 +118,7 @@ impl GroupServer {
         self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread);
     }
 
-    /// A node that is alone sends nothing. The cache would keep it for later peers, to whom it is stale.
+    /// A node that is alone sends nothing. The cache would keep it, and later peers would get stale news.
     fn broadcast_to(
         &self,
         cx: &mut ActorContext<'_>,
