@@ -142,6 +142,7 @@ pub mod services {
         groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient},
         keyed::{Locations, SharedLocations, nested_request},
         leases::Clocks,
-        topics::{CopyWay, Draft, WaitingCopy},
+        offer::RunMailboxes,
+        topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
     };
 }

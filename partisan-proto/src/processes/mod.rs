@@ -69,7 +69,7 @@ pub mod keyed;
 pub mod leases;
 mod marked;
 mod names;
-mod offer;
+pub(crate) mod offer;
 pub mod overview;
 mod process;
 mod retry;

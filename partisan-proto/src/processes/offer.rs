@@ -2,11 +2,14 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt::Debug;
 
 use bytes::Bytes;
 
 use super::ActorContext;
 use super::behaviour::{Caller, Never, Pending, Protocol, ServerRef};
+use super::mailbox::Load;
+use super::topics::record::EventRun;
 use crate::interface::Signal;
 use crate::types::{ChannelId, Duration, Instant, NodeId, ProcessId, ReplyTo, Serial, read_flat};
 
@@ -42,6 +45,17 @@ impl Offer {
     pub(crate) const fn new(to: Serial, from: NodeId, channel: ChannelId, payload: Bytes) -> Self {
         Self { to, from, channel, payload, wake: None }
     }
+}
+
+/// The mailboxes of a node, for a driver that can keep an [`EventRun`] as one entry. It then locks a mailbox
+/// once for many publications. See [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
+pub trait RunMailboxes: Debug + Send + Sync {
+    /// Whether the mailbox of a process [has room](super::mailbox::Admission::has_room_for) for a run.
+    fn has_room(&self, process: Serial, load: Load) -> bool;
+
+    /// Adds a run to the mailbox of a process, even without room. The process must receive each event as a
+    /// message from this node and channel.
+    fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun);
 }
 
 /// How a courier that waits for full mailboxes learns that their receivers have left. The message of

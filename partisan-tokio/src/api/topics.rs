@@ -303,8 +303,12 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Some(process) = &mut self.process {
-            let input = ready!(process.poll_entry(cx)).then(|| process.try_receive()).flatten();
-            match input.as_ref().map(|input| TopicEvent::read_unnamed(input.payload()?)) {
+            let event = ready!(process.poll_entry(cx)).then(|| {
+                process.read_event(TopicEvent::read_unnamed).or_else(|| {
+                    process.try_receive().map(|input| TopicEvent::read_unnamed(input.payload()?))
+                })
+            });
+            match event.flatten() {
                 None | Some(Some(TopicEvent::Ended)) => self.process = None,
                 Some(Some(event)) => return Poll::Ready(Some(event)),
                 Some(None) => {}

@@ -16,6 +16,7 @@ use core::{fmt, mem};
 use super::{Catch, Output, Queued, caught, urgent_signal};
 use crate::processes::behaviour::TimeOfDay;
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
+use crate::processes::offer::RunMailboxes;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
@@ -32,6 +33,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     output: Output,
     clock: TimeOfDay,
     takes_runs: bool,
+    runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
     /// What the actor said at the end of its last step.
     is_waiting: bool,
@@ -88,6 +90,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             output,
             clock: TimeOfDay::default(),
             takes_runs,
+            runs: None,
             is_keyed_server,
             is_waiting,
             backlog,
@@ -99,6 +102,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// calls itself.
     pub fn share_callers(&mut self, callers: Arc<dyn SharedCallers>) {
         self.callers.share(callers);
+    }
+
+    /// Lets the courier of a topic pass on several publications at once. Other actors do not need it.
+    pub fn share_mailboxes(&mut self, mailboxes: impl FnOnce() -> Arc<dyn RunMailboxes>) {
+        self.runs = self.takes_runs.then(mailboxes);
     }
 
     /// Lets an observer follow the handlers of the actor's calls. It hears nothing of the library's servers.
@@ -280,7 +288,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
-        cx.clock = Some(&self.clock);
+        (cx.clock, cx.runs) = (Some(&self.clock), self.runs.as_deref());
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

@@ -106,6 +106,14 @@ impl Admission {
         self.load.messages < self.max.messages && self.load.bytes < self.max.bytes
     }
 
+    /// Whether the mailbox is still below both of its limits with this much more.
+    #[inline]
+    #[must_use]
+    pub const fn has_room_for(&self, more: Load) -> bool {
+        self.load.messages.saturating_add(more.messages) < self.max.messages
+            && self.load.bytes.saturating_add(more.bytes) < self.max.bytes
+    }
+
     /// Whether a sender on this node may go on: there is room, or no receiver will ever make any.
     #[inline]
     #[must_use]

@@ -16,6 +16,7 @@ use crate::processes::Offer;
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::call::Callers;
 use crate::processes::description::Description;
+use crate::processes::offer::RunMailboxes;
 use crate::processes::overview::Overview;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
@@ -190,6 +191,7 @@ pub struct ActorContext<'a> {
     serials: &'a mut dyn FnMut() -> Serial,
     effects: &'a mut Vec<Effect>,
     mailboxes: Option<&'a mut dyn FnMut(Offer) -> bool>,
+    pub(crate) runs: Option<&'a dyn RunMailboxes>,
     pub(crate) callers: Option<&'a mut Callers>,
     pub(crate) clock: Option<&'a TimeOfDay>,
     /// When the caller of the request that is being handled gives up.
@@ -226,6 +228,7 @@ impl<'a> ActorContext<'a> {
             serials,
             effects,
             mailboxes,
+            runs: None,
             callers,
             clock: None,
             deadline,

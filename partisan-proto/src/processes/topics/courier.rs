@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::news::{CourierNews, Run, ServerNews, Stamp, Way};
 use super::progress::LOOK;
+use super::record::EventRun;
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
@@ -95,6 +96,28 @@ impl Courier {
             left: LeftQuestion::default(),
             unreported: Unreported::default(),
         }
+    }
+
+    /// Passes a message on as a whole, if it continues a feed and each subscriber has room for all of it.
+    fn deliver_run(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: (NodeId, ChannelId),
+        message: &Bytes,
+    ) -> Option<()> {
+        let (mailboxes, (first, run)) = (cx.runs?, EventRun::read(message)?);
+        let feed = self.feeds.get_mut(&(first.run, first.way));
+        let (feed, load) = (feed.filter(|it| it.next == (first.feed, first.number))?, run.load());
+        let is_ready = |(to, it): (&Serial, &Subscriber)| {
+            it.is_told() && it.own_copies == 0 && mailboxes.has_room(*to, load)
+        };
+        self.subscribers.iter().all(is_ready).then_some(())?;
+        self.subscribers.keys().for_each(|to| mailboxes.add(*to, from, run.clone()));
+        // The run counts as its last publication, with the bytes of all.
+        feed.next.1 += load.messages as u64 - 1;
+        let last = Stamp { number: feed.next.1, ..first };
+        self.count(cx, from.0, last, Some(message.len() - record::HEAD));
+        Some(())
     }
 
     fn on_message(
@@ -305,7 +328,9 @@ impl Actor for Courier {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Message { from, channel, payload } => {
-                self.on_message(cx, (from, channel), &payload);
+                if self.deliver_run(cx, (from, channel), &payload).is_none() {
+                    self.on_message(cx, (from, channel), &payload);
+                }
             }
             Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
             Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),

@@ -48,8 +48,8 @@
 //!
 //! A driver can publish without the server's mailbox, by a [`Draft`], and can join the publications that
 //! wait for one connection into one message. A courier takes all messages that wait for it in one step,
-//! and passes each publication on without copying it. So a publication costs about as much as a plain
-//! message.
+//! and passes each publication on without copying it. Those of one message can enter a mailbox together.
+//! So a publication costs about as much as a plain message.
 //!
 //! A node that is lost leaves a gap in every topic, also in those to which it has never published. A
 //! subscriber cannot tell a crash from a cut, and a node that is cut off can publish to any topic. To
@@ -70,7 +70,7 @@ mod interests;
 mod news;
 mod peer;
 mod progress;
-mod record;
+pub(crate) mod record;
 mod restarts;
 mod rounds;
 mod server;

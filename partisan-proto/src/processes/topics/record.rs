@@ -8,9 +8,10 @@
 //! so a run of publications costs one frame and one entry in the mailbox of the courier. The head is
 //! written by hand, since serde takes a tenth of the time of a publication for it.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::news::{Run, Stamp, Way};
+use crate::processes::mailbox::Load;
 use crate::types::ChannelId;
 
 /// The length of all that precedes the event, in bytes.
@@ -46,4 +47,80 @@ pub(super) fn take<'a>(message: &mut &'a [u8]) -> Option<(Stamp, &'a [u8])> {
     let event;
     (event, *message) = rest.split_at_checked(length)?;
     Some((stamp, event))
+}
+
+/// Publications that follow each other in one feed, and enter a mailbox as one entry. For drivers: see
+/// [`RunMailboxes`](crate::processes::offer::RunMailboxes).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventRun {
+    records: Bytes,
+    count: usize,
+}
+
+impl EventRun {
+    /// Returns the run and its first stamp, if a message is a run of several publications.
+    pub(super) fn read(message: &Bytes) -> Option<(Stamp, Self)> {
+        let mut rest = &message[..];
+        let ((first, _), mut count) = (take(&mut rest)?, 1);
+        while !rest.is_empty() {
+            let next = Stamp { number: first.number.checked_add(count as u64)?, ..first };
+            take(&mut rest).filter(|(stamp, _)| *stamp == next)?;
+            count += 1;
+        }
+        (count > 1).then(|| (first, Self { records: message.clone(), count }))
+    }
+
+    /// What the events that are left count in a mailbox.
+    #[inline]
+    #[must_use]
+    pub const fn load(&self) -> Load {
+        Load { messages: self.count, bytes: self.records.len() - self.count * HEAD }
+    }
+
+    /// Removes the next event. `read` gets it, and the memory of which it is a part. `None` if no event is
+    /// left.
+    #[inline]
+    pub fn next_with<T>(&mut self, read: impl FnOnce(&[u8], &Bytes) -> T) -> Option<T> {
+        let (_, event) = take(&mut &self.records[..])?;
+        let (length, value) = (HEAD + event.len(), read(event, &self.records));
+        self.records.advance(length);
+        self.count -= 1;
+        Some(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+    use core::iter;
+
+    use super::*;
+
+    fn message(stamps: &[(u64, u64)]) -> Bytes {
+        let way = Way { channel: ChannelId::DEFAULT, is_direct: true };
+        let record = |&(feed, number): &(u64, u64)| {
+            write(Stamp { run: Run(1), way, feed, number }, &[number as u8; 2])
+        };
+        stamps.iter().flat_map(record).collect()
+    }
+
+    #[test]
+    fn a_run_gives_its_events_in_order_and_counts_those_that_are_left() {
+        let (first, mut run) = EventRun::read(&message(&[(1, 4), (1, 5), (1, 6)])).unwrap();
+        assert_eq!((first.number, run.load()), (4, Load { messages: 3, bytes: 6 }));
+        let events: Vec<_> = iter::from_fn(|| run.next_with(|event, _| event.to_vec())).collect();
+        assert_eq!(events, [[4, 4], [5, 5], [6, 6]]);
+        assert_eq!(run.load(), Load::default());
+    }
+
+    #[test]
+    fn a_message_with_a_loss_another_feed_or_a_broken_record_is_no_run() {
+        let whole = message(&[(1, 4), (1, 5)]);
+        let broken = whole.slice(..whole.len() - 1);
+        let stamps: [&[_]; 4] =
+            [&[(1, 4)], &[(1, 4), (1, 6)], &[(1, 4), (2, 5)], &[(1, u64::MAX), (1, 0)]];
+        for message in stamps.map(message).into_iter().chain([broken]) {
+            assert_eq!(EventRun::read(&message), None);
+        }
+    }
 }

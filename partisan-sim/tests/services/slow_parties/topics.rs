@@ -8,7 +8,9 @@ use partisan_proto::processes::topics::{
     MAX_WAITING, NODE_PATIENCE, TopicCall, TopicName, TopicReply, TopicServer,
 };
 use partisan_tokio::TopicEvent::{Gap, Message, Missed};
-use partisan_tokio::{ChannelId, Config, Node, SpawnOptions, Subscriber, WhenFull};
+use partisan_tokio::{
+    ChannelId, Config, Input, Node, SpawnOptions, Subscriber, TopicEvent, WhenFull,
+};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -265,6 +267,37 @@ fn canceled_subscriptions_to_a_blocked_topic_leave_nothing_and_a_blocker_can_lea
         topic.unsubscribe(blocker.id()).await?;
         timeout(SECOND / 2, topic.subscribe()).await??;
         assert_eq!(seen().messages, 5);
+        Ok(())
+    });
+}
+
+#[test]
+fn publications_that_enter_a_mailbox_together_count_and_arrive_one_by_one() {
+    const BOUND: u64 = 50;
+    run(2, async |_, cluster| {
+        let topic = cluster.node(0).topic::<u64>("t").await?;
+        let there = cluster.node(1).topic::<u64>("t").await?;
+        let bounded = SpawnOptions::default().mailbox(BOUND as usize, 1 << 20);
+        let mut small = there.subscribe_with(WhenFull::Miss, bounded).await?;
+        let mut large = there.subscribe().await?;
+        let mut process = cluster.node(1).attach(SpawnOptions::default()).await?;
+        there.feed(process.id(), WhenFull::Wait).await?;
+        for burst in 0..10 {
+            for number in 8 * burst..8 * (burst + 1) {
+                topic.publish(&number).await?;
+            }
+            pass(SECOND).await;
+        }
+        for number in 0..80 {
+            assert_eq!(large.recv().await, Some(Message(number)));
+            let Some(Input::Message(message)) = process.receive().await else { panic!("{number}") };
+            assert_eq!(message.from, cluster.node(0).id());
+            assert_eq!(TopicEvent::read(&message.payload), Some(("t", Message(number))));
+        }
+        for number in 0..BOUND {
+            assert_eq!(small.recv().await, Some(Message(number)));
+        }
+        assert_eq!(small.recv().await, Some(Missed(80 - BOUND)));
         Ok(())
     });
 }

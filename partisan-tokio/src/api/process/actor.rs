@@ -106,6 +106,7 @@ pub(crate) fn actor_task(
     let (mut runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
+    runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
     runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));
     let mut actor =
@@ -330,5 +331,6 @@ fn next_input(process: &mut Process) -> Option<processes::Input> {
         Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
         Entry::Signal(signal) => processes::Input::Signal(*signal),
+        Entry::Run(..) => unreachable!("`next_taken` takes runs apart"),
     })
 }

@@ -143,6 +143,12 @@ impl Process {
         self.state.mailbox.pop(&mut self.taken)
     }
 
+    /// Reads the next publication where it is, if the next entry is a run.
+    #[inline]
+    pub(crate) fn read_event<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.state.mailbox.pop_event(&mut self.taken, |_, event, _| read(event))
+    }
+
     /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
@@ -163,6 +169,7 @@ impl Process {
                 Input::Request(Request::new(reply_to, payload, &self.node))
             }
             Entry::Signal(signal) => Input::Signal(*signal),
+            Entry::Run(..) => unreachable!("`next_taken` takes runs apart"),
         })
     }
 

@@ -6,6 +6,7 @@
 mod entry;
 mod flow;
 mod overview;
+mod runs;
 mod signals;
 
 pub(crate) use entry::{Entry, Taken};
@@ -16,7 +17,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
@@ -115,7 +116,7 @@ impl Mailbox {
             match self.queue.pop(&mut self.taken)? {
                 Entry::Message(message) => return Some(message),
                 // Only processes receive other entries.
-                Entry::Request(..) | Entry::Signal(_) => {}
+                Entry::Request(..) | Entry::Signal(_) | Entry::Run(..) => {}
             }
         }
     }
@@ -141,6 +142,8 @@ pub(crate) struct MailboxQueue {
     label: OnceLock<Cow<'static, str>>,
     /// About how many entries the receiver has taken together and not received.
     taken: AtomicUsize,
+    /// The publications of the runs among those entries, beyond one for each run.
+    taken_in_runs: AtomicUsize,
     /// The [backlog](partisan_proto::processes::Actor::backlog) of the receiver.
     backlog: AtomicUsize,
 }
@@ -148,6 +151,8 @@ pub(crate) struct MailboxQueue {
 #[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
+    /// The publications of the runs among them, beyond one for each run.
+    in_runs: usize,
     /// Counts the entries, and the inputs that the receiver has skipped and still holds.
     admission: Admission,
     /// The receiver, if it found nothing and waits.
@@ -211,6 +216,7 @@ impl MailboxQueue {
     ) -> Self {
         let state = Mutex::new(State {
             entries: VecDeque::new(),
+            in_runs: 0,
             admission,
             receiver: None,
             waits_for_signal: false,
@@ -219,8 +225,8 @@ impl MailboxQueue {
             line: None,
             offerers: Vec::new(),
         });
-        let (label, taken, backlog) = Default::default();
-        Self { owner, flow, state, room: Notify::new(), label, taken, backlog }
+        let (label, taken, taken_in_runs, backlog) = Default::default();
+        Self { owner, flow, state, room: Notify::new(), label, taken, taken_in_runs, backlog }
     }
 
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the
@@ -375,6 +381,7 @@ impl MailboxQueue {
         let mut state = self.state.lock();
         mem::swap(&mut state.entries, taken);
         self.set_taken(taken.len());
+        self.taken_in_runs.store(mem::take(&mut state.in_runs), Ordering::Relaxed);
         state.waits_for_signal = false;
         let closed = state.admission.is_closed();
         if taken.is_empty() && state.admission.load() == held && !closed {

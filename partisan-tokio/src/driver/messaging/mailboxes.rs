@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use partisan_proto::driver::services::{EventRun, RunMailboxes};
 use partisan_proto::interface::Receivers;
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::host::{Directory, NameRefused};
 use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::processes::overview::{self, Receiver};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
-use partisan_proto::{Incarnation, ProcessName, Serial, Target};
+use partisan_proto::{ChannelId, Incarnation, NodeId, ProcessName, Serial, Target};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
@@ -258,6 +259,21 @@ impl Mailboxes {
     }
 }
 
+impl RunMailboxes for Mailboxes {
+    fn has_room(&self, process: Serial, load: Load) -> bool {
+        let (directory, at) =
+            (self.directory.read(), ProcessAt { birth: self.birth, serial: process });
+        directory.process(at).is_none_or(|mailbox| mailbox.has_room_for(load))
+    }
+
+    fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun) {
+        let (mailbox, count) = (self.numbered(self.birth, process), run.load().messages);
+        if !mailbox.is_some_and(|mailbox| mailbox.push_events(from, run)) {
+            self.undeliverable.fetch_add(count as u64, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Receivers for Mailboxes {
     fn accepts(&self, destination: &Destination) -> bool {
         match destination {
@@ -279,7 +295,7 @@ pub(crate) fn name_error(name: &str, refused: NameRefused) -> NodeError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::{ChannelId, Epoch, NodeId};
+    use partisan_proto::Epoch;
 
     fn mailboxes(messages: usize, bytes: usize) -> Arc<Mailboxes> {
         let config = DriverConfig {

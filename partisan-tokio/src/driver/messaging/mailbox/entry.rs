@@ -1,8 +1,9 @@
 //! What waits in a mailbox.
 
 use bytes::Bytes;
-use partisan_proto::Signal;
+use partisan_proto::driver::services::EventRun;
 use partisan_proto::types::ReplyTo;
+use partisan_proto::{ChannelId, NodeId, Signal};
 
 use super::Message;
 
@@ -12,6 +13,8 @@ pub(crate) enum Entry {
     Message(Message),
     Request(ReplyTo, Bytes),
     Signal(Box<Signal>),
+    /// Publications. The receiver gets them as messages: see [`runs`](super::runs).
+    Run((NodeId, ChannelId), EventRun),
 }
 
 impl Entry {
@@ -26,6 +29,7 @@ impl Entry {
         match self {
             Self::Message(message) => Some(message.payload.len()),
             Self::Request(_, payload) => Some(payload.len()),
+            Self::Run(_, run) => Some(run.load().bytes),
             Self::Signal(_) => None,
         }
     }

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use partisan_proto::processes::host::Directory;
 use partisan_proto::processes::overview::{Mailboxes, Receiver};
 
+use super::runs::message;
 use super::{Entry, MailboxQueue};
 
 /// A receiver with more entries than this notes their number only at its multiples. Each note competes
@@ -18,9 +19,17 @@ use super::{Entry, MailboxQueue};
 const STEP: usize = 16;
 
 impl MailboxQueue {
-    /// Removes the next of the entries that the receiver has taken.
+    /// Removes the next of the entries that the receiver has taken. That is never a run.
     #[inline]
     pub(crate) fn pop(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
+        match self.pop_event(taken, |from, event, memory| message(from, memory.slice_ref(event))) {
+            None => self.pop_entry(taken),
+            message => message,
+        }
+    }
+
+    #[inline]
+    pub(super) fn pop_entry(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
         let entry = taken.pop_front()?;
         if taken.len() < STEP || taken.len().is_multiple_of(STEP) {
             self.set_taken(taken.len());
@@ -55,7 +64,8 @@ impl MailboxQueue {
         all: &mut Mailboxes,
     ) {
         let state = self.state.lock();
-        let taken = self.taken.load(Relaxed).saturating_add(self.backlog.load(Relaxed));
+        let taken = self.taken.load(Relaxed) + self.taken_in_runs.load(Relaxed);
+        let taken = taken.saturating_add(self.backlog.load(Relaxed));
         all.add(receiver, &state.admission, taken, directory);
     }
 }

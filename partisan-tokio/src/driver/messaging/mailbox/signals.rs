@@ -26,6 +26,7 @@ impl MailboxQueue {
         let queued = queued.map(|entry| match entry {
             Entry::Message(message) => Queued::Work(message.from),
             Entry::Request(reply_to, _) => Queued::Work(reply_to.node),
+            Entry::Run((from, _), _) => Queued::Work(*from),
             Entry::Signal(signal) => Queued::Signal(signal),
         });
         let signal = urgent_signal(actor, queued).and_then(|position| {

@@ -1,0 +1,57 @@
+//! Publications that wait in a mailbox as one entry.
+//!
+//! Each counts as a message against the limits, and the receiver gets it as one. A
+//! [`Subscriber`](crate::Subscriber) decodes them where they are.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use partisan_proto::driver::services::EventRun;
+use partisan_proto::{ChannelId, NodeId};
+
+use super::{Entry, Load, MailboxQueue, Message};
+
+#[inline]
+pub(super) const fn message((from, channel): (NodeId, ChannelId), payload: Bytes) -> Entry {
+    Entry::Message(Message { from, channel, relayed: false, payload })
+}
+
+impl MailboxQueue {
+    pub(crate) fn has_room_for(&self, load: Load) -> bool {
+        self.state.lock().admission.has_room_for(load)
+    }
+
+    /// Adds a run even if there is no room. Returns `false` if the process has ended.
+    pub(crate) fn push_events(&self, from: (NodeId, ChannelId), run: EventRun) -> bool {
+        let (mut state, load) = (self.state.lock(), run.load());
+        if state.admission.is_closed() {
+            return false;
+        }
+        let Load { messages, bytes } = state.admission.load();
+        let sum = Load { messages: messages + load.messages, bytes: bytes + load.bytes };
+        state.admission.set_load(sum, &mut &*self.flow);
+        state.in_runs += load.messages - 1;
+        state.entries.push_back(Entry::Run(from, run));
+        self.wake(state);
+        true
+    }
+
+    /// Removes the next publication, if the next of the taken entries is a run. `read` gets its sender, the
+    /// event, and the memory of which that is a part.
+    #[inline]
+    pub(crate) fn pop_event<T>(
+        &self,
+        taken: &mut VecDeque<Entry>,
+        read: impl FnOnce((NodeId, ChannelId), &[u8], &Bytes) -> T,
+    ) -> Option<T> {
+        let Some(Entry::Run(from, run)) = taken.front_mut() else { return None };
+        let value = run.next_with(|event, memory| read(*from, event, memory));
+        match run.load().messages {
+            0 => drop(self.pop_entry(taken)),
+            // Only the receiver writes this number.
+            _ => self.taken_in_runs.store(self.taken_in_runs.load(Relaxed) - 1, Relaxed),
+        }
+        value
+    }
+}
