@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+const FLEETING: u8 = 1;
+
 /// The choice of a server for one broadcast. It travels as the key, which these handlers do not need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Spread {
@@ -23,10 +25,24 @@ impl Spread {
         })
     }
 
-    pub(crate) fn of(key: &[u8]) -> Self {
+    /// The key of a *fleeting* message: a node that finds it only later, in a neighbor's cache, drops it.
+    /// That suits a question whose sender asks again.
+    pub(crate) const fn fleeting_key(self) -> Bytes {
+        Bytes::from_static(match self {
+            Self::Usual => &[0, FLEETING],
+            Self::Unannounced => &[1, FLEETING],
+            Self::Thorough => &[2, FLEETING],
+        })
+    }
+
+    pub(crate) const fn is_fleeting(key: &[u8]) -> bool {
+        matches!(key, [0..=2, FLEETING])
+    }
+
+    pub(crate) const fn of(key: &[u8]) -> Self {
         match key {
-            [1] => Self::Unannounced,
-            [2] => Self::Thorough,
+            [1] | [1, FLEETING] => Self::Unannounced,
+            [2] | [2, FLEETING] => Self::Thorough,
             _ => Self::Usual,
         }
     }

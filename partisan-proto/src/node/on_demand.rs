@@ -17,8 +17,8 @@ use crate::interface::{
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CloseReason, CommandError, Duration, HandlerId, HandlerName, Instance, Instant, NodeId,
-    ReachError, Ticket, write_whole,
+    CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,
+    write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER, AddressNews, Frame, ProcessMessage};
 
@@ -324,7 +324,7 @@ impl Parts<'_> {
         if !cx.actions.get(first..).is_some_and(|actions| actions.iter().any(is_broadcast)) {
             return false;
         }
-        let handler = address_handler();
+        let handler = HandlerId::of_library(ADDRESS_HANDLER);
         let is_news = |action: &mut Action| matches!(action, Action::DeliverBroadcast(it) if it.handler == handler);
         let all: Vec<Action> = cx.actions.extract_if(first.., is_news).collect();
         if let Some(parts) = self.services.get_mut() {
@@ -344,7 +344,8 @@ impl Parts<'_> {
     pub(super) fn tell_address(&mut self, cx: &mut Context<'_>) {
         let broadcasts = &mut *self.broadcast;
         self.transport.connections.tell_address(cx, |cx, news| {
-            let (handler, payload) = (address_handler(), write_whole(news).unwrap_or_default());
+            let handler = HandlerId::of_library(ADDRESS_HANDLER);
+            let payload = write_whole(news).unwrap_or_default();
             broadcasts.send(cx, Broadcast { handler, key: Bytes::new(), payload }).is_ok()
         });
     }
@@ -365,8 +366,4 @@ impl OptionalParts {
 
 fn awaits_session(cx: &Context<'_>, node: NodeId) -> bool {
     node != cx.me.instance.node && cx.routes.awaits_session(node)
-}
-
-fn address_handler() -> HandlerId {
-    HandlerId::of(&HandlerName::new(ADDRESS_HANDLER).expect("the constant name is valid"))
 }

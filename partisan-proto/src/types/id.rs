@@ -340,6 +340,13 @@ hashed_name! {
     HandlerId of HandlerName, "handler"
 }
 
+impl HandlerId {
+    /// The identifier of a handler of the library.
+    pub(crate) fn of_library(name: &'static str) -> Self {
+        Self::of(&HandlerName::new(name).expect("the constant name is valid"))
+    }
+}
+
 hashed_name! {
     /// Identifies a label of causal delivery on the wire. Computed like a [`HandlerId`].
     LabelId of LabelName, "label"

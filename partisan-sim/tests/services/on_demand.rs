@@ -239,3 +239,23 @@ fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
         Ok(())
     });
 }
+
+#[test]
+fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = overlay(&simulation, Duration::from_secs(60)).await?;
+        let voters = LeaseOptions::new(&[cluster.node(0).name()]);
+        for node in cluster.nodes() {
+            let (leases, id) = (node.leases(voters.clone()).await?, node.id());
+            Keyed::start(&leases, KeyedOptions::new("rooms")?, move |_| Room(id)).await?;
+        }
+        let heartbeats = |node: &Node| node.counters().protocol.broadcast.heartbeats;
+        pass(Duration::from_secs(15)).await;
+        let before: u64 = cluster.nodes().iter().map(heartbeats).sum();
+        pass(Duration::from_secs(16)).await;
+        let sent = cluster.nodes().iter().map(heartbeats).sum::<u64>() - before;
+        // The shared tree has at most two in this time, on three links of each node.
+        assert!(sent <= 3 * 3 * NODES as u64, "{sent} heartbeats");
+        Ok(())
+    });
+}

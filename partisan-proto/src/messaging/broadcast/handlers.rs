@@ -14,6 +14,8 @@ pub(super) struct Handler {
     pub(super) id: HandlerId,
     pub(super) channel: ChannelId,
     pub(super) options: HandlerOptions,
+    /// Whether each node sends only a few of its messages. Own trees would cost far more than those.
+    pub(super) is_rare: bool,
 }
 
 impl Handler {
@@ -32,8 +34,8 @@ impl Handlers {
         let always = [BroadcastConfig::DEFAULT_HANDLER, GROUP_HANDLER, NEWS_HANDLER];
         let always = always.map(|name| HandlerName::new(name).expect("the constant name is valid"));
         let mut all = config.broadcast.handlers.clone();
-        let on_demand =
-            [ADDRESS_HANDLER, HOST_HANDLER].into_iter().filter(|_| config.on_demand.enabled);
+        let rare = [ADDRESS_HANDLER, HOST_HANDLER];
+        let on_demand = rare.into_iter().filter(|_| config.on_demand.enabled);
         for name in
             always.into_iter().chain(on_demand.filter_map(|name| HandlerName::new(name).ok()))
         {
@@ -45,7 +47,8 @@ impl Handlers {
                 // Validation makes sure that the channel exists. The default is a safe fallback.
                 let channel = config.channels.id(options.channel.as_str());
                 let channel = channel.unwrap_or(ChannelId::DEFAULT);
-                Handler { id: HandlerId::of(name), channel, options: options.clone() }
+                let is_rare = rare.contains(&name.as_str());
+                Handler { id: HandlerId::of(name), channel, options: options.clone(), is_rare }
             })
             .collect();
         handlers.sort_by_key(|handler| handler.id);

@@ -21,7 +21,7 @@ use super::tree::Tree;
 use crate::config::OwnTrees;
 use crate::interface::{BroadcastTimer, Context};
 use crate::types::planted::Bug;
-use crate::types::{Bounded, Duration, Instance, Instant, NodeId};
+use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, NodeId};
 use crate::wire::{ControlMessage, Heartbeat, MAX_HEARTBEATS, PlumtreeMessage, TreeId};
 
 /// How long a sender's new tree may take to form before messages use it.
@@ -72,9 +72,12 @@ impl Engine {
 
     /// Called after this node has sent a message. Makes sure that the shared tree has a root, and
     /// creates a tree for this sender if it broadcasts repeatedly.
-    pub(super) fn shape_after_send(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn shape_after_send(&mut self, cx: &mut Context<'_>, handler: HandlerId) {
         self.ensure_root(cx);
         self.ensure_root_timer(cx);
+        if self.handlers.get(handler).is_some_and(|it| it.is_rare) {
+            return;
+        }
         let config = &cx.config.broadcast;
         let last = self.sender.last.replace(cx.now);
         let repeats = match config.own_trees {

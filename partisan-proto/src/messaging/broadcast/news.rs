@@ -46,6 +46,11 @@ pub(super) fn is_announced(message: &BroadcastMessage) -> bool {
     !is_news(message.handler) || Spread::of(&message.key) != Spread::Unannounced
 }
 
+/// Whether a message is of no use to a node that finds it by a comparison of caches.
+pub(super) fn is_fleeting(message: &BroadcastMessage) -> bool {
+    is_news(message.handler) && Spread::is_fleeting(&message.key)
+}
+
 impl Engine {
     /// Sends news of this node straight to its peers, if that suits them. Returns the message with the key
     /// that says so.

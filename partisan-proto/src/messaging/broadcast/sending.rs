@@ -195,7 +195,7 @@ impl Engine {
         self.pass_on(cx, run, None, &[]);
         match is_news(handler) {
             true => self.shape_after_news(cx, &run[0]),
-            false => self.shape_after_send(cx),
+            false => self.shape_after_send(cx, handler),
         }
         self.streak.on_sent(cx.now, handler, run.len());
     }

@@ -12,7 +12,7 @@ use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, Rec
 use crate::interface::{Broadcast, Spread};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
-use crate::types::{Duration, HandlerId, HandlerName, Instant, NodeId};
+use crate::types::{Duration, HandlerId, Instant, NodeId};
 use crate::wire::StableHasher;
 
 /// The time between two comparisons with a neighbor.
@@ -122,12 +122,13 @@ impl GroupServer {
     fn broadcast_to(
         &self,
         cx: &mut ActorContext<'_>,
-        handler: &str,
+        handler: &'static str,
         payload: Bytes,
         spread: Spread,
     ) {
         if !self.connected.is_empty() {
-            cx.broadcast(Broadcast { handler: handler_id(handler), key: spread.key(), payload });
+            let handler = HandlerId::of_library(handler);
+            cx.broadcast(Broadcast { handler, key: spread.key(), payload });
         }
     }
 
@@ -382,10 +383,6 @@ impl RecordPart {
     pub(super) const fn empty(state: RecordState) -> Self {
         Self { state, after: state.version, anew: false, changes: vec![] }
     }
-}
-
-pub(super) fn handler_id(name: &str) -> HandlerId {
-    HandlerId::of(&HandlerName::new(name).expect("the constant name is valid"))
 }
 
 /// The node whose turn comes after `last`. Each server has an order of its own, so no node is asked by all at

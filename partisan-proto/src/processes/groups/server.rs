@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::catch_up::CatchUp;
 use super::doubts::Doubts;
-use super::exchange::{COLLECT, COMPARE_INTERVAL, Task, handler_id};
+use super::exchange::{COLLECT, COMPARE_INTERVAL, Task};
 use super::followers::Followers;
 use super::gaps::Gaps;
 use super::greetings::Greetings;
@@ -33,7 +33,7 @@ use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
+    ChannelId, ExitReason, HandlerId, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
 };
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
@@ -471,7 +471,9 @@ impl GenServer for GroupServer {
         self.records.begin(cx.now(), own);
         let first = Change { place: passes_on_name(node), process: cx.me(), joined: true };
         self.records.change(cx.now(), &first);
-        [GROUP_HANDLER, NEWS_HANDLER].into_iter().for_each(|name| cx.subscribe(handler_id(name)));
+        for name in [GROUP_HANDLER, NEWS_HANDLER] {
+            cx.subscribe(HandlerId::of_library(name));
+        }
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
         self.begin_catch_up(cx);

@@ -19,7 +19,7 @@ use crate::interface::Broadcast;
 use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
-use crate::types::{Bounded, Duration, HandlerId, HandlerName, Instant, NodeId, ProcessName};
+use crate::types::{Bounded, Duration, HandlerId, Instant, NodeId, ProcessName};
 
 /// The broadcast handler of [`HostNews`].
 pub(crate) const HOST_HANDLER: &str = "partisan.hosts";
@@ -88,7 +88,7 @@ impl Listing {
 
 impl Directory {
     pub(super) fn start(cx: &mut ActorContext<'_>, name: ProcessName) -> Self {
-        cx.subscribe(handler());
+        cx.subscribe(HandlerId::of_library(HOST_HANDLER));
         Self::new(name, cx.now())
     }
 
@@ -259,15 +259,11 @@ impl Directory {
         let news =
             HostNews { router: self.name.clone(), kind, listings: Bounded::from_first(listings) };
         cx.broadcast(Broadcast {
-            handler: handler(),
+            handler: HandlerId::of_library(HOST_HANDLER),
             key: Bytes::new(),
             payload: MARK.write(&news),
         });
     }
-}
-
-fn handler() -> HandlerId {
-    HandlerId::of(&HandlerName::new(HOST_HANDLER).expect("the constant name is valid"))
 }
 
 #[cfg(test)]

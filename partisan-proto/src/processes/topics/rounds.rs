@@ -7,7 +7,9 @@
 //! A new server speaks first, and the others wait for that. They answer its first round with their own
 //! interests, and its next round confirms them all at once.
 //!
-//! A new node also gets the broadcasts of the last minutes. Its answers to those are dropped.
+//! A new node gets the broadcasts of the last minutes, but no rounds: they are
+//! [fleeting](crate::interface::Spread::fleeting_key). It would answer every server, and the paths of old
+//! broadcasts break, so each answer would be flooded.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -123,3 +123,19 @@ fn the_answers_behind_a_frozen_node_take_another_way() {
     assert_eq!(trial.problem(&mut world), None);
     assert!(trial.ledger().subscribers.values().all(|it| it.since.is_some()));
 }
+
+#[test]
+fn a_newcomer_answers_no_round_from_before_its_time() {
+    let (mut world, trial) = cluster();
+    let (node, answers) = (world.add_node(), Rc::new(Cell::new(0)));
+    let counted = answers.clone();
+    world.rule(move |flying: &InFlight<'_>| {
+        let is_report = flying.from == node && variant(flying) == Some(REPORT);
+        counted.set(counted.get() + usize::from(is_report));
+        Verdict::Pass
+    });
+    world.join(node, 7);
+    world.run_for(10 * SECOND);
+    assert_eq!(answers.get(), 0);
+    assert_eq!(hear_all(&mut world, &trial, 0), (NODES + 1, 0));
+}

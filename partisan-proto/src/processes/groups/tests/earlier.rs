@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::{Server, at, change, connect, instance, name, process, records};
 use crate::Signal;
 use crate::processes::behaviour::{ServerProcess, ServerRef};
-use crate::processes::groups::exchange::handler_id;
 use crate::processes::groups::news::{MemberNews, ValuesAsked, values_name};
 use crate::processes::groups::records::Records;
 use crate::processes::groups::*;
 use crate::processes::{Effect, Solo};
+use crate::types::HandlerId;
 use crate::types::{CloseReason, Duration};
 
 const OLD: NodeId = NodeId::from_u64(5);
@@ -46,7 +46,7 @@ fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
     for effect in server.take_effects() {
         match effect {
             Effect::Send(send) if send.to == OLD => messages.push(send.payload),
-            Effect::Broadcast(it) if it.handler == handler_id(GROUP_HANDLER) => {
+            Effect::Broadcast(it) if it.handler == HandlerId::of_library(GROUP_HANDLER) => {
                 broadcasts.push(it.payload);
             }
             _ => {}

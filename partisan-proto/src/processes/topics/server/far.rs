@@ -13,14 +13,18 @@ use crate::processes::topics::peer::Peer;
 use crate::processes::topics::rounds::{
     Answer, HOLD, LinkDigest, Offer, ROUND_MIN, Receipt, Report, Round,
 };
-use crate::types::{HandlerId, HandlerName, Instant, NodeId, ProcessId};
+use crate::types::{HandlerId, Instant, NodeId, ProcessId};
 
 pub(super) fn handler() -> HandlerId {
-    HandlerId::of(&HandlerName::new(NEWS_HANDLER).expect("the constant name is valid"))
+    HandlerId::of_library(NEWS_HANDLER)
 }
 
 pub(super) fn broadcast(cx: &mut ActorContext<'_>, news: &ServerNews, spread: Spread) {
-    cx.broadcast(Broadcast { handler: handler(), key: spread.key(), payload: news.write() });
+    let key = match news {
+        ServerNews::Round(_) => spread.fleeting_key(),
+        _ => spread.key(),
+    };
+    cx.broadcast(Broadcast { handler: handler(), key, payload: news.write() });
 }
 
 impl TopicServer {
