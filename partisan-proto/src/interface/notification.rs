@@ -237,8 +237,8 @@ pub enum Notification {
         /// Their number.
         count: u64,
     },
-    /// This node runs leases in a partial view, and sessions on demand are off. Its leases and keyed servers
-    /// then work only while voters and hosts happen to be its neighbors.
+    /// Sessions on demand are off, and this node uses leases or keyed servers in a partial view, or has a voter
+    /// that is no member. They work only while voters and hosts are its neighbors.
     NeedsOnDemand,
 }
 

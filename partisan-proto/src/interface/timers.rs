@@ -71,7 +71,7 @@ pub enum Timer {
     OnDemand(NodeId),
     /// Ask the cluster for addresses, or tell it that of this node.
     Addresses,
-    /// Open the sessions on demand that leases and acknowledged messages lack.
+    /// Open the sessions on demand that leases and acknowledged messages lack. If these are off, warn.
     WantSessions,
 }
 

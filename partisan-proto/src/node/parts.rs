@@ -419,7 +419,8 @@ impl Parts<'_> {
             }
             Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
             Timer::Addresses => self.tell_address(cx),
-            Timer::WantSessions => self.want_sessions(cx),
+            Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
+            Timer::WantSessions => self.services.processes(cx).find_voters(cx),
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }

@@ -50,6 +50,8 @@ pub struct ProcessTraffic {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
+    /// Messages of processes that were dropped because their node could not be reached.
+    pub casts_lost: u64,
 }
 
 /// The processes of one run of a node, and what the world has planned for them.
@@ -98,8 +100,9 @@ impl Processes {
     }
 
     pub(crate) const fn traffic(&self) -> ProcessTraffic {
-        let HostCounters { delivered, undeliverable, overflowed, warnings, errors, .. } =
-            self.host.counters();
-        ProcessTraffic { delivered, undeliverable, overflowed, warnings, errors }
+        let HostCounters {
+            delivered, undeliverable, overflowed, warnings, errors, casts_lost, ..
+        } = self.host.counters();
+        ProcessTraffic { delivered, undeliverable, overflowed, warnings, errors, casts_lost }
     }
 }

@@ -7,7 +7,10 @@ use partisan_proto::config::{
     StrategyConfig,
 };
 use partisan_proto::connections::OnDemandCounters;
-use partisan_proto::interface::{SendReliable, Server};
+use partisan_proto::interface::{SendReliable, Server, SpawnOptions};
+use partisan_proto::processes::behaviour::ServerProcess;
+use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
+use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelOptions, Channels, ReachError};
 use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
@@ -528,4 +531,58 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
         }
         assert_eq!(world.violations(), [], "seed {seed}");
     }
+}
+
+/// Three nodes in a row, without sessions on demand.
+fn row_without(manager: ManagerConfig) -> World {
+    row(1, vec![Config { manager, ..Config::default() }; 3])
+}
+
+fn named(name: &str) -> SpawnOptions {
+    SpawnOptions { name: Some(name.parse().unwrap()), ..SpawnOptions::default() }
+}
+
+fn warnings(world: &World, node: usize) -> usize {
+    world.notifications(node).iter().filter(|(_, it)| *it == Notification::NeedsOnDemand).count()
+}
+
+#[test]
+fn without_the_setting_a_node_warns_of_a_voter_that_it_cannot_reach() {
+    let partial = HyParViewConfig::default().into();
+    for (manager, expected) in
+        [(config().manager, [0, 0, 1]), (partial, [0, 1, 1]), (ManagerConfig::default(), [0; 3])]
+    {
+        let mut world = row_without(manager);
+        let options = LeaseOptions::new(&[world.hosts()[0].name().clone()]);
+        for node in 0..3 {
+            let server = ServerProcess::new(LeaseServer::new(options.clone()));
+            world.spawn_with(node, Box::new(server), named(LEASE_SERVER));
+        }
+        world.run_for(20 * TIMEOUT);
+        assert_eq!([0, 1, 2].map(|node| warnings(&world, node)), expected);
+    }
+}
+
+#[test]
+fn without_the_setting_a_caller_of_keyed_servers_warns_in_a_partial_view() {
+    for (manager, expected) in
+        [(HyParViewConfig::default().into(), 1), (ManagerConfig::default(), 0)]
+    {
+        let mut world = row_without(manager);
+        let router = KeyRouter::client(KeyedOptions::new("rooms").unwrap());
+        world.spawn_with(0, Box::new(router), named("partisan-keyed-rooms"));
+        world.run_for(TIMEOUT);
+        assert_eq!(warnings(&world, 0), expected);
+    }
+}
+
+#[test]
+fn without_the_setting_a_cast_to_a_node_that_is_no_neighbor_is_counted() {
+    let mut world = row_without(config().manager);
+    let receivers = [1, 2].map(|node| probe(&mut world, node, |_| {}).0);
+    probe(&mut world, 0, move |cx| {
+        receivers.into_iter().for_each(|to| cx.send(&to.into(), vec![1].into()));
+    });
+    world.run_for(SOON);
+    assert_eq!(world.process_traffic(0).casts_lost, 1);
 }

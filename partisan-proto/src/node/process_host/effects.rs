@@ -216,6 +216,10 @@ impl EffectDriver for Port<'_> {
         self.host.report(self.process, report);
     }
 
+    fn on_cast_lost(&mut self, _: NodeId, _: &CommandError) {
+        self.host.counters.casts_lost += 1;
+    }
+
     fn end(&mut self, reason: ExitReason) {
         self.host.end(self.process, reason);
     }

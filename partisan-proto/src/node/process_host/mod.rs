@@ -221,6 +221,8 @@ pub struct HostCounters {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
+    /// Messages of processes that were dropped because their node could not be reached.
+    pub casts_lost: u64,
 }
 
 impl ProcessHost {

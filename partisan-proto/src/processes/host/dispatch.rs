@@ -52,6 +52,8 @@ pub trait EffectDriver {
     fn signal(&mut self, signal: Signal);
     /// Logs and counts a report.
     fn report(&mut self, report: Box<Report>);
+    /// Counts a message that was dropped because its node cannot be reached. Its sender gets no error.
+    fn on_cast_lost(&mut self, to: NodeId, error: &CommandError);
     /// Ends the process.
     fn end(&mut self, reason: ExitReason);
     /// Waits for room for the effect at a place. The driver then calls [`Dispatcher::on_room`], or
@@ -205,6 +207,7 @@ impl<D: EffectDriver> Dispatcher<D> {
     /// with this result. The dispatcher performs any other effect.
     pub fn on_waited(&mut self, place: Place, result: Result<(), CommandError>) {
         self.on_held(place);
+        _ = result.as_ref().inspect_err(|error| self.count_if_lost(error));
         let now = self.0.now();
         let Some(output) = self.0.output() else { return };
         match (output.take(now, place), result) {
@@ -280,6 +283,7 @@ impl<D: EffectDriver> Dispatcher<D> {
                 self.perform(Effect::name_refused(&error));
             }
             (Tried::First(_), Attempt::Refused(error)) => {
+                self.count_if_lost(&error);
                 let Some(output) = self.0.output() else { return };
                 output.on_refused(error);
                 self.poll();
@@ -293,6 +297,17 @@ impl<D: EffectDriver> Dispatcher<D> {
                 }
                 self.0.wait(place, obstacle);
             }
+        }
+    }
+
+    #[cold]
+    fn count_if_lost(&mut self, error: &CommandError) {
+        if let CommandError::Unreachable { node, .. }
+        | CommandError::UnknownNode(node)
+        | CommandError::Disconnected(node)
+        | CommandError::NotYetConnected(node) = error
+        {
+            self.0.on_cast_lost(*node, error);
         }
     }
 

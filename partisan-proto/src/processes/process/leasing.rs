@@ -25,8 +25,8 @@ use crate::processes::leases::LEASE_SERVER;
 use crate::processes::names::Namespace;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    Bounded, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName, NodeSpec,
-    ProcessName, Serial, Target, TimerId, read_whole, write_whole,
+    Bounded, CommandError, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName,
+    NodeSpec, ProcessName, Serial, Target, TimerId, read_whole, write_whole,
 };
 use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
 
@@ -34,6 +34,8 @@ use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMe
 const ORDERS: &str = "partisan.leases";
 /// How many bytes of messages may wait for the lease server. Further questions get an empty answer.
 const MAX_WAITING: usize = 16 << 20;
+/// The time that a node has to join its voters, where the application chooses the neighbors.
+const JOIN_TIME: Duration = Duration::from_secs(30);
 
 /// What a lease server asks of its node.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,9 +200,15 @@ impl Leasing {
                 cx.set_timer(Timer::WantSessions, Duration::ZERO);
             } else if cx.config.manager.has_partial_view() {
                 cx.notify(Notification::NeedsOnDemand);
+            } else if !cx.config.manager.is_full_mesh() {
+                cx.set_timer(Timer::WantSessions, JOIN_TIME);
             }
         }
         server.condition = condition;
+    }
+
+    pub(super) const fn has_server(&self) -> bool {
+        self.server.is_some()
     }
 
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
@@ -260,6 +268,19 @@ impl Server {
 }
 
 impl Processes {
+    /// Warns if the node has joined, and a voter is not among its members.
+    pub(crate) fn find_voters(&self, cx: &mut Context<'_>) {
+        let is_stranger = |voter: &NodeId| {
+            *voter != cx.me.instance.node
+                && matches!(cx.routes.reachable(*voter), Err(CommandError::UnknownNode(_)))
+        };
+        if cx.routes.peers().next().is_none() {
+            cx.set_timer(Timer::WantSessions, JOIN_TIME);
+        } else if self.voters().iter().any(is_stranger) {
+            cx.notify(Notification::NeedsOnDemand);
+        }
+    }
+
     /// Carries out an [`Order`].
     pub(super) fn on_lease_order(
         &mut self,

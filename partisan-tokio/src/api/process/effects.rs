@@ -76,10 +76,7 @@ impl EffectDriver for Performer<'_> {
                 Attempt::Blocked(Obstacle::Receiver)
             }
             Ok(false) => Attempt::Blocked(Obstacle::Connection),
-            Err(SendError::Command(error)) => {
-                count_if_lost(self.node(), &error);
-                Attempt::Refused(error)
-            }
+            Err(SendError::Command(error)) => Attempt::Refused(error),
             Ok(true) | Err(_) => Attempt::Done,
         }
     }
@@ -165,6 +162,10 @@ impl EffectDriver for Performer<'_> {
         log_report(&self.actor.process, &report);
     }
 
+    fn on_cast_lost(&mut self, to: NodeId, error: &CommandError) {
+        self.node().driver.on_cast_lost(to, &error.clone().into());
+    }
+
     fn end(&mut self, reason: ExitReason) {
         let Some(event_loop) = &mut self.event_loop else {
             return self.actor.end = Some(Box::new(reason));
@@ -201,13 +202,7 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
     match effect {
         Effect::Send(send) => {
             let (to, payload, options) = (send.to, send.payload.clone(), options_of(send));
-            Box::pin(async move {
-                let sent = node.send_bytes(to, payload, &options).await;
-                if let Err(SendError::Command(error)) = &sent {
-                    count_if_lost(&node, error);
-                }
-                done(sent)
-            })
+            Box::pin(async move { done(node.send_bytes(to, payload, &options).await) })
         }
         Effect::Broadcast(broadcast) => {
             let broadcast = broadcast.clone();
@@ -218,17 +213,6 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
             Box::pin(async move { node.signal_room(peer).map(Ok).map(done).await })
         }
         _ => unreachable!("no other effect waits"),
-    }
-}
-
-/// Counts the message of an actor for a node that cannot be reached.
-fn count_if_lost(node: &Node, error: &CommandError) {
-    if let CommandError::Unreachable { node: to, .. }
-    | CommandError::UnknownNode(to)
-    | CommandError::Disconnected(to)
-    | CommandError::NotYetConnected(to) = error
-    {
-        node.driver.on_cast_lost(*to, &error.clone().into());
     }
 }
 
