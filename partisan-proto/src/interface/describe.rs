@@ -127,7 +127,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             }
             Notification::NeedsOnDemand => f.write_str(
                 "leases and keyed servers need sessions with nodes that are no neighbors; set \
-                 `on_demand.enabled` on all nodes",
+                 `on_demand.enabled` on all nodes, or join the voters and hosts",
             ),
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),

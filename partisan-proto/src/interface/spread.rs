@@ -25,8 +25,8 @@ impl Spread {
         })
     }
 
-    /// The key of a *fleeting* message: a node that finds it only later, in a neighbor's cache, drops it.
-    /// That suits a question whose sender asks again.
+    /// The key of a *fleeting* message: a node that finds it only later, in a neighbor's cache, does not deliver
+    /// it. That suits a message whose loss its sender or receiver notices.
     pub(crate) const fn fleeting_key(self) -> Bytes {
         Bytes::from_static(match self {
             Self::Usual => &[0, FLEETING],

@@ -53,8 +53,8 @@ pub trait RunMailboxes: Debug + Send + Sync {
     /// Whether the mailbox of a process [has room](super::mailbox::Admission::has_room_for) for a run.
     fn has_room(&self, process: Serial, load: Load) -> bool;
 
-    /// Adds a run to the mailbox of a process, even without room. The process must receive each event as a
-    /// message from this node and channel.
+    /// Adds a run to the mailbox of a process, even if another thread has taken the room meanwhile. The
+    /// process must receive each event as a message from this node and channel.
     fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun);
 }
 

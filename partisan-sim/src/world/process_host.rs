@@ -50,7 +50,8 @@ pub struct ProcessTraffic {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
-    /// Messages of processes that were dropped because their node could not be reached.
+    /// Messages of processes that were dropped at once, because their node could not be reached. Those
+    /// that first wait for a session on demand count in `OnDemandCounters::dropped`.
     pub casts_lost: u64,
 }
 

@@ -6,7 +6,7 @@ use core::slice;
 
 use super::engine::Engine;
 use super::lazy::generation;
-use super::news::{has_reached, is_announced, is_direct, is_fleeting, is_news};
+use super::news::{STALE, has_reached, is_announced, is_direct, is_fleeting, is_news};
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
 use super::tree::Tree;
@@ -144,7 +144,7 @@ impl Engine {
         let tree = self.tree_of(message);
         let noted = self.forget_missing(message.id);
         let shortest = noted.as_ref().and_then(|noted| noted.shortest());
-        let is_stale = is_fleeting(message) && noted.as_ref().is_some_and(|it| !it.promote);
+        let is_found = noted.as_ref().is_some_and(|it| !it.promote && it.was_asked(from));
         let mut known = Vec::new();
         if let Some(noted) = noted {
             known.extend(noted.announcers.iter().map(|announcer| announcer.node));
@@ -168,8 +168,10 @@ impl Engine {
                 self.optimize(cx, tree, (from, message.hops), (shortest.node, shortest.hops));
             }
         }
-        if is_stale {
-            return;
+        if is_fleeting(message) && (is_found || message.hops == STALE) {
+            let stale =
+                |it: &Arc<_>| Arc::new(BroadcastMessage { hops: STALE, ..Clone::clone(&**it) });
+            return self.pass_on(cx, &Vec::from_iter(run.iter().map(stale)), Some(from), &known);
         }
         if !is_news(message.handler) {
             self.ensure_root_timer(cx);

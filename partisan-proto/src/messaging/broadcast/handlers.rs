@@ -14,7 +14,8 @@ pub(super) struct Handler {
     pub(super) id: HandlerId,
     pub(super) channel: ChannelId,
     pub(super) options: HandlerOptions,
-    /// Whether each node sends only a few of its messages. Own trees would cost far more than those.
+    /// Whether each node sends only a few of its messages. Its sender then grows no own tree, whose
+    /// heartbeats would cost more than the messages.
     pub(super) is_rare: bool,
 }
 

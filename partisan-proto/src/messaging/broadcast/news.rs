@@ -46,6 +46,10 @@ pub(super) fn is_announced(message: &BroadcastMessage) -> bool {
     !is_news(message.handler) || Spread::of(&message.key) != Spread::Unannounced
 }
 
+/// The hops of a fleeting message that a node on its way has found by a comparison of caches. Nodes still
+/// pass it on, or others would count it as missed.
+pub(super) const STALE: u8 = u8::MAX;
+
 /// Whether a message is of no use to a node that finds it by a comparison of caches.
 pub(super) fn is_fleeting(message: &BroadcastMessage) -> bool {
     is_news(message.handler) && Spread::is_fleeting(&message.key)

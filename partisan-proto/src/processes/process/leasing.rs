@@ -98,6 +98,7 @@ pub(super) struct Leasing {
     server: Option<Server>,
     /// How many holders were killed.
     lost: u64,
+    has_warned: bool,
 }
 
 #[derive(Debug, Hash)]
@@ -195,20 +196,24 @@ impl Leasing {
             cx.notify(Notification::Leases { status: condition.status.clone() });
         }
         let has_others = condition.voters.iter().any(|voter| *voter != cx.me.instance.node);
-        if server.condition.voters != condition.voters && has_others {
+        let has_changed = server.condition.voters != condition.voters;
+        server.condition = condition;
+        if has_changed && has_others {
             if cx.config.on_demand.enabled {
                 cx.set_timer(Timer::WantSessions, Duration::ZERO);
             } else if cx.config.manager.has_partial_view() {
-                cx.notify(Notification::NeedsOnDemand);
+                self.warn(cx);
             } else if !cx.config.manager.is_full_mesh() {
                 cx.set_timer(Timer::WantSessions, JOIN_TIME);
             }
         }
-        server.condition = condition;
     }
 
-    pub(super) const fn has_server(&self) -> bool {
-        self.server.is_some()
+    /// Says once that the node needs sessions on demand.
+    pub(super) fn warn(&mut self, cx: &mut Context<'_>) {
+        if !mem::replace(&mut self.has_warned, true) {
+            cx.notify(Notification::NeedsOnDemand);
+        }
     }
 
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
@@ -269,15 +274,17 @@ impl Server {
 
 impl Processes {
     /// Warns if the node has joined, and a voter is not among its members.
-    pub(crate) fn find_voters(&self, cx: &mut Context<'_>) {
+    pub(crate) fn find_voters(&mut self, cx: &mut Context<'_>) {
         let is_stranger = |voter: &NodeId| {
             *voter != cx.me.instance.node
                 && matches!(cx.routes.reachable(*voter), Err(CommandError::UnknownNode(_)))
         };
-        if cx.routes.peers().next().is_none() {
-            cx.set_timer(Timer::WantSessions, JOIN_TIME);
-        } else if self.voters().iter().any(is_stranger) {
-            cx.notify(Notification::NeedsOnDemand);
+        if self.voters().iter().any(is_stranger) {
+            let has_joined = cx.routes.peers().next().is_some();
+            match has_joined {
+                true => self.leasing.warn(cx),
+                false => cx.set_timer(Timer::WantSessions, JOIN_TIME),
+            }
         }
     }
 

@@ -6,9 +6,7 @@ use alloc::vec::Vec;
 use super::subscriptions::is_about;
 use super::{Processes, Watched, send};
 use crate::config::ManagerConfig;
-use crate::interface::{
-    Action, Change, Context, NodeFilter, Notification, ReachNews, Signal, Transport,
-};
+use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
 use crate::processes::keyed::KEYED_PREFIX;
 use crate::types::{
     CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, ProcessName, Serial,
@@ -156,13 +154,11 @@ impl Processes {
             None => return self.kill(cx, transport, serial, ExitReason::SystemLimit),
         }
         let manager = &cx.config.manager;
-        // A lease server warns itself.
         if manager.has_partial_view()
             && !cx.config.on_demand.enabled
-            && !self.leasing.has_server()
             && self.table.get(&serial).is_some_and(|it| it.names.iter().any(is_router))
         {
-            cx.notify(Notification::NeedsOnDemand);
+            self.leasing.warn(cx);
         }
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let do_change = manager.has_partial_view() && *manager != ManagerConfig::Custom;

@@ -8,7 +8,7 @@
 //! so a run of publications costs one frame and one entry in the mailbox of the courier. The head is
 //! written by hand, since serde takes a tenth of the time of a publication for it.
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use super::news::{Run, Stamp, Way};
 use crate::processes::mailbox::Load;
@@ -54,6 +54,8 @@ pub(super) fn take<'a>(message: &mut &'a [u8]) -> Option<(Stamp, &'a [u8])> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventRun {
     records: Bytes,
+    /// Where the next record begins, and how many are left.
+    next: usize,
     count: usize,
 }
 
@@ -67,25 +69,22 @@ impl EventRun {
             take(&mut rest).filter(|(stamp, _)| *stamp == next)?;
             count += 1;
         }
-        (count > 1).then(|| (first, Self { records: message.clone(), count }))
+        (count > 1).then(|| (first, Self { records: message.clone(), next: 0, count }))
     }
 
     /// What the events that are left count in a mailbox.
     #[inline]
     #[must_use]
     pub const fn load(&self) -> Load {
-        Load { messages: self.count, bytes: self.records.len() - self.count * HEAD }
+        Load { messages: self.count, bytes: self.records.len() - self.next - self.count * HEAD }
     }
 
-    /// Removes the next event. `read` gets it, and the memory of which it is a part. `None` if no event is
-    /// left.
+    /// Removes the next event. Returns it with the memory of which it is a part.
     #[inline]
-    pub fn next_with<T>(&mut self, read: impl FnOnce(&[u8], &Bytes) -> T) -> Option<T> {
-        let (_, event) = take(&mut &self.records[..])?;
-        let (length, value) = (HEAD + event.len(), read(event, &self.records));
-        self.records.advance(length);
-        self.count -= 1;
-        Some(value)
+    pub fn next_event(&mut self) -> Option<(&[u8], &Bytes)> {
+        let (_, event) = take(&mut &self.records[self.next..])?;
+        (self.next, self.count) = (self.next + HEAD + event.len(), self.count - 1);
+        Some((event, &self.records))
     }
 }
 
@@ -108,7 +107,7 @@ mod tests {
     fn a_run_gives_its_events_in_order_and_counts_those_that_are_left() {
         let (first, mut run) = EventRun::read(&message(&[(1, 4), (1, 5), (1, 6)])).unwrap();
         assert_eq!((first.number, run.load()), (4, Load { messages: 3, bytes: 6 }));
-        let events: Vec<_> = iter::from_fn(|| run.next_with(|event, _| event.to_vec())).collect();
+        let events: Vec<_> = iter::from_fn(|| Some(run.next_event()?.0.to_vec())).collect();
         assert_eq!(events, [[4, 4], [5, 5], [6, 6]]);
         assert_eq!(run.load(), Load::default());
     }

@@ -7,9 +7,9 @@
 //! A new server speaks first, and the others wait for that. They answer its first round with their own
 //! interests, and its next round confirms them all at once.
 //!
-//! A new node gets the broadcasts of the last minutes, but no rounds: they are
-//! [fleeting](crate::interface::Spread::fleeting_key). It would answer every server, and the paths of old
-//! broadcasts break, so each answer would be flooded.
+//! A new node gets the broadcasts of the last minutes from its neighbors. Rounds are
+//! [fleeting](crate::interface::Spread::fleeting_key), so its server does not see those. It would answer
+//! every other server, and the paths of old broadcasts break, so each answer would be flooded.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

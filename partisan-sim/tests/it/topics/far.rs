@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use partisan_proto::config::HyParViewConfig;
+use partisan_proto::Notification;
+use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
 use partisan_sim::{InFlight, Verdict, World};
@@ -138,4 +139,27 @@ fn a_newcomer_answers_no_round_from_before_its_time() {
     world.run_for(10 * SECOND);
     assert_eq!(answers.get(), 0);
     assert_eq!(hear_all(&mut world, &trial, 0), (NODES + 1, 0));
+}
+
+#[test]
+fn newcomers_in_a_row_do_not_take_an_old_round_for_a_missed_broadcast() {
+    let (mut world, trial) = subscribed(ManagerConfig::Static(StaticConfig::default()), 2);
+    let lengthen = |world: &mut World, nodes: usize| {
+        for _ in 0..nodes {
+            let node = world.add_node();
+            world.join(node, node - 1);
+            world.join(node - 1, node);
+        }
+        world.run_for(10 * SECOND);
+    };
+    world.join(0, 1);
+    lengthen(&mut world, 4);
+    world.broadcast(0, vec![1]);
+    trial.spawn(&mut world, 0, [2, 2], 0, false);
+    world.run_for(2 * SECOND);
+    world.broadcast(0, vec![2]);
+    lengthen(&mut world, 2);
+    world.run_for(600 * SECOND);
+    let mut told = (0..8).flat_map(|node| world.notifications(node)).map(|(_, it)| it);
+    assert_eq!(told.find(|it| matches!(it, Notification::BroadcastsMissed { .. })), None);
 }

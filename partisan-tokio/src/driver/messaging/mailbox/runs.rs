@@ -46,12 +46,13 @@ impl MailboxQueue {
         read: impl FnOnce((NodeId, ChannelId), &[u8], &Bytes) -> T,
     ) -> Option<T> {
         let Some(Entry::Run(from, run)) = taken.front_mut() else { return None };
-        let value = run.next_with(|event, memory| read(*from, event, memory));
-        match run.load().messages {
-            0 => drop(self.pop_entry(taken)),
+        // `read` comes last, since it may panic.
+        if run.load().messages > 1 {
             // Only the receiver writes this number.
-            _ => self.taken_in_runs.store(self.taken_in_runs.load(Relaxed) - 1, Relaxed),
+            self.taken_in_runs.store(self.taken_in_runs.load(Relaxed) - 1, Relaxed);
+            return run.next_event().map(|(event, memory)| read(*from, event, memory));
         }
-        value
+        let Entry::Run(from, mut run) = self.pop_entry(taken)? else { return None };
+        run.next_event().map(|(event, memory)| read(from, event, memory))
     }
 }
