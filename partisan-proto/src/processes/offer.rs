@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Debug;
+use core::panic::RefUnwindSafe;
 
 use bytes::Bytes;
 
@@ -49,7 +50,7 @@ impl Offer {
 
 /// The mailboxes of a node, for a driver that can keep an [`EventRun`] as one entry. It then locks a mailbox
 /// once for many publications. See [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
-pub trait RunMailboxes: Debug + Send + Sync {
+pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
     /// Whether the mailbox of a process [has room](super::mailbox::Admission::has_room_for) for a run.
     fn has_room(&self, process: Serial, load: Load) -> bool;
 
