@@ -533,6 +533,24 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
     }
 }
 
+#[test]
+fn a_refused_end_lets_no_sender_use_a_session_whose_lanes_still_open() {
+    let mut world = row(1, vec![config(); 3]);
+    world.rule(|flying: &InFlight<'_>| match flying.frame {
+        Frame::Control(ControlMessage::Confirm(it)) if it.spec.is_none() => {
+            Verdict::Delay(2 * SOON)
+        }
+        _ => Verdict::Pass,
+    });
+    send(&mut world, 0, 2, 0).unwrap();
+    for number in 0..2 {
+        world.run_for(SOON);
+        send(&mut world, 2, 0, number).unwrap();
+    }
+    world.run_for(TIMEOUT);
+    assert_eq!((received(&world, 0, 2), received(&world, 2, 0)), (vec![0], vec![0, 1]));
+}
+
 /// Three nodes in a row, without sessions on demand.
 fn row_without(manager: ManagerConfig) -> World {
     row(1, vec![Config { manager, ..Config::default() }; 3])

@@ -280,7 +280,9 @@ impl Connections {
         self.dial_unless_due(cx, node);
         if self.on_demand.as_ref().is_some_and(|state| !state.demands.contains_key(&node)) {
             cx.routes.set_gate(node, None);
-            cx.on_demand(Step::Opened(node));
+            // The lanes of a new session may still be opening.
+            let must_wait = cx.routes.awaits_session(node);
+            cx.on_demand(if must_wait { Step::Wanted(node) } else { Step::Opened(node) });
         }
         cx.on_demand(Step::Poll(node));
     }
