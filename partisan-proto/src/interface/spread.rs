@@ -12,7 +12,8 @@ pub(crate) enum Spread {
     /// The same without announcements, at a quarter of the frames. Nodes behind a silent link miss it,
     /// so it suits only a message that they confirm.
     Unannounced,
-    /// Along the tree with announcements, also in a full mesh. So it gets around a silent link there.
+    /// Along the tree with announcements, also in a full mesh. So it gets around a silent link there. If it is
+    /// fleeting, it crosses every link at once.
     Thorough,
 }
 

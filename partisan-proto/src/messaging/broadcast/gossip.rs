@@ -6,7 +6,7 @@ use core::slice;
 
 use super::engine::Engine;
 use super::lazy::generation;
-use super::news::{STALE, has_reached, is_announced, is_direct, is_fleeting, is_news};
+use super::news::{STALE, has_reached, is_announced, is_direct, is_fleeting, is_flooded, is_news};
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
 use super::tree::Tree;
@@ -278,6 +278,7 @@ impl Engine {
         // A later incarnation of the origin does not have the messages of earlier ones.
         let has = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
         let takes_young = is_news(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
+        let takes_all = takes_young && is_flooded(&run[0]);
         let mut onward: Option<Vec<_>> = None;
         for place in 0..self.links.len() {
             let node = self.links.at(place);
@@ -287,7 +288,7 @@ impl Engine {
             }
             let is_eager =
                 |tree: &Tree| tree.is_eager(node) || (takes_young && tree.is_young(node));
-            let is_eager = self.tree(tree).is_some_and(is_eager);
+            let is_eager = takes_all || self.tree(tree).is_some_and(is_eager);
             if !is_eager && !is_announced(&run[0]) {
                 continue;
             }

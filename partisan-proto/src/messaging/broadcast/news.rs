@@ -46,6 +46,12 @@ pub(super) fn is_announced(message: &BroadcastMessage) -> bool {
     !is_news(message.handler) || Spread::of(&message.key) != Spread::Unannounced
 }
 
+/// Whether lazy links get the message itself. A graft takes a second, and a fleeting message is of little
+/// use by then.
+pub(super) fn is_flooded(message: &BroadcastMessage) -> bool {
+    is_fleeting(message) && message.hops != STALE && Spread::of(&message.key) == Spread::Thorough
+}
+
 /// The hops of a fleeting message that a node on its way has found by a comparison of caches. Nodes still
 /// pass it on, or others would count it as missed.
 pub(super) const STALE: u8 = u8::MAX;

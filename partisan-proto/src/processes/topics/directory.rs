@@ -2,7 +2,8 @@
 //!
 //! It asks each connected node, since a subscription must wait for exactly those that have topics. A
 //! node without a server, of whatever release, answers that there is no such process. For all other
-//! nodes, and for their ends, the servers join a group.
+//! nodes, and for their ends, the servers join a group. The news of a join can be a second slower than the
+//! first message of the new server, so that server is a *visitor* until the group lists it.
 //!
 //! Neither way may let a process of the application hold up subscriptions. On a node before 0.1.3 any
 //! process can join the group, so a connected node is asked which is its server. On any node a process
@@ -25,6 +26,8 @@ use crate::types::{
 
 /// How long a server waits for an answer before it asks again.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a visitor counts as listed.
+const VISIT: Duration = Duration::from_secs(5);
 
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]
@@ -34,6 +37,8 @@ pub(super) struct Directory {
     unidentified: BTreeMap<NodeId, Question>,
     /// The members of the group of all topic servers.
     listed: BTreeSet<ProcessId>,
+    /// The visitors, each with the end of its visit.
+    visitors: BTreeMap<ProcessId, Instant>,
     /// The monitor on the group server. It is set from the request to join until that server ends or refuses.
     monitor: Option<u64>,
     /// The calls that join and watch the group.
@@ -73,7 +78,33 @@ impl Directory {
     }
 
     pub(super) fn is_listed(&self, server: ProcessId) -> bool {
-        self.listed.contains(&server)
+        self.listed.contains(&server) || self.visitors.contains_key(&server)
+    }
+
+    pub(super) fn add_visitor(&mut self, now: Instant, server: ProcessId) {
+        self.visitors.entry(server).or_insert(now + VISIT);
+    }
+
+    pub(super) fn has_visitors(&self) -> bool {
+        !self.visitors.is_empty()
+    }
+
+    pub(super) fn remove_visitor(&mut self, server: ProcessId) {
+        self.visitors.remove(&server);
+    }
+
+    /// Returns the visitors that the group has not listed in time. A connected one stays with its session.
+    pub(super) fn end_visits(&mut self, now: Instant) -> Vec<ProcessId> {
+        let mut gone = Vec::new();
+        self.visitors.retain(|server, end| {
+            let is_known =
+                self.listed.contains(server) || self.connected.contains_key(&server.node);
+            if *end <= now && !is_known {
+                gone.push(*server);
+            }
+            now < *end
+        });
+        gone
     }
 
     pub(super) fn is_alone(&self) -> bool {

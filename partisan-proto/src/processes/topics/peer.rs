@@ -24,8 +24,7 @@ const OUTDATED_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 pub(super) struct Peer {
     /// This server's number for the link, and the other's or zero.
     pub(super) numbers: (u64, u64),
-    /// Whether its session has ended or it has left two messages unanswered, and it has not been
-    /// heard since.
+    /// Whether it has left two messages unanswered, and has not been heard since.
     pub(super) is_silent: bool,
     /// The change of this server's interests up to which it knows them.
     pub(super) confirmed: Option<u64>,

@@ -134,6 +134,10 @@ impl Rounds {
         self.given_up.insert(server);
     }
 
+    pub(super) fn has_given_up(&self, server: ProcessId) -> bool {
+        self.given_up.contains(&server)
+    }
+
     /// Returns until when a server that was just met may speak first. One that was given up may not know
     /// of that.
     pub(super) fn on_met(&mut self, now: Instant, server: ProcessId) -> Instant {

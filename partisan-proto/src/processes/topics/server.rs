@@ -274,6 +274,7 @@ impl TopicServer {
             self.audiences.begin_sweep();
             self.sweep(cx);
         }
+        self.part_visitors(cx.now());
         self.settle_departed(cx, cx.now());
         self.publish_all_queued(cx);
         let interests = &mut self.subscriptions.interests;
@@ -350,6 +351,7 @@ impl TopicServer {
             && self.departed.is_empty()
             && self.queue.count == 0
             && self.subscriptions.interests.excess_end(0).is_none()
+            && !self.directory.has_visitors()
             && self.directory.has_joined();
         let needs_tick = |peer: &Peer| peer.is_damaged || peer.is_held();
         if self.tick.is_none() && (!is_idle || self.peers.values().any(needs_tick)) {

@@ -16,7 +16,7 @@ use partisan_sim::{Cut, Restart, World, WorldOptions};
 
 use super::{RESTART, SECOND, Trial, topic_server};
 
-fn start_services(world: &mut World, services: &'static [fn() -> Service]) {
+pub(super) fn start_services(world: &mut World, services: &'static [fn() -> Service]) {
     world.set_program(Rc::new(|_, _| services.iter().map(|service| service().program()).collect()));
 }
 

@@ -5,11 +5,13 @@ use std::rc::Rc;
 
 use partisan_proto::Notification;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
+use partisan_proto::processes::groups::GROUP_SERVER;
+use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
-use partisan_sim::{InFlight, Verdict, World};
+use partisan_sim::{Cut, InFlight, Verdict, World};
 
-use super::disturbed::{events, publish, stop, subscribed};
+use super::disturbed::{events, publish, start_services, stop, subscribed};
 use super::{SECOND, Trial};
 
 const NODES: usize = 20;
@@ -33,6 +35,15 @@ fn variant(flying: &InFlight<'_>) -> Option<u8> {
         _ => return None,
     };
     payload.get(8).copied().filter(|_| payload.starts_with(b"\xfftn"))
+}
+
+fn is_of_groups(flying: &InFlight<'_>) -> bool {
+    match flying.frame {
+        Frame::App { destination, .. } => destination.as_name() == Some(GROUP_SERVER),
+        Frame::Relayed { header, .. } => header.destination.as_name() == Some(GROUP_SERVER),
+        Frame::Broadcast(_) => variant(flying).is_none(),
+        _ => false,
+    }
 }
 
 /// Counts the frames that relay a message on the link between two servers.
@@ -123,6 +134,68 @@ fn the_answers_behind_a_frozen_node_take_another_way() {
     world.run_for(10 * SECOND);
     assert_eq!(trial.problem(&mut world), None);
     assert!(trial.ledger().subscribers.values().all(|it| it.since.is_some()));
+}
+
+/// The frozen node may hold up the news of the group, the rounds, or their answers.
+#[test]
+fn a_new_publisher_reaches_its_subscriber_beside_any_frozen_node() {
+    for nodes in [5, 12] {
+        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() };
+        let (mut world, trial) = subscribed(manager.into(), nodes);
+        start_services(&mut world, &[|| Service::Groups]);
+        let mut sent = Vec::new();
+        for frozen in (0..nodes).filter(|node| *node != 1) {
+            let node = world.add_node();
+            world.join(node, 0);
+            world.run_for(20 * SECOND);
+            world.pause(frozen);
+            let (server, options) = Service::Topics.program();
+            world.spawn_with(node, server, options);
+            publish(&mut world, &trial, node, 3);
+            world.resume(frozen);
+            world.run_for(10 * SECOND);
+            sent.extend([0, 1, 2].map(Message));
+            let got = Vec::from_iter(events(&trial).into_iter().filter(|it| *it != Gap));
+            assert_eq!(got, sent, "node {frozen} of {nodes} was frozen");
+        }
+    }
+}
+
+#[test]
+fn a_server_that_the_group_never_lists_is_given_up_with_a_gap() {
+    let (mut world, trial) = subscribed(ManagerConfig::Static(StaticConfig::default()), 2);
+    start_services(&mut world, &[|| Service::Groups]);
+    let node = world.add_node();
+    [(0, 1), (0, node), (node, 0)].into_iter().for_each(|(from, to)| _ = world.join(from, to));
+    world.run_for(20 * SECOND);
+    world.rule(move |flying: &InFlight<'_>| match flying.from == node && is_of_groups(flying) {
+        true => Verdict::Drop,
+        false => Verdict::Pass,
+    });
+    let (server, options) = Service::Topics.program();
+    world.spawn_with(node, server, options);
+    publish(&mut world, &trial, node, 2);
+    assert_eq!(events(&trial), [Message(0), Message(1)]);
+    world.crash(node);
+    world.run_for(10 * SECOND);
+    assert_eq!(events(&trial), [Message(0), Message(1), Gap]);
+    assert_eq!(trial.problem(&mut world), None);
+}
+
+#[test]
+fn a_subscription_waits_for_a_former_neighbor() {
+    let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
+    [0, 2].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
+    world.cut(0, 2, Cut::Reset);
+    world.run_for(20 * SECOND);
+    world.pause(0);
+    let syncs = relayed_syncs(&mut world);
+    trial.spawn(&mut world, 2, [2, 2], 0, false);
+    let is_answered = |_: &World| trial.ledger().subscribers.values().all(|it| it.since.is_some());
+    assert!(world.run_until(|_| syncs.get() > 0, SECOND));
+    assert!(!world.run_until(is_answered, SECOND / 4));
+    world.resume(0);
+    assert!(world.run_until(is_answered, SECOND / 4));
 }
 
 #[test]

@@ -219,10 +219,17 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
     let mut viewer = to.topic::<String>("video").await?.subscribe().await?;
     let (topic, text) = (from.topic::<String>("video").await?, "x".repeat(LONG));
     let view = async { while viewer.recv().await.is_some() {} };
-    let publish = async { while topic.publish(&text).await.is_ok() {} };
+    let publish = async {
+        // Without a bound, a publisher that does not wait would keep the virtual time from passing.
+        for _ in 0..(SPEED * span.as_secs() as usize + MEMORY) / LONG {
+            topic.publish(&text).await?;
+        }
+        Err("the publisher does not wait for the slow link".into())
+    };
+    let view = view.map(|()| Err("the topic has ended".into()));
     let ended =
-        timeout(span, async { tokio::select!(biased; () = view => (), () = publish => ()) });
-    ended.await.err().map(drop).ok_or_else(|| "the topic has ended".into())
+        timeout(span, async { tokio::select!(biased; it = view => it, it = publish => it) });
+    ended.await.unwrap_or(Ok(()))
 }
 
 /// Sends one small thing of each kind over a full link.

@@ -59,7 +59,7 @@ impl TopicServer {
         let mut is_repeat = true;
         for (_, server) in asked {
             let Some(peer) = self.peers.get_mut(server) else { continue };
-            is_repeat &= peer.attendance.attempts() > 0 && peer.is_linked();
+            is_repeat &= peer.attendance.attempts() > 0;
             peer.attendance.on_asked(cx.now());
         }
         let only = asked.iter().filter(|_| is_repeat).map(|(_, server)| server.node).collect();
@@ -92,7 +92,7 @@ impl TopicServer {
             Receipt { round, except: lacking.map(|(it, _)| it.node).collect(), has_published }
         });
         self.rounds.last += 1;
-        // Announcements cost three times as much as the round, and find the nodes that it has missed.
+        // All links cost four times as much as the tree, and lead to the nodes that it has missed.
         let is_second = |peer: &Peer| peer.attendance.is_asked() && peer.attendance.attempts() > 1;
         let has_missed = self.peers.values().filter(|peer| is_second(peer)).count() >= ROUND_MIN;
         let spread = if has_missed { Spread::Thorough } else { Spread::Unannounced };
@@ -108,6 +108,9 @@ impl TopicServer {
 
     pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
         let (Round { from, number, link, receipt, changes, place, only }, me) = (round, cx.me());
+        if from.node != me.node && changes.is_some() && !self.peers.contains_key(&from) {
+            self.on_stranger(cx, from);
+        }
         let peer = self.peers.get_mut(&from).filter(|peer| peer.attendance.heard.0 < number);
         let Some(peer) = peer else { return };
         let is_meant = only.is_empty() || only.contains(&me.node);
@@ -205,6 +208,7 @@ impl TopicServer {
         if !self.peers.get(&server).is_some_and(is_present) {
             return;
         }
+        let has_offer = offer.is_some();
         if let Some(offer) = offer {
             self.take_offer(cx.now(), server, offer);
         }
@@ -212,6 +216,10 @@ impl TopicServer {
         peer.attendance.answered = peer.attendance.answered.max(round);
         if round >= self.rounds.last_for_all {
             peer.attendance.end_question();
+        }
+        // No receipt confirms an offer to a round for few.
+        if has_offer && round > self.rounds.last_for_all {
+            self.sync(cx, server);
         }
     }
 

@@ -91,6 +91,7 @@ impl TopicServer {
             self.audiences.forget(*server);
             self.link_numbers.advance();
             self.rounds.on_given_up(*server);
+            self.directory.remove_visitor(*server);
             self.directory.doubt(now, Self::on(server.node));
             let (server, (number, peer_number), due) = (*server, peer.numbers, now + TICK);
             let (confirmed, tallies) = (peer.confirmed.unwrap_or(0), None);
@@ -99,6 +100,14 @@ impl TopicServer {
             self.departed.insert((server, number), departed);
             false
         });
+    }
+
+    /// Gives up the visitors that the group has not listed.
+    pub(super) fn part_visitors(&mut self, now: Instant) {
+        let gone = self.directory.end_visits(now);
+        if !gone.is_empty() {
+            self.part(now, |server, _| gone.contains(&server));
+        }
     }
 
     /// Tells the subscribers what they may have missed of the servers that are due by this time.
@@ -242,14 +251,19 @@ impl TopicServer {
     }
 
     /// A server without a link has sent a message.
-    fn on_stranger(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+    pub(super) fn on_stranger(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let node = server.node;
         if peer_on(&self.peers, node).is_some() || self.absent.has_stopped(server) {
             self.directory.identify(cx, node);
         }
-        // Neither the group nor a session would tell of the end of any other server.
         if self.directory.is_connected(node) || self.directory.is_listed(server) {
             self.meet(cx, server);
+        } else if !self.rounds.has_given_up(server) && peer_on(&self.peers, node).is_none() {
+            self.meet(cx, server);
+            // Neither the group nor a session would tell of its end.
+            if self.peers.contains_key(&server) {
+                self.directory.add_visitor(cx.now(), server);
+            }
         }
     }
 
@@ -350,7 +364,6 @@ impl TopicServer {
         self.gathering.remove_child(node);
         self.part(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
         for (server, peer) in self.peers.range_mut(on(node)) {
-            peer.is_silent = true;
             if self.audiences.digest(*server) != 0 {
                 peer.progress.on_cut(cx.now());
                 peer.on_other_way();
