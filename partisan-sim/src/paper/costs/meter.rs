@@ -1,6 +1,6 @@
 //! Counts the frames of a cluster and their bytes, by kind.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -103,25 +103,31 @@ impl Traffic {
 
 /// Sees every frame of a world.
 #[derive(Debug)]
-pub(super) struct Meter(Rc<RefCell<Traffic>>);
+pub(super) struct Meter {
+    traffic: Rc<RefCell<Traffic>>,
+    /// If there is one, only the frames from and to this node count.
+    pub(super) node: Rc<Cell<Option<usize>>>,
+}
 
 impl Meter {
     pub(super) fn attach(world: &mut World) -> Self {
         let (traffic, mut buffer) = (Rc::<RefCell<Traffic>>::default(), Vec::new());
-        let counted = traffic.clone();
+        let node = Rc::<Cell<Option<usize>>>::default();
+        let (counted, only) = (traffic.clone(), node.clone());
         world.rule(move |sent| {
-            if let Some(kind) = Kind::of(sent.frame) {
+            let counts = only.get().is_none_or(|node| sent.from == node || sent.to == node);
+            if counts && let Some(kind) = Kind::of(sent.frame) {
                 buffer.clear();
                 wire::encode(sent.frame, &mut buffer);
                 counted.borrow_mut().count(kind, 1.0, buffer.len() as f64);
             }
             Verdict::Pass
         });
-        Self(traffic)
+        Self { traffic, node }
     }
 
     /// The traffic since the last call.
     pub(super) fn take(&self) -> Traffic {
-        self.0.take()
+        self.traffic.take()
     }
 }

@@ -122,8 +122,8 @@ struct Run {
     users: Users,
     /// The traffic of one period at rest.
     rest: Traffic,
-    /// The kinds of frames that do not count.
-    ignored: &'static [Kind],
+    /// Whether the frames of a kind count.
+    counts: fn(Kind) -> bool,
     costs: Vec<Cost>,
 }
 
@@ -134,8 +134,14 @@ impl Run {
         lab.join(Bootstrap::Random, PAUSE);
         lab.cycles(2);
         let (meter, users) = (Meter::attach(&mut lab.world), Users::new(*has_topics));
-        let mut run =
-            Self { lab, meter, users, rest: Traffic::default(), ignored: &[], costs: Vec::new() };
+        let mut run = Self {
+            lab,
+            meter,
+            users,
+            rest: Traffic::default(),
+            counts: |_| true,
+            costs: Vec::new(),
+        };
         run.rest();
         run
     }
@@ -152,20 +158,25 @@ impl Run {
         // The aims of topics are those of a partial view.
         let is_partial = !self.lab.world.config().manager.is_full_mesh();
         let aim = |frames| is_partial.then_some(frames);
-        self.ignored = &[Kind::Overlay, Kind::Groups];
+        self.counts = |kind| !matches!(kind, Kind::Overlay | Kind::Groups);
         self.event("a subscription to a new topic", ("n", nodes), aim(5), |run| {
             run.users.subscribe(&mut run.lab.world, actor, "new");
         });
         self.event("a publication to all, with its tallies", ("n", nodes), aim(3), |run| {
             run.users.publish(&mut run.lab.world, actor, "all", nodes);
         });
+        // So few frames would vanish in the traffic of the other nodes.
+        self.counts = |kind| matches!(kind, Kind::Topics | Kind::TopicsRelayed);
+        self.meter.node.set(Some(actor));
+        let rest = std::mem::take(&mut self.rest);
         self.event("a publication to k nodes, on open sessions", ("k", FEW), aim(3), |run| {
             run.users.publish(&mut run.lab.world, actor, "few", FEW);
             run.lab.run_for(PERIOD / 2);
             run.meter.take();
             run.users.publish(&mut run.lab.world, actor, "few", FEW);
         });
-        self.ignored = &[];
+        self.meter.node.set(None);
+        (self.rest, self.counts) = (rest, |_| true);
     }
 
     /// Measures what `cause` does, until a period passes without a frame of the broadcast trees.
@@ -203,7 +214,7 @@ impl Run {
         traffic: &Traffic,
     ) {
         let traffic = traffic.times(1.0 / count as f64);
-        let counted = || traffic.kinds().filter(|(kind, ..)| !self.ignored.contains(kind));
+        let counted = || traffic.kinds().filter(|(kind, ..)| (self.counts)(*kind));
         let mut kinds: Vec<_> = counted().map(|(kind, frames, _)| (kind.name(), frames)).collect();
         kinds.sort_by(|one, other| other.1.total_cmp(&one.1));
         self.costs.push(Cost {
