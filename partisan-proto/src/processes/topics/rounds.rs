@@ -191,6 +191,12 @@ impl Attendance {
         self.asked_until.is_some()
     }
 
+    /// Whether its answer to a round is of use. One that was not asked for still keeps it out of the
+    /// exceptions of the receipt.
+    pub(super) const fn expects_answer(&self, round: u64) -> bool {
+        self.is_asked() || self.attempts > 0 || (0 < self.answered && self.answered < round)
+    }
+
     /// Whether the next round waits for its answer. It waits for no server that has missed one.
     pub(super) const fn delays_next(&self) -> bool {
         self.is_asked() && self.attempts <= 1

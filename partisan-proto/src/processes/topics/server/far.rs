@@ -15,6 +15,10 @@ use crate::processes::topics::rounds::{
 };
 use crate::types::{HandlerId, Instant, NodeId, ProcessId};
 
+/// A round names the servers that it asks if they are at most one in this many. Each of those costs two
+/// relayed messages, and a round for all costs an answer from each server and a receipt.
+const FEW_PART: usize = 4;
+
 pub(super) fn handler() -> HandlerId {
     HandlerId::of_library(NEWS_HANDLER)
 }
@@ -62,9 +66,10 @@ impl TopicServer {
             is_repeat &= peer.attendance.attempts() > 0;
             peer.attendance.on_asked(cx.now());
         }
-        let only = asked.iter().filter(|_| is_repeat).map(|(_, server)| server.node).collect();
+        let is_for_few = is_repeat || FEW_PART * asked.len() <= self.peers.len();
+        let only = asked.iter().filter(|_| is_for_few).map(|(_, server)| server.node).collect();
         self.send_round(cx, Some(self.subscriptions.interests.changes(after)), only);
-        if !is_repeat {
+        if !is_for_few {
             self.rounds.last_for_all = self.rounds.last;
         }
     }
@@ -197,8 +202,8 @@ impl TopicServer {
     fn on_answer(&mut self, cx: &mut ActorContext<'_>, round: u64, answer: Answer) {
         let Answer { link, digest, offer } = answer;
         let (server, details) = (link.from, Details { choices: Vec::new(), digest });
-        let is_asked = |peer: &Peer| peer.attendance.is_asked() || peer.attendance.attempts() > 0;
-        if !self.peers.get(&server).is_some_and(is_asked) || round > self.rounds.last {
+        let is_expected = |peer: &Peer| peer.attendance.expects_answer(round);
+        if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
             return;
         }
         if self.take_sync(cx, &link, None, Some(details)) {
@@ -210,25 +215,26 @@ impl TopicServer {
         }
         let has_offer = offer.is_some();
         if let Some(offer) = offer {
-            self.take_offer(cx.now(), server, offer);
+            self.take_offer(server, offer);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return };
         peer.attendance.answered = peer.attendance.answered.max(round);
         if round >= self.rounds.last_for_all {
             peer.attendance.end_question();
         }
-        // No receipt confirms an offer to a round for few.
         if has_offer && round > self.rounds.last_for_all {
+            // A receipt would have to name all servers that this round did not ask.
             self.sync(cx, server);
+        } else if has_offer {
+            self.rounds.owed = Some((cx.now(), self.audiences.has_published()));
         }
     }
 
-    fn take_offer(&mut self, now: Instant, server: ProcessId, offer: Offer) {
+    fn take_offer(&mut self, server: ProcessId, offer: Offer) {
         let Offer { changes, digest, place } = offer;
         let all = Some(changes.last).filter(|_| !changes.has_more);
         self.take_changes(server, changes);
         self.on_place(server, place);
-        self.rounds.owed = Some((now, self.audiences.has_published()));
         if let Some(peer) =
             self.peers.get_mut(&server).filter(|it| all.is_some() && it.known == all)
         {
