@@ -20,6 +20,7 @@ use super::news::{LinkNumbers, Run, ServerNews};
 use super::peer::Peer;
 use super::restarts::Restarts;
 use super::rounds::Rounds;
+use super::search::Search;
 use super::subscriptions::Subscriptions;
 use super::{
     MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
@@ -57,6 +58,7 @@ pub struct TopicServer {
     peers: BTreeMap<ProcessId, Peer>,
     link_numbers: LinkNumbers,
     rounds: Rounds,
+    search: Search,
     gathering: Gathering,
     dialing: Dialing,
     /// The servers that are gone, each with the number of its link.
@@ -233,7 +235,10 @@ impl TopicServer {
                 }
                 self.on_node_down(cx, *instance);
             }
-            Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
+            Signal::Reach(news @ (ReachNews::NeighborsChange | ReachNews::OnDemand)) => {
+                self.dialing.is_enabled |= *news == ReachNews::OnDemand;
+                self.search = Search::Due;
+            }
             Signal::Reach(ReachNews::Lost(node)) => {
                 self.on_session_lost(now, *node);
                 self.publish_all_queued(cx);
@@ -256,6 +261,7 @@ impl TopicServer {
         if self.rounds.has_newcomers {
             self.release_held(cx.now());
         }
+        self.send_search(cx);
         self.sync_all(cx);
         self.send_receipt(cx);
         self.gathering.take_due(cx.now()).into_iter().for_each(|report| self.pass_on(cx, report));
@@ -300,7 +306,9 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         let Some(catch_up) = self.catch_up else { return };
         let directory = &self.directory;
-        if self.subscriptions.has_unconfirmed() && !directory.is_awaited(cx.now()) {
+        let may_find_more = directory.is_awaited(cx.now())
+            || (self.search.is_awaited(cx.now()) && !directory.is_alone());
+        if self.subscriptions.has_unconfirmed() && !may_find_more {
             let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now()));
             let awaited =
                 awaited.filter(|(it, peer)| directory.is_connected(it.node) || !peer.is_silent);
@@ -315,8 +323,8 @@ impl TopicServer {
                 && !peer.is_late(cx.now())
                 && (is_asked || directory.is_connected(server.node))
         };
-        let is_ready = cx.now() >= catch_up
-            || !(directory.is_awaited(cx.now()) || self.peers.iter().any(is_awaited));
+        let is_ready =
+            cx.now() >= catch_up || !(may_find_more || self.peers.iter().any(is_awaited));
         if !core::mem::replace(&mut self.is_ready, is_ready) && is_ready {
             // The receipt must not come behind a publication, or the servers would tell of a gap.
             if self.rounds.owed.is_some() {
@@ -333,6 +341,7 @@ impl TopicServer {
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
         if self.repeat.is_none()
             && (!self.is_ready
+                || (self.search.is_awaited(cx.now()) && !self.directory.is_alone())
                 || !self.directory.is_complete()
                 || self.audiences.is_sweeping()
                 || self.restarts.has_questions()

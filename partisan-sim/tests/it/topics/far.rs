@@ -3,13 +3,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use partisan_proto::Notification;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
 use partisan_proto::processes::groups::GROUP_SERVER;
 use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
-use partisan_sim::{Cut, InFlight, Verdict, World};
+use partisan_proto::{Config, Notification};
+use partisan_sim::{Cut, InFlight, Verdict, World, WorldOptions};
 
 use super::disturbed::{events, publish, start_services, stop, subscribed};
 use super::{SECOND, Trial};
@@ -158,6 +158,34 @@ fn a_new_publisher_reaches_its_subscriber_beside_any_frozen_node() {
             let got = Vec::from_iter(events(&trial).into_iter().filter(|it| *it != Gap));
             assert_eq!(got, sent, "node {frozen} of {nodes} was frozen");
         }
+    }
+}
+
+/// The nodes start their servers when they first need them, as those of the driver do.
+#[test]
+fn the_first_publication_of_a_node_reaches_a_subscriber_whose_server_has_just_started() {
+    const NODES: usize = 8;
+    for (reader, writer) in (0..NODES).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+        let config = Config { manager, ..Config::default() }.into();
+        let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
+        let trial = Trial::default();
+        world.add_nodes(NODES);
+        (1..NODES).for_each(|node| _ = world.join(node, 0));
+        world.run_for(20 * SECOND);
+        let start = |world: &mut World, node| {
+            for (server, options) in [Service::Groups, Service::Topics].map(Service::program) {
+                world.spawn_with(node, server, options);
+            }
+        };
+        start(&mut world, reader);
+        trial.spawn(&mut world, reader, [0, 0], 0, false);
+        let is_answered =
+            |_: &World| trial.ledger().subscribers.values().any(|it| it.since.is_some());
+        assert!(world.run_until(is_answered, SECOND));
+        start(&mut world, writer);
+        publish(&mut world, &trial, writer, 2);
+        assert_eq!(events(&trial), [Message(0), Message(1)], "from {writer} to {reader}");
     }
 }
 

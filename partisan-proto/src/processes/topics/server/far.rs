@@ -1,6 +1,7 @@
 //! How a server sends and answers [rounds](crate::processes::topics::rounds).
 
 use alloc::vec::Vec;
+use core::mem;
 
 use super::{TopicServer, links};
 use crate::interface::{Broadcast, Spread};
@@ -13,6 +14,7 @@ use crate::processes::topics::peer::Peer;
 use crate::processes::topics::rounds::{
     Answer, HOLD, LinkDigest, Offer, ROUND_MIN, Receipt, Report, Round,
 };
+use crate::processes::topics::search::Search;
 use crate::types::{HandlerId, Instant, NodeId, ProcessId};
 
 /// A round names the servers that it asks if they are at most one in this many. Each of those costs two
@@ -74,6 +76,21 @@ impl TopicServer {
         }
     }
 
+    /// Sends the search, if it is due.
+    pub(super) fn send_search(&mut self, cx: &mut ActorContext<'_>) {
+        if !self.search.is_due() || self.directory.is_alone() {
+            return;
+        }
+        for (server, peer) in &mut self.peers {
+            if peer.suits_round() && !self.directory.is_near(server.node) {
+                peer.attendance.on_asked(cx.now());
+            }
+        }
+        self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
+        self.send_round(cx, Some(self.subscriptions.interests.changes(0)), Vec::new());
+        self.rounds.last_for_all = self.rounds.last;
+    }
+
     /// Confirms the offers that no later round has confirmed.
     pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
         if self.rounds.is_receipt_due(cx.now()) {
@@ -100,7 +117,8 @@ impl TopicServer {
         // All links cost four times as much as the tree, and lead to the nodes that it has missed.
         let is_second = |peer: &Peer| peer.attendance.is_asked() && peer.attendance.attempts() > 1;
         let has_missed = self.peers.values().filter(|peer| is_second(peer)).count() >= ROUND_MIN;
-        let spread = if has_missed { Spread::Thorough } else { Spread::Unannounced };
+        let is_thorough = has_missed || self.search.is_round(self.rounds.last);
+        let spread = if is_thorough { Spread::Thorough } else { Spread::Unannounced };
         let place =
             self.dialing.place.clone().filter(|_| changes.as_ref().is_some_and(|it| it.follow(0)));
         let (from, number, link) = (cx.me(), self.rounds.last, self.link_numbers.present());
@@ -141,12 +159,16 @@ impl TopicServer {
         let Some(changes) = changes else { return };
         self.take_changes(from, changes);
         self.on_place(from, place);
-        let answers = Vec::from_iter(self.answer(cx, from, number));
+        let mut answers = Vec::from_iter(self.answer(cx, from, number));
+        let is_first = answers.iter().any(|it| it.offer.is_some());
+        if !only.is_empty() || (is_first && self.search.is_young(cx.now())) {
+            let report = Report { to: from, round: number, answers: mem::take(&mut answers) };
+            cx.relay(&from.into(), ServerNews::Report(report).write());
+        }
         let bytes = answers.iter().flat_map(|it| &it.offer).map(|it| it.changes.bytes()).sum();
         let report = Report { to: from, round: number, answers };
-        match only.is_empty() {
-            true => self.gather(cx, Arrival { from: me.node, report, bytes, may_begin: true }),
-            false => cx.relay(&from.into(), ServerNews::Report(report).write()),
+        if only.is_empty() {
+            self.gather(cx, Arrival { from: me.node, report, bytes, may_begin: true });
         }
     }
 
@@ -202,7 +224,12 @@ impl TopicServer {
     fn on_answer(&mut self, cx: &mut ActorContext<'_>, round: u64, answer: Answer) {
         let Answer { link, digest, offer } = answer;
         let (server, details) = (link.from, Details { choices: Vec::new(), digest });
-        let is_expected = |peer: &Peer| peer.attendance.expects_answer(round);
+        let is_found = self.search.is_round(round) && server.node != cx.me().node;
+        if is_found && !self.peers.contains_key(&server) {
+            self.on_stranger(cx, server);
+        }
+        let is_expected =
+            |peer: &Peer| peer.attendance.expects_answer(round) || (is_found && !peer.is_linked());
         if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
             return;
         }

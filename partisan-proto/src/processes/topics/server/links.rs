@@ -154,7 +154,7 @@ impl TopicServer {
             }
         }
         alone.into_iter().for_each(|server| self.sync(cx, server));
-        if !is_delayed {
+        if !is_delayed && !self.search.is_due() {
             self.sync_far(cx, far);
         }
     }
