@@ -193,6 +193,29 @@ fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
     cluster.await_agreement(10 * SECOND);
 }
 
+/// So it goes when a new client tries a server, and chooses another one.
+#[test]
+fn a_node_stays_when_its_session_ends_with_a_newcomer_that_it_does_not_know_yet() {
+    let mut cluster = Cluster::bare(0, hyparview(), |_| {}).serving();
+    let node = cluster.world.add_node();
+    cluster.world.join(node, 0);
+    cluster.world.run_for(20 * SECOND);
+    let (peer, is_deaf) = (cluster.peer_of(node), Rc::new(Cell::new(true)));
+    let drops = is_deaf.clone();
+    cluster.world.rule(move |sent: &InFlight<'_>| match sent.frame {
+        Frame::Broadcast(_) | Frame::App { .. } if sent.to == peer && drops.get() => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    cluster.start(node);
+    cluster.world.run_for(SECOND);
+    let _apart = cluster.separate(&[node], &[peer]);
+    cluster.world.run_for(SECOND / 5);
+    is_deaf.set(false);
+    cluster.world.run_for(10 * SECOND);
+    cluster.await_agreement(10 * SECOND);
+    cluster.assert_none_left(&Vec::from_iter(0..=NODES));
+}
+
 #[test]
 fn two_nodes_that_cannot_connect_keep_each_other_and_get_each_change_at_once() {
     for mut cluster in Cluster::each() {
