@@ -297,6 +297,8 @@ pub enum ReachNews {
     NeighborsChange,
     /// This node opens sessions on demand, and is in no full mesh. Told at the same time.
     OnDemand,
+    /// The manager is no full mesh. Told at the same time.
+    NoMesh,
     /// This node has a session on demand with that one. Told to the routers of keyed servers at a hand-over.
     Session(NodeId),
     /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.

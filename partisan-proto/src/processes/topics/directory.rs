@@ -2,7 +2,7 @@
 //!
 //! It asks each connected node, since a subscription must wait for exactly those that have topics. A
 //! node without a server, of whatever release, answers that there is no such process. For all other
-//! nodes, and for their ends, the servers join a group. The news of a join can be a second slower than the
+//! nodes, and for their ends, the servers join a group. The news of a join can come seconds after the
 //! first message of the new server, so that server is a *visitor* until the group lists it.
 //!
 //! Neither way may let a process of the application hold up subscriptions. On a node before 0.1.3 any
@@ -26,8 +26,8 @@ use crate::types::{
 
 /// How long a server waits for an answer before it asks again.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a visitor counts as listed.
-const VISIT: Duration = Duration::from_secs(5);
+/// How long a visitor counts as listed. A group server that lacks a record compares twice in this time.
+const VISIT: Duration = Duration::from_secs(25);
 
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]

@@ -24,7 +24,7 @@
 //! - A subscription is answered when every node with topics has confirmed it or is gone, and at once
 //!   if its node has the topic already. Later publications of these nodes arrive. The answer waits
 //!   at most [`NODE_PATIENCE`] for a node. One that has published and confirms later causes a gap.
-//! - Under a partial view a new server searches for the others, so its first requests wait 0.2 s.
+//! - Outside a full mesh a new server searches for the others, so its first requests wait 0.2 s.
 //! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`] without
 //!   progress they pass it over, unless a subscriber there chose [`WhenFull::Wait`].
 //! - Other nodes relay publications to a node only while its server answers.

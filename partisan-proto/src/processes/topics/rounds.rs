@@ -4,8 +4,8 @@
 //! lacks, and answers with the state of its link. The answers [travel together](super::gathering). A
 //! round only stands in for messages on the links: a server that it does not reach gets those.
 //!
-//! A new server [speaks first](super::search), and the others wait for that. They answer its first round with their own
-//! interests, and its next round confirms them all at once.
+//! A new server [speaks first](super::search), and the others wait for that. They answer its first round
+//! with their own interests, and its next round confirms them all at once.
 //!
 //! A new node gets the broadcasts of the last minutes from its neighbors. Rounds are
 //! [fleeting](crate::interface::Spread::fleeting_key), so its server does not see those. It would answer

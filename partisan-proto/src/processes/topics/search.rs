@@ -9,7 +9,7 @@ use crate::types::{Duration, Instant};
 
 /// How long requests wait for the answers. That is twice as long as an answer waits for others.
 const WAIT: Duration = Duration::from_millis(200);
-/// After this time the group lists a server on all nodes, also if the news has needed a graft.
+/// After this time the group usually lists a server on all nodes, also if the news has needed a graft.
 const YOUTH: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +39,8 @@ impl Search {
         self.is_within(now, WAIT)
     }
 
-    /// Whether others may know this server only by its answer, and so cannot ask for that again.
+    /// Whether the group may not list this server yet. Others then cannot ask again for its answer, and may
+    /// know it although it does not know them.
     pub(super) fn is_young(self, now: Instant) -> bool {
         self.is_within(now, YOUTH)
     }

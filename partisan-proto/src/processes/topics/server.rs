@@ -235,10 +235,8 @@ impl TopicServer {
                 }
                 self.on_node_down(cx, *instance);
             }
-            Signal::Reach(news @ (ReachNews::NeighborsChange | ReachNews::OnDemand)) => {
-                self.dialing.is_enabled |= *news == ReachNews::OnDemand;
-                self.search = Search::Due;
-            }
+            Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
+            Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,
             Signal::Reach(ReachNews::Lost(node)) => {
                 self.on_session_lost(now, *node);
                 self.publish_all_queued(cx);

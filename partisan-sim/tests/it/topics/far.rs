@@ -166,12 +166,15 @@ fn a_new_publisher_reaches_its_subscriber_beside_any_frozen_node() {
 fn the_first_publication_of_a_node_reaches_a_subscriber_whose_server_has_just_started() {
     const NODES: usize = 8;
     for (reader, writer) in (0..NODES).flat_map(|one| (0..one).map(move |other| (one, other))) {
-        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+        let manager = match (reader + writer) % 2 {
+            0 => HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(),
+            _ => ManagerConfig::Static(StaticConfig::default()),
+        };
         let config = Config { manager, ..Config::default() }.into();
         let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
         let trial = Trial::default();
         world.add_nodes(NODES);
-        (1..NODES).for_each(|node| _ = world.join(node, 0));
+        (1..NODES).for_each(|node| _ = world.join(node, node / 2));
         world.run_for(20 * SECOND);
         let start = |world: &mut World, node| {
             for (server, options) in [Service::Groups, Service::Topics].map(Service::program) {
@@ -190,6 +193,27 @@ fn the_first_publication_of_a_node_reaches_a_subscriber_whose_server_has_just_st
 }
 
 #[test]
+fn a_server_that_stops_before_the_answers_to_its_search_leaves_no_gap() {
+    let (mut world, trial) = cluster();
+    world.rule(|flying: &InFlight<'_>| match variant(flying) == Some(REPORT) {
+        true => Verdict::Drop,
+        false => Verdict::Pass,
+    });
+    start_services(&mut world, &[|| Service::Groups]);
+    let node = world.add_node();
+    world.join(node, 7);
+    world.run_for(20 * SECOND);
+    let ((server, options), began) = (Service::Topics.program(), world.now());
+    world.spawn_with(node, server, options);
+    world.run_for(SECOND / 4);
+    stop(&mut world, node);
+    world.run_for(40 * SECOND);
+    let ledger = trial.ledger();
+    let mut all = ledger.subscribers.values().flat_map(|it| &it.events);
+    assert_eq!(all.find(|(at, it)| *it == Gap && *at >= began), None);
+}
+
+#[test]
 fn a_server_that_the_group_never_lists_is_given_up_with_a_gap() {
     let (mut world, trial) = subscribed(ManagerConfig::Static(StaticConfig::default()), 2);
     start_services(&mut world, &[|| Service::Groups]);
@@ -205,7 +229,7 @@ fn a_server_that_the_group_never_lists_is_given_up_with_a_gap() {
     publish(&mut world, &trial, node, 2);
     assert_eq!(events(&trial), [Message(0), Message(1)]);
     world.crash(node);
-    world.run_for(10 * SECOND);
+    world.run_for(30 * SECOND);
     assert_eq!(events(&trial), [Message(0), Message(1), Gap]);
     assert_eq!(trial.problem(&mut world), None);
 }

@@ -288,7 +288,7 @@ impl TopicServer {
         }
     }
 
-    /// A server has said goodbye on all these links.
+    /// A server has said goodbye on all these links. One that has never published says it on any link.
     pub(super) fn on_farewell(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -298,7 +298,9 @@ impl TopicServer {
         let departed = self.departed.range((from, 0)..=(from, u64::MAX));
         let mut own: Vec<_> = departed.map(|((_, number), it)| (*number, it.peer_number)).collect();
         own.extend(self.peers.get(&from).map(|peer| peer.numbers));
-        own.retain(|(own, other)| links.contains(&LinkDigest::of(cx.me(), (*other, *own))));
+        let is_named =
+            |(own, other): &(u64, u64)| links.contains(&LinkDigest::of(cx.me(), (*other, *own)));
+        own.retain(|numbers| !has_published || is_named(numbers));
         if let Some((peer_number, number)) = own.pop() {
             let link = Link { from, number, peer_number, known: None, has_published };
             self.on_goodbye(cx, &link, Vec::new());

@@ -277,7 +277,8 @@ impl TopicServer {
                 && !self.directory.is_connected(it.node)
                 && !unconfirmed.contains_key(*it)
         });
-        if far.len() < ROUND_MIN {
+        let has_visited = self.search.is_young(cx.now()) && !self.search.is_due();
+        if far.len() < ROUND_MIN && !has_visited {
             alone.append(&mut far);
         } else {
             let links = far.iter().map(|(it, peer)| LinkDigest::of(**it, peer.numbers)).collect();
