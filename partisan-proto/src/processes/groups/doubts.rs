@@ -5,8 +5,8 @@
 //!
 //! - HyParView and SCAMP part live nodes in order, which causes no doubt. Their other neighbors notice an end.
 //!   Under other managers all peers of a node may part with it so.
-//! - Under a partial view few nodes notice an end, and each broadcasts a new beat.
-//! - A server without a record of the other end doubts nothing, but answers a beat of that node with its own.
+//! - Under a partial view few nodes notice an end, and each broadcasts a new beat. The other end may
+//!   have shown its own too early, or may doubt nothing. So one of them asks it before they give it up.
 //! - In a mesh all notice it. They take turns, and the first one asks for all. A node that lives answers by a
 //!   broadcast, and then the nodes that doubt it broadcast too.
 //!
@@ -22,12 +22,15 @@ use super::news::MemberNews;
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
-use crate::types::{CloseReason, Duration, Instant, NodeId};
+use crate::types::{CloseReason, Duration, NodeId};
 
 /// How long a session has to begin again before its end costs a broadcast.
 const ASK_DELAY: Duration = Duration::from_millis(300);
 /// How long a node whose session has ended may take to show that it lives.
 const GRACE: Duration = Duration::from_secs(2);
+/// A server asks after this time at the latest. By then its beat has repaired the tree, so the question needs
+/// no announcements.
+const LAST_ASK: Duration = Duration::from_millis(1_600);
 /// How long a connected node has to show that it lives when another server has given it up.
 const CONNECTED_GRACE: Duration = Duration::from_secs(1);
 /// The servers that noticed an end act one after the other: usually only the first has to broadcast. This is
@@ -37,11 +40,7 @@ const TURN_MAX: u32 = 32;
 
 /// The nodes whose session has ended, until the decision.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
-    open: BTreeMap<NodeId, Doubt>,
-    /// Those of which this server had no record, each with the latest time of its decision about this node.
-    unknown: BTreeMap<NodeId, Instant>,
-}
+pub(super) struct Doubts(BTreeMap<NodeId, Doubt>);
 
 #[derive(Debug)]
 struct Doubt {
@@ -57,7 +56,7 @@ struct Doubt {
 
 impl Doubts {
     pub(super) fn on_life_shown(&mut self) {
-        self.open.values_mut().for_each(|doubt| doubt.has_shown_life = true);
+        self.0.values_mut().for_each(|doubt| doubt.has_shown_life = true);
     }
 }
 
@@ -77,15 +76,9 @@ impl GroupServer {
             _ => None,
         });
         believed.collect::<Vec<_>>().iter().for_each(|lost| self.lose(cx, lost));
-        let is_orderly = why == CloseReason::NotWanted && self.do_neighbors_change;
-        let Some(state) = self.records.state(node) else {
-            self.doubts.unknown.retain(|_, until| cx.now() < *until);
-            if !is_orderly {
-                self.doubts.unknown.insert(node, cx.now() + GRACE + TURN * TURN_MAX);
-            }
-            return;
-        };
-        if is_orderly && self.records.passes_on(node) {
+        let Some(state) = self.records.state(node) else { return };
+        if why == CloseReason::NotWanted && self.do_neighbors_change && self.records.passes_on(node)
+        {
             if began.is_some_and(|began| cx.now().since(began) >= SETTLE_TIME) {
                 self.set(cx, ASK_DELAY, Task::HandOn);
             }
@@ -93,10 +86,11 @@ impl GroupServer {
         }
         self.reach.on_node_down(state);
         let doubt = Doubt { state, is_asked: false, has_shown_life: false, is_given_up: false };
-        self.doubts.open.insert(node, doubt);
+        self.doubts.0.insert(node, doubt);
         let wait = TURN * turn(rank(cx.me().node, node), self.connected.len());
         self.set(cx, ASK_DELAY, Task::Reassure);
         self.set(cx, ASK_DELAY + COLLECT + wait, Task::Ask(state));
+        self.set(cx, LAST_ASK + wait, Task::Insist(state));
         self.set(cx, GRACE + wait, Task::Doubt(state));
     }
 
@@ -114,13 +108,11 @@ impl GroupServer {
         let is_open = |(node, doubt): (&NodeId, &Doubt)| {
             !doubt.has_shown_life && !self.is_settled(cx.now(), *node)
         };
-        if !self.doubts.open.iter().any(is_open) {
+        if !self.doubts.0.iter().any(is_open) {
             return;
         }
         let is_far = |node| {
-            node != me
-                && !self.connected.contains_key(&node)
-                && !self.doubts.open.contains_key(&node)
+            node != me && !self.connected.contains_key(&node) && !self.doubts.0.contains_key(&node)
         };
         if self.records.states().any(|state| is_far(state.node)) {
             return self.show_life(cx, Spread::Thorough);
@@ -131,9 +123,16 @@ impl GroupServer {
 
     pub(super) fn ask_for_life(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
         let is_due = |doubt: &Doubt| !doubt.is_asked && !doubt.has_shown_life;
-        if self.doubts.open.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
+        if self.doubts.0.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
             self.broadcast_news(cx, &MemberNews::Doubt(state), Spread::Usual);
             self.show_life(cx, Spread::Usual);
+        }
+    }
+
+    pub(super) fn insist(&self, cx: &mut ActorContext<'_>, state: RecordState) {
+        let is_due = self.doubts.0.get(&state.node).is_some_and(|doubt| !doubt.is_asked);
+        if is_due && self.is_silent(&state) {
+            self.broadcast_news(cx, &MemberNews::Doubt(state), Spread::Unannounced);
         }
     }
 
@@ -141,7 +140,7 @@ impl GroupServer {
     pub(super) fn on_doubt(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
         if state.node == cx.me().node {
             self.set(cx, COLLECT, Task::ShowLife);
-        } else if let Some(doubt) = self.doubts.open.get_mut(&state.node) {
+        } else if let Some(doubt) = self.doubts.0.get_mut(&state.node) {
             doubt.is_asked = true;
         }
     }
@@ -149,18 +148,15 @@ impl GroupServer {
     /// A former peer that lives doubts this node too.
     pub(super) fn on_sign_of_life(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         let is_owed = |doubt: &Doubt| !doubt.has_shown_life && !self.is_silent(&doubt.state);
-        let is_owed = self.doubts.open.get(&node).is_some_and(is_owed)
-            || self.doubts.unknown.remove(&node).is_some_and(|until| cx.now() < until);
-        if is_owed && !self.is_settled(cx.now(), node) {
+        if self.doubts.0.get(&node).is_some_and(is_owed) && !self.is_settled(cx.now(), node) {
             self.set(cx, COLLECT, Task::ShowLife);
         }
     }
 
     pub(super) fn decide(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
         self.reach.on_decided(&state);
-        let is_present =
-            self.doubts.open.get(&state.node).is_some_and(|doubt| doubt.state == state);
-        let doubt = is_present.then(|| self.doubts.open.remove(&state.node)).flatten();
+        let is_present = self.doubts.0.get(&state.node).is_some_and(|doubt| doubt.state == state);
+        let doubt = is_present.then(|| self.doubts.0.remove(&state.node)).flatten();
         if self.is_silent(&state) {
             self.lose(cx, &state);
             // The announcements of the first such broadcast have just repaired the tree.
@@ -173,7 +169,7 @@ impl GroupServer {
     /// Another server has given up a node.
     pub(super) fn on_lost(&mut self, cx: &mut ActorContext<'_>, lost: RecordState) {
         let node = lost.node;
-        self.doubts.open.entry(node).and_modify(|doubt| doubt.is_given_up = true);
+        self.doubts.0.entry(node).and_modify(|doubt| doubt.is_given_up = true);
         if node == cx.me().node {
             self.on_own_state(cx, &lost);
             if self.records.state(node).is_some_and(|own| own.server == lost.server) {

@@ -44,6 +44,8 @@ pub(super) enum Task {
     Reassure,
     /// Ask the node for a sign of life, if its server has shown no more than this.
     Ask(RecordState),
+    /// The same, although a beat of this server should have caused one.
+    Insist(RecordState),
     /// Give up the node if its server has shown no more life than this.
     Doubt(RecordState),
     /// Tell a connected node that another server has given it up.
@@ -82,6 +84,7 @@ impl GroupServer {
             Task::HandOn => self.hand_on(cx),
             Task::Reassure => self.reassure(cx),
             Task::Ask(state) => self.ask_for_life(cx, state),
+            Task::Insist(state) => self.insist(cx, state),
             Task::Doubt(state) => self.decide(cx, state),
             Task::Warn(state) => self.warn(cx, state),
             Task::Believe(state) => self.lose(cx, &state),
