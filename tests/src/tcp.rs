@@ -554,7 +554,7 @@ fn with_short_intervals(mut config: Config) -> Config {
         ManagerConfig::Static(fixed) => fixed.verify_interval = Duration::from_millis(200),
         // By chance, views this small divide a cluster into full groups. Six shuffles later the groups merge.
         ManagerConfig::HyParView(views) if views.active_size <= 3 => {
-            views.shuffle_interval = Duration::from_secs(2);
+            Arc::make_mut(views).shuffle_interval = Duration::from_secs(2);
         }
         _ => {}
     }
