@@ -58,7 +58,8 @@
 //!
 //! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. Connected servers
 //! send each other their changes. To many others a server broadcasts them, and the confirmations come
-//! back together. So a new topic costs about three frames for each node, under every overlay.
+//! back together. So a new topic costs about three frames for each node, under every overlay. If the
+//! overlay has changed since the last broadcast, a second round and a heartbeat may add ten.
 
 mod absent;
 mod audiences;
