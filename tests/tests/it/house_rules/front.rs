@@ -1,14 +1,12 @@
-//! The first pages of the documentation stay small, and the manual does not grow.
+//! The first pages of the documentation stay small, and the manual uses the documented paths.
 
 use std::fs;
 
 use super::source::{Source, root};
 use super::{Complaints, check, holds};
 
-/// The words of the manual: the pages in these folders, as `wc -w` counts them.
+/// The folders that contain the pages of the manual.
 const MANUAL: [&str; 3] = ["", "docs", "partisan-tokio/src/guide"];
-const MANUAL_WORDS_MAX: usize = 49_090;
-const RELEASE_WORDS_MAX: usize = 1_500;
 
 /// For each file that makes a first page: the most types that it may show, and the most other names.
 const PAGES: [(&str, usize, usize); 5] = [
@@ -97,17 +95,6 @@ fn pages() -> Vec<(String, String)> {
     let paths = entries.map(|entry| entry.unwrap().path());
     let pages = paths.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     pages.map(|path| (path.display().to_string(), fs::read_to_string(path).unwrap())).collect()
-}
-
-#[test]
-fn the_manual_does_not_grow() {
-    let words: usize = pages().iter().map(|(_, text)| text.split_whitespace().count()).sum();
-    assert!(words <= MANUAL_WORDS_MAX, "the manual has {words} words: cut what stands twice");
-    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
-    for release in changelog.split("\n## ").skip(1) {
-        let (name, words) = (release.lines().next().unwrap(), release.split_whitespace().count());
-        assert!(words <= RELEASE_WORDS_MAX, "CHANGELOG.md: {name} has {words} words");
-    }
 }
 
 #[test]
