@@ -60,6 +60,7 @@ pub mod wire;
 
 mod node;
 mod old_paths;
+mod services;
 
 #[allow(deprecated)]
 pub use old_paths::*;

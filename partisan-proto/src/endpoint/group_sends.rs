@@ -11,8 +11,8 @@ use super::Endpoint;
 use super::handles::{Outcome, RequestHandle};
 use crate::interface::{Send, SpawnOptions};
 use crate::processes::Input;
-use crate::processes::client::{Group, Request, ServiceError, check_fan_out};
-use crate::processes::groups::{
+use crate::services::client::{Group, Request, ServiceError, check_fan_out};
+use crate::services::groups::{
     Fanout, MemberReply, OFFER_PATIENCE, RECHECK, Recipient, SendOutcome,
 };
 use crate::types::{

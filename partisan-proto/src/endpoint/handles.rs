@@ -15,7 +15,7 @@ use core::sync::atomic::{AtomicBool, AtomicU8};
 
 use bytes::Bytes;
 
-use crate::processes::client::{ServiceError, Source};
+use crate::services::client::{ServiceError, Source};
 use crate::types::{ProcessId, Target, Ticket};
 
 /// The states of a handle. The drop of a watched one needs work of the endpoint.

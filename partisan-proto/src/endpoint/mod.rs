@@ -103,10 +103,10 @@ use crate::messaging::interposition::Side;
 use crate::node::process_host::{HostEvent, ProcessHost};
 use crate::node::readiness::{NotReady, Readiness};
 use crate::node::{Node, NodeOptions};
-use crate::processes::client::Downs;
 use crate::processes::host::{Catch, NameRefused};
-use crate::processes::leases::{Clocks, LeaseOptions};
 use crate::processes::mailbox::Subscription;
+use crate::services::client::Downs;
+use crate::services::leases::{Clocks, LeaseOptions};
 use crate::types::{
     CommandError, ConfigError, ConnectionId, HandlerId, Incarnation, Instant, NodeId, NodeSpec,
     Serial, Ticket,

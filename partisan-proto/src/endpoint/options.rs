@@ -15,7 +15,7 @@ use crate::messaging::interposition::DELAYED_MESSAGES;
 use crate::node::process_host::HostOptions;
 use crate::processes::behaviour::TimeOfDay;
 use crate::processes::host::PROCESS_GRACE;
-use crate::processes::leases::Clocks;
+use crate::services::leases::Clocks;
 use crate::types::{Address, ConfigError, Duration, Instant, NodeName, Seed, SpecError, Tag};
 
 /// What an [`Endpoint`](super::Endpoint) starts with.

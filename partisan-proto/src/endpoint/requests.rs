@@ -12,8 +12,8 @@ use super::handles::{Cleanup, Handles, Listener, Outcome, RequestHandle};
 use super::{Endpoint, EndpointEvent};
 use crate::interface::{Server, Signal, SpawnOptions};
 use crate::node::built_in;
-use crate::processes::client::{Downs, Request, ServiceError, Source, check_fan_out};
 use crate::processes::{ActorContext, Input};
+use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
     Ticket, TraceParent,

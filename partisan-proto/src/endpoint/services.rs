@@ -5,10 +5,10 @@ use alloc::boxed::Box;
 use super::Endpoint;
 use crate::interface::{Server, SpawnOptions};
 use crate::processes::behaviour::{Engine, Protocol, ServerProcess};
-use crate::processes::client::{Keyed, Lease, Leases, ServiceError};
 use crate::processes::host::Service;
-use crate::processes::keyed::{CreateServer, KeyRouter, KeyedOptions};
-use crate::processes::leases::{FENCE_STORE, LeaseOptions, LeaseServer};
+use crate::services::client::{Keyed, Lease, Leases, ServiceError};
+use crate::services::keyed::{CreateServer, KeyRouter, KeyedOptions};
+use crate::services::leases::{FENCE_STORE, LeaseOptions, LeaseServer};
 use crate::types::{CommandError, Duration, Instant, ProcessId, ProcessName};
 
 /// Leases and keyed servers.

@@ -12,7 +12,7 @@ use super::{Endpoint, Io};
 use crate::config::ManagerConfig;
 use crate::interface::{Event, Request, Servant, Snapshot};
 use crate::node::built_in;
-use crate::processes::leases::FENCE_STORE;
+use crate::services::leases::FENCE_STORE;
 use crate::types::{Failure, Incarnation, NodeId, ReplyTo, read_whole};
 use crate::wire::Entry;
 

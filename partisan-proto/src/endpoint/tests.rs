@@ -20,15 +20,15 @@ use crate::interface::{
 use crate::messaging::interposition::{Passing, Verdict};
 use crate::node::built_in;
 use crate::processes::behaviour::{Protocol, ServerRef};
-use crate::processes::groups::{GroupCall, GroupReply, GroupServer};
 use crate::processes::host::Service;
-use crate::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::processes::streams::{
     Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress,
 };
-use crate::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use crate::processes::{Actor, ActorContext, Input};
+use crate::services::groups::{GroupCall, GroupReply, GroupServer};
+use crate::services::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
+use crate::services::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use crate::types::{
     ChannelId, ChannelOptions, Channels, CloseReason, Compression, Duration, ExitReason, OpenError,
     ProcessId, ProcessName, Target,

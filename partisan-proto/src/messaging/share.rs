@@ -56,7 +56,7 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::processes::groups::{GROUP_HANDLER, GROUP_SERVER, NEWS_HANDLER};
+    use crate::services::groups::{GROUP_HANDLER, GROUP_SERVER, NEWS_HANDLER};
     use crate::types::HandlerName;
 
     #[test]

@@ -28,7 +28,7 @@ use super::Node;
 use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
 use crate::processes::mailbox::Load;
-use crate::processes::topics::PREVIOUS_RUN;
+use crate::services::topics::PREVIOUS_RUN;
 use crate::types::{
     Bounded, ExitReason, Failure, MAX_TAGS, NodeId, ProcessId, ProcessName, Reference, ReplyTo,
     Serial, SpecError, Tag, read_whole, write_whole,

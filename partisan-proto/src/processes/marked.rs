@@ -13,36 +13,36 @@ use crate::wire::Destination;
 /// The first bytes of one kind of message. No UTF-8 text begins with them, and another payload does
 /// by chance only once in 2^64.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark([u8; 8]);
+pub(crate) struct Mark([u8; 8]);
 
 impl Mark {
-    pub(super) const fn new([first, second]: [u8; 2]) -> Self {
+    pub(crate) const fn new([first, second]: [u8; 2]) -> Self {
         Self([0xFF, first, second, 1, 0x9D, 0xC4, 0xE7, 0xB1])
     }
 
     /// Whether a payload begins with any mark.
-    pub(super) fn is_on(payload: &[u8]) -> bool {
+    pub(crate) fn is_on(payload: &[u8]) -> bool {
         matches!(*payload, [_, first, second, ..] if payload.starts_with(&Self::new([first, second]).0))
     }
 
     /// Encodes a message of the library. Its types always serialize.
-    pub(super) fn write(self, message: &impl Serialize) -> Bytes {
+    pub(crate) fn write(self, message: &impl Serialize) -> Bytes {
         self.append(Vec::new(), message).into()
     }
 
     /// As [`Mark::write`], at the end of a buffer.
-    pub(super) fn append(self, mut buffer: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
+    pub(crate) fn append(self, mut buffer: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
         buffer.extend_from_slice(&self.0);
         postcard::to_extend(message, buffer).unwrap_or_default()
     }
 
     /// Decodes a message. `None` if the payload is of another kind.
-    pub(super) fn read<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<T> {
+    pub(crate) fn read<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<T> {
         read_flat(payload.strip_prefix(&self.0)?).ok()
     }
 
     /// Decodes the beginning of a message, and returns the rest too.
-    pub(super) fn split<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<(T, &'a [u8])> {
+    pub(crate) fn split<'a, T: Deserialize<'a>>(self, payload: &'a [u8]) -> Option<(T, &'a [u8])> {
         postcard::take_from_bytes(payload.strip_prefix(&self.0)?).ok()
     }
 }

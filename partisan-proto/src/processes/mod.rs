@@ -62,21 +62,16 @@
 //! leave keeps them and a restart does not.
 
 pub mod behaviour;
-pub mod client;
 pub mod description;
-pub mod groups;
-pub mod keyed;
-pub mod leases;
-mod marked;
-mod names;
+pub(crate) mod marked;
+pub(crate) mod names;
 pub(crate) mod offer;
 pub mod overview;
 mod process;
-mod retry;
+pub(crate) mod retry;
 pub mod streams;
 #[cfg(test)]
-mod testing;
-pub mod topics;
+pub(crate) mod testing;
 
 // The documentation shows what is for drivers in `crate::driver` alone.
 #[path = ""]
@@ -92,3 +87,6 @@ pub use for_drivers::{call, host, mailbox};
 pub(crate) use marked::{is_between_servers, is_publication, is_record};
 pub use offer::Offer;
 pub use process::*;
+
+#[doc(inline)]
+pub use crate::services::{client, groups, keyed, leases, topics};

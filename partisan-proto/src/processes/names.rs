@@ -19,7 +19,7 @@ const CALL_MARK: u8 = 0x41;
 
 /// A set of names that the application shares with the library.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Namespace {
+pub(crate) enum Namespace {
     Groups,
     ClusterNames,
     Leases,
@@ -27,12 +27,12 @@ pub(super) enum Namespace {
 
 impl Namespace {
     /// Returns the name under which servers keep and send a name of the application.
-    pub(super) fn to_wire(self, name: &ProcessName) -> ProcessName {
+    pub(crate) fn to_wire(self, name: &ProcessName) -> ProcessName {
         if self.needs_escape(name.as_str()) { encode(name.as_str()) } else { name.clone() }
     }
 
     /// Reverses [`Namespace::to_wire`], unless the escape had to shorten the name.
-    pub(super) fn to_application(self, name: &ProcessName) -> ProcessName {
+    pub(crate) fn to_application(self, name: &ProcessName) -> ProcessName {
         let text = self.needs_escape(name.as_str()).then(|| decode(name)).flatten();
         text.and_then(|text| ProcessName::new(&text).ok()).unwrap_or_else(|| name.clone())
     }
@@ -58,7 +58,7 @@ impl<P: Protocol> Protocol for OfLibrary<P> {
 }
 
 /// Calls a server of the same node, which takes the names in the call as they are.
-pub(super) fn call_as_library<P: Protocol>(
+pub(crate) fn call_as_library<P: Protocol>(
     cx: &mut ActorContext<'_>,
     server: &ServerRef<P>,
     call: P::Call,
@@ -68,7 +68,7 @@ pub(super) fn call_as_library<P: Protocol>(
 }
 
 /// Decodes what [`call_as_library`] has sent, in the server's `handle_other_call`.
-pub(super) fn read_library_call<P: Protocol>(call: &[u8]) -> Option<P::Call> {
+pub(crate) fn read_library_call<P: Protocol>(call: &[u8]) -> Option<P::Call> {
     let (mark, call): (u8, P::Call) = read_whole(call).ok()?;
     (mark == CALL_MARK).then_some(call)
 }

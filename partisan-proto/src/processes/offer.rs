@@ -15,7 +15,7 @@ use crate::interface::Signal;
 use crate::types::{ChannelId, Duration, Instant, NodeId, ProcessId, ReplyTo, Serial, read_flat};
 
 /// The number of [`Offer::ROOM`]. The numbers of a process begin at 1.
-pub(super) const ROOM_NUMBER: u64 = 0;
+pub(crate) const ROOM_NUMBER: u64 = 0;
 /// The time between two questions whether a receiver that holds others up has left.
 pub const RECHECK: Duration = Duration::from_millis(250);
 
@@ -62,7 +62,7 @@ pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
 /// How a courier that waits for full mailboxes learns that their receivers have left. The message of
 /// its server waits behind the work, so the courier asks: an answer passes the work.
 #[derive(Debug, Default)]
-pub(super) struct LeftQuestion {
+pub(crate) struct LeftQuestion {
     call: Option<Pending<Vec<Serial>>>,
     due: Instant,
 }
@@ -75,7 +75,7 @@ impl Protocol for LeftQuestion {
 
 impl LeftQuestion {
     /// Asks the server about the receivers of these copies, unless it was asked a moment ago.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         cx: &mut ActorContext<'_>,
         (server, subject): (ProcessId, &str),
@@ -89,14 +89,14 @@ impl LeftQuestion {
     }
 
     /// Returns the receivers that have left, in ascending order, if this signal is the answer.
-    pub(super) fn on_signal(&mut self, signal: &Signal) -> Option<Vec<Serial>> {
+    pub(crate) fn on_signal(&mut self, signal: &Signal) -> Option<Vec<Serial>> {
         let answer = self.call?.answer(signal)?;
         self.call = None;
         answer.ok()
     }
 
     /// Answers the question, in the server. Returns `false` for any other call.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         cx: &mut ActorContext<'_>,
         (call, from): (&[u8], ReplyTo),
         is_in: impl Fn(&str, Serial) -> bool,

@@ -13,7 +13,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// A timer whose pause doubles until there is progress.
 #[derive(Debug, Default)]
-pub(super) struct Retry {
+pub(crate) struct Retry {
     timer: Option<u64>,
     pause: Duration,
     /// Whether the driver has given [`Offer::ROOM`](super::Offer::ROOM). Then the pause stays long.
@@ -22,7 +22,7 @@ pub(super) struct Retry {
 
 impl Retry {
     /// Sets the timer, unless it is set.
-    pub(super) fn set(&mut self, cx: &mut ActorContext<'_>) {
+    pub(crate) fn set(&mut self, cx: &mut ActorContext<'_>) {
         if self.timer.is_none() {
             self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
             self.timer = Some(cx.send_after(self.pause, cx.me(), Bytes::new()));
@@ -30,17 +30,17 @@ impl Retry {
     }
 
     /// Returns whether it is time to try again: this timer has fired, or a mailbox has room.
-    pub(super) fn on_timer(&mut self, number: u64) -> bool {
+    pub(crate) fn on_timer(&mut self, number: u64) -> bool {
         self.is_woken |= number == ROOM_NUMBER;
         number == ROOM_NUMBER || self.timer.take_if(|timer| *timer == number).is_some()
     }
 
     /// Whether the wait is long, or the driver tells of room.
-    pub(super) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.pause >= PAUSE_MAX
     }
 
-    pub(super) const fn on_progress(&mut self) {
+    pub(crate) const fn on_progress(&mut self) {
         self.pause = if self.is_woken { PAUSE_MAX } else { Duration::ZERO };
     }
 }

@@ -12,25 +12,25 @@ use crate::interface::{ProcessAct, Signal};
 use crate::types::{ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial};
 
 /// The first process of the first node, and the mailboxes of the others.
-pub(super) struct Bench {
+pub(crate) struct Bench {
     /// The processes whose mailboxes take nothing.
-    pub(super) full: BTreeSet<Serial>,
-    pub(super) effects: Vec<Effect>,
+    pub(crate) full: BTreeSet<Serial>,
+    pub(crate) effects: Vec<Effect>,
     offered: Vec<Offer>,
     numbers: u64,
     serials: u64,
 }
 
 impl Bench {
-    pub(super) const ME: ProcessId =
+    pub(crate) const ME: ProcessId =
         ProcessId { node: NodeId::from_u64(1), birth: Incarnation(1), serial: Serial(1) };
 
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (full, effects, offered) = (BTreeSet::new(), Vec::new(), Vec::new());
         Self { full, effects, offered, numbers: 0, serials: 100 }
     }
 
-    pub(super) fn step<R>(&mut self, run: impl FnOnce(&mut ActorContext<'_>) -> R) -> R {
+    pub(crate) fn step<R>(&mut self, run: impl FnOnce(&mut ActorContext<'_>) -> R) -> R {
         let mut serials = || {
             self.serials += 1;
             Serial(self.serials)
@@ -45,12 +45,12 @@ impl Bench {
         run(&mut cx.offering(&mut mailboxes))
     }
 
-    pub(super) fn handle(&mut self, actor: &mut impl Actor, input: Input) {
+    pub(crate) fn handle(&mut self, actor: &mut impl Actor, input: Input) {
         self.step(|cx| actor.handle(cx, input));
     }
 
     /// Takes the timers that are set.
-    pub(super) fn timers(&mut self) -> Vec<u64> {
+    pub(crate) fn timers(&mut self) -> Vec<u64> {
         let mut timers = Vec::new();
         self.effects.retain(|effect| {
             let Effect::Act(ProcessAct::SendAfter { number, .. }) = effect else { return true };
@@ -62,14 +62,14 @@ impl Bench {
     }
 
     /// Fires the timers that are set.
-    pub(super) fn fire(&mut self, actor: &mut impl Actor) {
+    pub(crate) fn fire(&mut self, actor: &mut impl Actor) {
         for number in self.timers() {
             self.handle(actor, Input::Signal(Signal::Timer { number, payload: Bytes::new() }));
         }
     }
 
     /// Starts an actor that monitors another process, and returns the signal of that one's end.
-    pub(super) fn start_watcher(&mut self, actor: &mut impl Actor) -> Input {
+    pub(crate) fn start_watcher(&mut self, actor: &mut impl Actor) -> Input {
         self.step(|cx| actor.start(cx));
         let down = self.effects.drain(..).find_map(|effect| {
             let Effect::Act(ProcessAct::Monitor { number, target, tag, .. }) = effect else {
@@ -82,17 +82,17 @@ impl Bench {
     }
 
     /// Takes the messages of a process.
-    pub(super) fn take(&mut self, serial: u64) -> Vec<Offer> {
+    pub(crate) fn take(&mut self, serial: u64) -> Vec<Offer> {
         self.offered.extract_if(.., |offer| offer.to == Serial(serial)).collect()
     }
 }
 
 /// Compares payloads with a file of `tests/vectors`, which has a line for each.
-pub(super) fn assert_golden(file: &str, payloads: &[(&str, Bytes)]) {
+pub(crate) fn assert_golden(file: &str, payloads: &[(&str, Bytes)]) {
     let line = |(name, bytes): &(&str, Bytes)| format!("{name} [{}]\n", hex(bytes));
     assert_eq!(payloads.iter().map(line).collect::<String>(), file);
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

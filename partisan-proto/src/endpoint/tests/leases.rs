@@ -8,8 +8,8 @@ use super::requests::{ask, outcome};
 use super::*;
 use crate::interface::Snapshot;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
-use crate::processes::client::{Keyed, Lease, Leases, ServiceError};
-use crate::processes::keyed::KeyedOptions;
+use crate::services::client::{Keyed, Lease, Leases, ServiceError};
+use crate::services::keyed::KeyedOptions;
 
 const LENGTH: Duration = Duration::from_secs(2);
 /// How long a slow step takes.

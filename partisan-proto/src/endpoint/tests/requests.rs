@@ -4,9 +4,9 @@ use alloc::string::String;
 
 use super::*;
 use crate::endpoint::group_sends::MAX_SENDS;
-use crate::processes::client::{GlobalName, Group, Leases, Request, ServiceError, Topic};
-use crate::processes::groups::MemberChange;
-use crate::processes::leases::LeaseOptions;
+use crate::services::client::{GlobalName, Group, Leases, Request, ServiceError, Topic};
+use crate::services::groups::MemberChange;
+use crate::services::leases::LeaseOptions;
 
 /// Runs the network until a request has its outcome.
 pub(super) fn outcome<T: 'static>(
@@ -168,7 +168,7 @@ fn pick_returns_no_process_whose_down_was_seen() {
 fn each_request_has_an_outcome_when_the_node_stops() {
     let (mut net, group, _member) = full_member();
     let now = net.now();
-    let keyed = crate::processes::keyed::KeyedOptions::new("nowhere").unwrap();
+    let keyed = crate::services::keyed::KeyedOptions::new("nowhere").unwrap();
     let keyed = net[0].keyed_client::<GroupServer>(now, keyed).unwrap();
     let call = net[0].request(now, keyed.call_with("key", &GroupCall::Groups, 60 * SECOND));
     let sent = net[0].send_to_group(now, &group, &0);

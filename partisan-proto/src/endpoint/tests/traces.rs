@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::{HyParViewConfig, ManagerConfig, OnDemandConfig};
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
-use crate::processes::keyed::KeyedOptions;
+use crate::services::keyed::KeyedOptions;
 use crate::types::TraceParent;
 
 const LIMIT: usize = 1 << 17;

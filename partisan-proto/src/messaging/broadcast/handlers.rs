@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::config::{BroadcastConfig, Config, HandlerOptions, StoreConfig};
-use crate::processes::groups::{GROUP_HANDLER, NEWS_HANDLER};
-use crate::processes::keyed::HOST_HANDLER;
+use crate::services::groups::{GROUP_HANDLER, NEWS_HANDLER};
+use crate::services::keyed::HOST_HANDLER;
 use crate::types::{ChannelId, HandlerId, HandlerName};
 use crate::wire::ADDRESS_HANDLER;
 

@@ -12,9 +12,9 @@ use crate::node::Node;
 use crate::node::built_in::{Release, RemoteSpawn, act};
 use crate::processes::behaviour::{Report, Severity};
 use crate::processes::host::{Runner, Stop, StopStep, caught};
-use crate::processes::keyed::KEYED_PREFIX;
 use crate::processes::mailbox::Load;
 use crate::processes::{Actor, ActorContext, Input};
+use crate::services::keyed::KEYED_PREFIX;
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
 
 /// The party that has asked for a process, and learns the result.

@@ -1,0 +1,64 @@
+//! Why a request to a server of the library failed.
+
+use crate::services::groups::{MAX_VALUE_BYTES, ValueError};
+use crate::services::keyed::KeyedError;
+use crate::services::topics::TopicRefusal;
+use crate::types::{CallError, CommandError, NameError, NodeId, NotWritten, ProcessId};
+
+/// Why a [`Request`](super::Request) failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServiceError {
+    /// The name is not valid.
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// The node is stopping, has no room for a process, or cannot use the channel.
+    #[error(transparent)]
+    Node(#[from] CommandError),
+    /// The server of this node did not answer.
+    #[error("the server does not answer: {0}")]
+    Call(#[from] CallError),
+    /// The message does not serialize.
+    #[error("the message is not written: {}", NotWritten(.0))]
+    Encode(postcard::Error),
+    /// A reply, a message or the value of a member has another type.
+    #[error("the value is of another type: {0}")]
+    Decode(postcard::Error),
+    /// The process runs on another node.
+    #[error("{0:?} runs on another node; make this request there")]
+    NotHere(ProcessId),
+    /// This process has the cluster name, or holds the lease.
+    #[error("{0:?} has this name; use that process, or try again when it has ended")]
+    Taken(ProcessId),
+    /// The node has too many leases, places in groups, or requests that wait.
+    #[error("this node has too many leases, group members or waiting requests; end some first")]
+    Full,
+    /// The value of a member is too long, or does not serialize.
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    /// The values of the members on this node are too long together.
+    #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
+    ValuesFull,
+    /// A request about a topic was refused.
+    #[error(transparent)]
+    Topic(#[from] TopicRefusal),
+    /// A call to a key has no answer.
+    #[error(transparent)]
+    Keyed(#[from] KeyedError),
+    /// Too few voters answer, or they have just started.
+    #[error(
+        "too few voters can vote: more than half of them must be connected, and have run for the \
+         length of a lease"
+    )]
+    Unavailable,
+    /// This node and that one have different options of leases. It is this node itself if its lease server
+    /// was started with other options.
+    #[error("the `LeaseOptions` differ between this request and {0:?}; give all nodes the same")]
+    OtherOptions(NodeId),
+    /// The machine was suspended, and the lease has not been renewed since.
+    #[error("the machine was suspended; wait until the lease is renewed")]
+    Suspended,
+    /// The process has ended, or holds its lease no more.
+    #[error("{0:?} has ended or holds its lease no more; do no more work in its name")]
+    Ended(ProcessId),
+}

@@ -1,0 +1,203 @@
+//! The requests about groups and cluster names.
+
+use alloc::vec::Vec;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::request::{Call, Read, Reply, TIMEOUT, done, holder};
+use super::source::Origin;
+use super::{Request, ServiceError, Source};
+use crate::services::groups::{
+    GroupCall, GroupReply, MemberChange, MemberReply, MemberRequest, NAME_PATIENCE, Value,
+};
+use crate::types::{ChannelId, NameError, NodeId, ProcessId, ProcessName, read_whole};
+
+/// A [group](crate::processes::groups) of processes that all nodes know.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Group {
+    name: ProcessName,
+    channel: ChannelId,
+}
+
+/// A [cluster name](crate::processes::groups): a name that all nodes know, for one process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GlobalName(ProcessName);
+
+impl Group {
+    /// Names a group by any text of at most 255 bytes.
+    ///
+    /// # Errors
+    /// The text is too long.
+    pub fn new(name: &str) -> Result<Self, NameError> {
+        Ok(Self { name: ProcessName::escape(name)?, channel: ChannelId::DEFAULT })
+    }
+
+    /// Returns the same group, for [messages](crate::Endpoint::send_to_group) on another channel. It must not
+    /// be monotonic.
+    #[must_use]
+    pub const fn on(mut self, channel: ChannelId) -> Self {
+        self.channel = channel;
+        self
+    }
+
+    /// Gets the names of all groups that have a process.
+    pub fn all() -> Request<Vec<ProcessName>> {
+        of_group(GroupCall::Groups, |_, reply| match reply {
+            Reply::Group(GroupReply::Groups(names)) => Some(Ok(names)),
+            _ => None,
+        })
+    }
+
+    /// The name of the group: its text, [escaped](ProcessName::escape) if that is no valid name.
+    #[must_use]
+    pub const fn name(&self) -> &ProcessName {
+        &self.name
+    }
+
+    /// Adds a process of this node, until it ends or leaves. Joining twice has no further effect.
+    pub fn join(&self, process: ProcessId) -> Request<()> {
+        of_group(GroupCall::Join(self.name.clone(), process), done)
+    }
+
+    /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a member.
+    pub fn join_with(&self, process: ProcessId, value: &(impl Serialize + ?Sized)) -> Request<()> {
+        let join = |value| Call::Member(MemberRequest::Join(self.name.clone(), process, value));
+        Request::new(Value::new(value).map(join).map_err(Into::into), TIMEOUT, done)
+    }
+
+    /// Removes a process of this node.
+    pub fn leave(&self, process: ProcessId) -> Request<()> {
+        of_group(GroupCall::Leave(self.name.clone(), process), done)
+    }
+
+    /// Gets the members on all nodes. Those of this node come first.
+    pub fn processes(&self) -> Request<Vec<ProcessId>> {
+        of_group(GroupCall::Processes(self.name.clone()), processes)
+    }
+
+    /// As [`Group::processes`]. A process of this node then gets each change as a
+    /// [`GroupChange`](crate::processes::groups::GroupChange), until it ends.
+    pub fn watch(&self, process: ProcessId) -> Request<Vec<ProcessId>> {
+        of_group(GroupCall::Watch(self.name.clone(), process), processes)
+    }
+
+    /// Gets the number of members on all nodes.
+    pub fn count(&self) -> Request<usize> {
+        of_members(MemberRequest::Count(self.name.clone()), |_, reply| match reply {
+            Reply::Member(MemberReply::Count(count)) => Some(Ok(count)),
+            _ => None,
+        })
+    }
+
+    /// Gets the value of a process, if it is a member and has one.
+    pub fn value<V: DeserializeOwned>(&self, process: ProcessId) -> Request<Option<V>> {
+        of_members(MemberRequest::Value(self.name.clone(), process), |_, reply| match reply {
+            Reply::Member(MemberReply::Value(it)) => Some(it.as_ref().map(decode).transpose()),
+            _ => None,
+        })
+    }
+
+    /// Gets the members that have a value, in the order of their identifiers.
+    pub fn values<V: DeserializeOwned>(&self) -> Request<Vec<(ProcessId, V)>> {
+        of_members(MemberRequest::Values(self.name.clone()), |_, reply| match reply {
+            Reply::Member(MemberReply::Values(all)) => {
+                Some(all.iter().map(|(process, value)| Ok((*process, decode(value)?))).collect())
+            }
+            _ => None,
+        })
+    }
+
+    /// Chooses the member whose turn comes after `last`: one of this node, if there is any. It passes over
+    /// members that are known to be [down](super::Downs).
+    pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
+        of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {
+            Reply::Member(MemberReply::Picked(next)) => Some(Ok(next)),
+            _ => None,
+        })
+    }
+
+    /// The differences of the group: first [`MemberChange::Joined`] for each present member, then each
+    /// change.
+    pub fn changes(&self) -> Source<MemberChange> {
+        let read = |payload: &[u8]| Some(Ok(MemberChange::read(payload)?.1));
+        Source { origin: Origin::Changes(self.clone()), read }
+    }
+
+    /// The messages for the group. The process that listens to them is a member.
+    pub fn messages<T: DeserializeOwned>(&self) -> Source<T> {
+        let read = |payload: &[u8]| Some(read_whole(payload).map_err(ServiceError::Decode));
+        Source { origin: Origin::Messages(self.clone()), read }
+    }
+
+    pub(crate) const fn channel(&self) -> ChannelId {
+        self.channel
+    }
+
+    pub(super) fn follow(&self, process: ProcessId) -> Request<()> {
+        of_members(MemberRequest::Follow(self.name.clone(), process), done)
+    }
+}
+
+impl GlobalName {
+    /// Checks a name.
+    ///
+    /// # Errors
+    /// It is no [`ProcessName`].
+    pub fn new(name: &str) -> Result<Self, NameError> {
+        ProcessName::new(name).map(Self)
+    }
+
+    /// Gives the name to a process of this node, until it ends. This fails with [`ServiceError::Taken`] if
+    /// this node knows another process with the name.
+    pub fn register(&self, process: ProcessId) -> Request<()> {
+        Request::new(Ok(Call::BeforeRegister(self.0.clone(), process)), NAME_PATIENCE * 3, done)
+    }
+
+    /// Takes the name from a process of this node.
+    pub fn unregister(&self, process: ProcessId) -> Request<()> {
+        of_group(GroupCall::Unregister(self.0.clone(), process), done)
+    }
+
+    /// Gets the process that has the name, as far as this node knows.
+    pub fn whereis(&self) -> Request<Option<ProcessId>> {
+        of_group(GroupCall::Whereis(self.0.clone()), holder)
+    }
+}
+
+impl From<MemberRequest> for Request<MemberReply> {
+    fn from(request: MemberRequest) -> Self {
+        of_members(request, |_, reply| match reply {
+            Reply::Member(reply) => Some(Ok(reply)),
+            _ => None,
+        })
+    }
+}
+
+/// The member whose turn comes after `last`: one of the node `me`, if there is any.
+pub(super) fn pick_among(
+    members: &[ProcessId],
+    me: NodeId,
+    last: Option<ProcessId>,
+) -> Option<ProcessId> {
+    members.iter().copied().min_by_key(|it| (it.node != me, Some(*it) <= last, *it))
+}
+
+const fn of_group<T>(call: GroupCall, read: Read<T>) -> Request<T> {
+    Request::new(Ok(Call::Group(call)), TIMEOUT, read)
+}
+
+const fn of_members<T>(request: MemberRequest, read: Read<T>) -> Request<T> {
+    Request::new(Ok(Call::Member(request)), TIMEOUT, read)
+}
+
+fn processes(_: &Call, reply: Reply) -> Option<Result<Vec<ProcessId>, ServiceError>> {
+    match reply {
+        Reply::Group(GroupReply::Processes(processes)) => Some(Ok(processes)),
+        _ => None,
+    }
+}
+
+fn decode<V: DeserializeOwned>(value: &Value) -> Result<V, ServiceError> {
+    value.decode().map_err(ServiceError::Decode)
+}

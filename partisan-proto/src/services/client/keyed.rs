@@ -1,0 +1,85 @@
+//! Calls to the servers of keys, by way of the router of the node.
+
+use alloc::string::ToString;
+use core::fmt;
+use core::marker::PhantomData;
+
+use bytes::Bytes;
+
+use super::request::{Call, Reply, TIMEOUT};
+use super::{Request, ServiceError};
+use crate::processes::behaviour::{Messages, Protocol, ServerRef};
+use crate::services::keyed::{KeyedError, KeyedProtocol, nested_request};
+use crate::types::{Duration, ProcessId};
+
+/// How much longer than a call its router may take.
+const ROUTER_MARGIN: Duration = Duration::from_secs(1);
+
+/// The [keyed servers](crate::processes::keyed) of one kind, which have the protocol `P`: see
+/// [`Endpoint::start_keyed`](crate::Endpoint::start_keyed).
+///
+/// A call fails with [`ServiceError::Keyed`], which says whether it [may have run](KeyedError::may_have_run).
+pub struct Keyed<P> {
+    router: ProcessId,
+    protocol: PhantomData<fn() -> P>,
+}
+
+impl<P: Protocol> Keyed<P> {
+    /// The timeout of [`Keyed::call`]: five seconds.
+    pub const TIMEOUT: Duration = TIMEOUT;
+
+    /// Calls by way of this [`KeyRouter`](crate::processes::keyed::KeyRouter); for drivers.
+    #[must_use]
+    pub const fn new(router: ProcessId) -> Self {
+        Self { router, protocol: PhantomData }
+    }
+
+    /// Returns the same handle, with a type that names only the messages of the servers.
+    #[must_use]
+    pub const fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
+        Keyed::new(self.router)
+    }
+
+    /// Calls the server of a key.
+    pub fn call(&self, key: &str, call: &P::Call) -> Request<P::Reply> {
+        self.call_with(key, call, TIMEOUT)
+    }
+
+    /// As [`Keyed::call`], with another timeout. One above the length of a lease outlasts the crash of a
+    /// node.
+    pub fn call_with(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
+        self.request(KeyedProtocol::<P>::write_call(key, timeout, call), timeout)
+    }
+
+    /// As [`Keyed::call_with`], from the handler of a keyed server; for drivers. See [`nested_request`].
+    pub fn call_nested(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
+        let call = KeyedProtocol::<P>::write_call(key, timeout, call);
+        self.request(call.map(|call| nested_request(&call)), timeout)
+    }
+
+    fn request(&self, call: Result<Bytes, KeyedError>, timeout: Duration) -> Request<P::Reply> {
+        let call = call.map(|call| Call::Keyed(self.router, call)).map_err(Into::into);
+        Request::new(call, timeout.saturating_add(ROUTER_MARGIN), |_, reply| {
+            let Reply::Keyed(reply) = reply else { return None };
+            let reply = ServerRef::<KeyedProtocol<P>>::read_reply(&reply);
+            let reply = reply.unwrap_or_else(|error| Err(KeyedError::Decode(error.to_string())));
+            Some(reply.map_err(ServiceError::Keyed))
+        })
+    }
+}
+
+// Written by hand, because derives would require the same traits of `P`.
+
+impl<P> Clone for Keyed<P> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<P> Copy for Keyed<P> {}
+
+impl<P> fmt::Debug for Keyed<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Keyed").field("router", &self.router).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,159 @@
+//! The requests about leases, and the time for which a holder may work.
+
+use alloc::sync::Arc;
+use core::sync::atomic::{AtomicUsize, Ordering};
+
+use super::request::{Call, Reply, TIMEOUT, done, holder};
+use super::{Request, ServiceError};
+use crate::processes::names::Namespace;
+use crate::services::leases::{Bid, LeaseCall, LeaseOptions, LeaseReply};
+use crate::types::{Duration, Instant, ProcessId, ProcessName};
+
+/// The [leases](crate::processes::leases) of the cluster, for the processes of one node: see
+/// [`Endpoint::leases`](crate::Endpoint::leases).
+#[derive(Clone, Debug)]
+pub struct Leases {
+    times: Times,
+    number: u64,
+    /// How many bids this value and its clones have made.
+    bids: Arc<AtomicUsize>,
+}
+
+/// A lease that a process of this node has got. Dropping it does not give back the lease.
+///
+/// Call [`Endpoint::check_lease`](crate::Endpoint::check_lease) before each step that must not happen twice.
+#[derive(Debug)]
+pub struct Lease {
+    pub(super) bid: Bid,
+    times: Times,
+    /// When the node asked for the votes that the lease rests on.
+    renewed: Instant,
+}
+
+/// How long after a renewal a holder may work, and when it is killed.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    working: Duration,
+    kill: Duration,
+}
+
+impl Leases {
+    /// Makes requests to a lease server with these options; for drivers. Each value of one node needs
+    /// another `number`.
+    #[must_use]
+    pub fn new(options: &LeaseOptions, number: u64) -> Self {
+        let times = Times { working: options.working_time(), kill: options.kill_after() };
+        Self { times, number, bids: Arc::default() }
+    }
+
+    /// Fails with [`ServiceError::OtherOptions`] unless the lease server has these options; for drivers.
+    pub const fn compare(options: LeaseOptions) -> Request<()> {
+        Request::new(Ok(Call::Lease(LeaseCall::Compare(options))), TIMEOUT, done)
+    }
+
+    /// Gets a lease for a process of this node. It is renewed until the process ends or gives it back. If it
+    /// cannot be renewed, the process is killed.
+    ///
+    /// A request that fails or is given up leaves no lease behind. One that the process has got by another
+    /// request stays.
+    pub fn hold(&self, name: &str, process: ProcessId) -> Request<Lease> {
+        let number = (self.number, self.bids.fetch_add(1, Ordering::Relaxed));
+        let bid = ProcessName::new(name).map(|name| Bid { name, process, number });
+        self.times.hold(bid.map_err(Into::into))
+    }
+
+    /// Gives back the lease of a process of this node.
+    pub fn release(&self, name: &str, process: ProcessId) -> Request<()> {
+        let call = ProcessName::new(name).map(|it| Call::Lease(LeaseCall::Release(it, process)));
+        Request::new(call.map_err(Into::into), self.times.timeout(), done)
+    }
+
+    /// Gets the process that holds a lease, on any node.
+    pub fn holder(&self, name: &str) -> Request<Option<ProcessId>> {
+        let call = ProcessName::new(name).map(|name| Call::Lease(LeaseCall::Holder(name)));
+        Request::new(call.map_err(Into::into), self.times.timeout(), holder)
+    }
+}
+
+impl Lease {
+    /// The process that holds the lease.
+    #[must_use]
+    pub const fn holder(&self) -> ProcessId {
+        self.bid.process
+    }
+
+    /// Gets a fencing number: one that is greater than those of all earlier holders of this lease, and than
+    /// those that this holder got before.
+    pub fn fence(&self) -> Request<u64> {
+        let call = Call::Fence(self.bid.name.clone(), self.holder());
+        Request::new(Ok(call), self.times.working, |_, reply| match reply {
+            Reply::Fence(fence) => fence.map(Ok),
+            _ => None,
+        })
+    }
+
+    /// Gives back the lease.
+    pub fn release(self) -> Request<()> {
+        let call = LeaseCall::Release(self.bid.name, self.bid.process);
+        Request::new(Ok(Call::Lease(call)), self.times.timeout(), done)
+    }
+
+    /// Gets the lease as it is after its last renewal; for drivers. Send no withdrawal for this request.
+    pub fn refresh(&self) -> Request<Self> {
+        self.times.hold(Ok(self.bid.clone()))
+    }
+
+    /// The pause between two [refreshes](Lease::refresh) of a holder that waits for a renewal; for drivers.
+    #[must_use]
+    pub fn refresh_pause(&self) -> Duration {
+        self.times.working / 32
+    }
+
+    /// For how long a holder that lives may work without another renewal; for drivers. `trusted_from` is
+    /// the result of [`Clocks::compare`](crate::processes::leases::Clocks::compare).
+    #[must_use]
+    pub fn remaining(&self, now: Instant, trusted_from: Instant) -> Duration {
+        self.times.remaining(self.renewed, now, trusted_from)
+    }
+
+    /// As [`Lease::remaining`], by the time at which the node kills the holder.
+    pub(crate) fn remaining_by(
+        &self,
+        kill_at: Instant,
+        now: Instant,
+        trusted_from: Instant,
+    ) -> Duration {
+        self.times.remaining(earlier(kill_at, self.times.kill), now, trusted_from)
+    }
+
+    /// The name as the node keeps it.
+    pub(crate) fn wire_name(&self) -> ProcessName {
+        Namespace::Leases.to_wire(&self.bid.name)
+    }
+}
+
+impl Times {
+    /// The timeout of a request that waits for votes.
+    const fn timeout(self) -> Duration {
+        self.working.saturating_add(TIMEOUT)
+    }
+
+    fn hold(self, bid: Result<Bid, ServiceError>) -> Request<Lease> {
+        let call = bid.map(|bid| Call::Hold(Lease { bid, times: self, renewed: Instant::ZERO }));
+        Request::new(call, self.timeout(), |call, reply| match (call, reply) {
+            (Call::Hold(Lease { bid, times, .. }), Reply::Lease(LeaseReply::Held(until))) => {
+                let renewed = earlier(until, times.working);
+                Some(Ok(Lease { bid: bid.clone(), times: *times, renewed }))
+            }
+            _ => None,
+        })
+    }
+
+    fn remaining(self, renewed: Instant, now: Instant, trusted_from: Instant) -> Duration {
+        if renewed >= trusted_from { (renewed + self.working).since(now) } else { Duration::ZERO }
+    }
+}
+
+fn earlier(time: Instant, by: Duration) -> Instant {
+    Instant::ZERO + time.since(Instant::ZERO).saturating_sub(by)
+}

@@ -1,0 +1,308 @@
+//! One request, from its call to its outcome.
+
+use core::fmt;
+
+use bytes::Bytes;
+
+use super::groups::pick_among;
+use super::{Lease, ServiceError};
+use crate::processes::behaviour::{Protocol, ServerRef};
+use crate::processes::host::Service;
+use crate::services::groups::{
+    GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest,
+};
+use crate::services::keyed::KeyedError;
+use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
+use crate::services::topics::{TopicCall, TopicReply, TopicServer};
+use crate::types::{
+    CallError, ChannelId, Duration, Failure, NodeId, ProcessId, ProcessName, Target, TraceParent,
+    read_whole,
+};
+
+/// The timeout of a request that its server answers at once.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request to a server of the library on the same node. Its outcome is a `T` or a [`ServiceError`].
+///
+/// Give it to [`Endpoint::request`](crate::Endpoint::request). The methods are for other drivers.
+#[must_use = "a request does nothing until a driver makes it"]
+pub struct Request<T> {
+    call: Result<Call, ServiceError>,
+    timeout: Duration,
+    read: Read<T>,
+    pub(crate) trace: Option<TraceParent>,
+}
+
+/// Reads a reply that is no refusal. `None` if it does not belong to the call.
+pub(super) type Read<T> = fn(&Call, Reply) -> Option<Result<T, ServiceError>>;
+
+/// The node that makes a request, and whether a process is known there to be [down](super::Downs).
+type Asker<'a> = (NodeId, &'a dyn Fn(ProcessId) -> bool);
+
+#[derive(Debug)]
+pub(super) enum Call {
+    Group(GroupCall),
+    Member(MemberRequest),
+    /// Gets all members, because the one that the server has picked is down.
+    PickAmong(ProcessName, Option<ProcessId>),
+    /// Looks up a name before it is registered. Only this call waits for a server that learns the names of
+    /// its cluster, so a request that is given up meanwhile registers nothing later.
+    BeforeRegister(ProcessName, ProcessId),
+    Topic(TopicCall, ChannelId),
+    Lease(LeaseCall),
+    Hold(Lease),
+    Fence(ProcessName, ProcessId),
+    /// An encoded call to this router.
+    Keyed(ProcessId, Bytes),
+}
+
+#[derive(Debug)]
+pub(super) enum Reply {
+    Group(GroupReply),
+    Member(MemberReply),
+    Topic(TopicReply),
+    Lease(LeaseReply),
+    Fence(Option<u64>),
+    Keyed(Bytes),
+}
+
+impl<T> Request<T> {
+    pub(super) const fn new(
+        call: Result<Call, ServiceError>,
+        timeout: Duration,
+        read: Read<T>,
+    ) -> Self {
+        Self { call, timeout, read, trace: None }
+    }
+
+    /// Gives the request a trace context. The server of a key gets it with the call.
+    pub const fn with_trace(mut self, trace: TraceParent) -> Self {
+        self.trace = Some(trace);
+        self
+    }
+
+    /// Returns the call that the node `me` must make next: its server, its payload and its timeout.
+    ///
+    /// # Errors
+    /// The outcome, if the request cannot be made.
+    pub fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
+        let (server, payload) = self.call.as_ref().map_err(Clone::clone)?.write(me);
+        Ok((server, payload.map_err(ServiceError::Encode)?, self.timeout))
+    }
+
+    /// Takes the answer to the last call. Returns the outcome, or `None` if another call follows.
+    pub fn on_answer(
+        &mut self,
+        answer: Result<Bytes, CallError>,
+        asker: Asker<'_>,
+    ) -> Option<Result<T, ServiceError>> {
+        let reply = match &self.call {
+            Ok(call) => call.read(answer),
+            Err(error) => Err(error.clone()),
+        };
+        reply.map_or_else(|error| Some(Err(error)), |reply| self.on_reply(reply, asker))
+    }
+
+    /// Whether [`Request::read_from`] may have the outcome.
+    #[must_use]
+    pub const fn is_about_groups(&self) -> bool {
+        matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
+    }
+
+    /// Returns the outcome of a request that only reads the group server. `None` if it needs a call.
+    pub fn read_from(
+        &mut self,
+        server: &GroupServer,
+        asker: Asker<'_>,
+    ) -> Option<Result<T, ServiceError>> {
+        loop {
+            let reply = match self.call.as_ref().ok()? {
+                Call::Member(request) => Reply::Member(server.read(request)?),
+                Call::Group(GroupCall::Groups) => Reply::Group(GroupReply::Groups(server.groups())),
+                Call::Group(GroupCall::Processes(group)) | Call::PickAmong(group, _) => {
+                    Reply::Group(GroupReply::Processes(server.processes(group)))
+                }
+                _ => return None,
+            };
+            if let Some(outcome) = self.on_reply(reply, asker) {
+                return Some(outcome);
+            }
+        }
+    }
+
+    /// Returns a message that undoes the request, with its receiver. The driver sends it unless the
+    /// application gets a successful outcome.
+    #[must_use]
+    pub fn withdrawal(&self, me: NodeId) -> Option<(Target, Bytes)> {
+        let Ok(Call::Hold(lease)) = &self.call else { return None };
+        Some((LeaseServer::on(me).target().clone(), lease.bid.withdrawal()))
+    }
+
+    /// The servers that the request needs, and that start without options.
+    pub(crate) const fn services(&self) -> &'static [Service] {
+        match self.call {
+            Ok(Call::Group(_) | Call::Member(_) | Call::BeforeRegister(..)) => &[Service::Groups],
+            Ok(Call::Topic(..)) => &[Service::Groups, Service::Topics],
+            _ => &[],
+        }
+    }
+
+    /// Leaves out the lookup before a registration, for a driver that gives no request up. A later request
+    /// would overtake the second call.
+    pub(crate) fn in_one_call(mut self) -> Self {
+        if let Ok(Call::BeforeRegister(name, process)) = self.call {
+            self.call = Ok(Call::Group(GroupCall::Register(name, process)));
+        }
+        self
+    }
+
+    /// The channel of a publication.
+    pub(crate) const fn channel(&self) -> Option<ChannelId> {
+        if let Ok(Call::Topic(_, channel)) = self.call { Some(channel) } else { None }
+    }
+
+    fn on_reply(
+        &mut self,
+        reply: Reply,
+        (me, is_down): Asker<'_>,
+    ) -> Option<Result<T, ServiceError>> {
+        let call = self.call.as_mut().ok()?;
+        let reply = match (&*call, reply) {
+            (
+                Call::Member(MemberRequest::Pick(group, last)),
+                Reply::Member(MemberReply::Picked(Some(picked))),
+            ) if is_down(picked) => {
+                *call = Call::PickAmong(group.clone(), *last);
+                return None;
+            }
+            (Call::PickAmong(_, last), Reply::Group(GroupReply::Processes(mut members))) => {
+                members.retain(|member| !is_down(*member));
+                Reply::Member(MemberReply::Picked(pick_among(&members, me, *last)))
+            }
+            (
+                Call::BeforeRegister(name, process),
+                Reply::Group(GroupReply::Free | GroupReply::Taken(_)),
+            ) => {
+                *call = Call::Group(GroupCall::Register(name.clone(), *process));
+                return None;
+            }
+            (_, reply) => reply,
+        };
+        let outcome = match call.refusal(&reply, is_down) {
+            Some(error) => Some(Err(error)),
+            None => (self.read)(call, reply),
+        };
+        Some(outcome.unwrap_or(Err(CallError::Failed(Failure::NotUnderstood).into())))
+    }
+}
+
+impl Call {
+    fn write(&self, me: NodeId) -> (Target, Result<Bytes, postcard::Error>) {
+        fn to<P: Protocol>(
+            server: &ServerRef<P>,
+            call: &P::Call,
+        ) -> (Target, Result<Bytes, postcard::Error>) {
+            (server.target().clone(), ServerRef::<P>::write_call(call))
+        }
+        let groups = |call| to(&GroupServer::on(me), call);
+        match self {
+            Self::Group(call) => groups(call),
+            Self::Member(it) => {
+                to::<MemberProtocol>(&GroupServer::members_on(me), &it.clone().into())
+            }
+            Self::PickAmong(group, _) => groups(&GroupCall::Processes(group.clone())),
+            Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
+            Self::Topic(call, _) => to(&TopicServer::on(me), call),
+            Self::Lease(call) => to(&LeaseServer::on(me), call),
+            Self::Hold(lease) => HolderCall::Hold(lease.bid.clone()).write(me),
+            Self::Fence(name, holder) => HolderCall::Fence(name.clone(), *holder).write(me),
+            Self::Keyed(router, call) => ((*router).into(), Ok(call.clone())),
+        }
+    }
+
+    fn read(&self, answer: Result<Bytes, CallError>) -> Result<Reply, ServiceError> {
+        let answer = match (self, answer) {
+            (Self::Keyed(..), answer) => answer.map_err(KeyedError::of_router)?,
+            (Self::Fence(..), Err(_)) => return Ok(Reply::Fence(None)),
+            (_, answer) => answer?,
+        };
+        match self {
+            Self::Group(_) | Self::PickAmong(..) | Self::BeforeRegister(..) => {
+                read_whole(&answer).map(Reply::Group)
+            }
+            Self::Member(_) => read_whole(&answer).map(Reply::Member),
+            Self::Topic(..) => read_whole(&answer).map(Reply::Topic),
+            Self::Lease(_) | Self::Hold(_) => read_whole(&answer).map(Reply::Lease),
+            Self::Fence(..) => read_whole(&answer).map(Reply::Fence),
+            Self::Keyed(..) => Ok(Reply::Keyed(answer)),
+        }
+        .map_err(ServiceError::Decode)
+    }
+
+    /// The error that a reply stands for.
+    fn refusal(&self, reply: &Reply, is_down: &dyn Fn(ProcessId) -> bool) -> Option<ServiceError> {
+        use {GroupReply as G, LeaseReply as L, MemberReply as M};
+        Some(match reply {
+            Reply::Group(G::NotHere) | Reply::Member(M::NotHere) | Reply::Lease(L::NotHere) => {
+                ServiceError::NotHere(self.process()?)
+            }
+            Reply::Group(G::Full) | Reply::Member(M::Full) | Reply::Lease(L::Full) => {
+                ServiceError::Full
+            }
+            // For a lookup, which names no process, this is the answer.
+            Reply::Group(G::Taken(other)) | Reply::Lease(L::Taken(other)) => {
+                self.process().map(|_| ServiceError::Taken(*other))?
+            }
+            Reply::Member(M::ValuesFull) => ServiceError::ValuesFull,
+            Reply::Lease(L::OtherOptions(node)) => ServiceError::OtherOptions(*node),
+            Reply::Lease(L::Unavailable) | Reply::Fence(None) => {
+                let ended = self.process().filter(|holder| is_down(*holder));
+                ended.map_or(ServiceError::Unavailable, ServiceError::Ended)
+            }
+            _ => return None,
+        })
+    }
+
+    /// The process for which the call is made.
+    const fn process(&self) -> Option<ProcessId> {
+        use GroupCall::{Join, Leave, Register, Unregister, Watch};
+        match self {
+            Self::Group(
+                Join(_, it) | Leave(_, it) | Watch(_, it) | Register(_, it) | Unregister(_, it),
+            )
+            | Self::Member(MemberRequest::Join(_, it, _) | MemberRequest::Follow(_, it))
+            | Self::Lease(LeaseCall::Release(_, it))
+            | Self::Fence(_, it) => Some(*it),
+            Self::Hold(lease) => Some(lease.holder()),
+            _ => None,
+        }
+    }
+}
+
+impl<T> fmt::Debug for Request<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Request").field(&self.call).finish()
+    }
+}
+
+/// Reads the reply that says that a request was carried out.
+pub(super) fn done(_: &Call, reply: Reply) -> Option<Result<(), ServiceError>> {
+    match reply {
+        Reply::Group(GroupReply::Done)
+        | Reply::Member(MemberReply::Done)
+        | Reply::Lease(LeaseReply::Done) => Some(Ok(())),
+        Reply::Topic(reply) => Some(reply.into_result()?.map_err(Into::into)),
+        _ => None,
+    }
+}
+
+/// Reads the reply that names the process that has a cluster name or a lease.
+pub(super) fn holder(_: &Call, reply: Reply) -> Option<Result<Option<ProcessId>, ServiceError>> {
+    match reply {
+        Reply::Group(GroupReply::Taken(it)) | Reply::Lease(LeaseReply::Taken(it)) => {
+            Some(Ok(Some(it)))
+        }
+        Reply::Group(GroupReply::Free) | Reply::Lease(LeaseReply::Free) => Some(Ok(None)),
+        _ => None,
+    }
+}

@@ -1,0 +1,49 @@
+//! Typed events that a process can listen to.
+
+use core::fmt;
+
+use super::request::{Call, done};
+use super::{Group, Request, ServiceError};
+use crate::services::topics::{REQUEST_PATIENCE, TopicCall, TopicName, WhenFull};
+use crate::types::{ChannelId, ProcessId};
+
+/// A source of events of the type `E`: a topic, or the changes or the messages of a group.
+///
+/// Give it to [`Endpoint::listen`](crate::Endpoint::listen).
+#[must_use = "a source does nothing until a process listens to it"]
+pub struct Source<E> {
+    pub(super) origin: Origin,
+    pub(super) read: fn(&[u8]) -> Option<Result<E, ServiceError>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Origin {
+    Topic(TopicName, WhenFull),
+    Changes(Group),
+    Messages(Group),
+}
+
+impl<E> Source<E> {
+    /// Sends the events to a process of this node, until it ends; for drivers.
+    pub fn feed(&self, process: ProcessId) -> Request<()> {
+        match &self.origin {
+            Origin::Topic(topic, when_full) => {
+                let call = TopicCall::Subscribe(topic.clone(), process, *when_full);
+                Request::new(Ok(Call::Topic(call, ChannelId::DEFAULT)), REQUEST_PATIENCE, done)
+            }
+            Origin::Changes(group) => group.follow(process),
+            Origin::Messages(group) => group.join(process),
+        }
+    }
+
+    /// Reads a message to that process. `None` if it is no event of this source.
+    pub(crate) fn read(&self, payload: &[u8]) -> Option<Result<E, ServiceError>> {
+        (self.read)(payload)
+    }
+}
+
+impl<E> fmt::Debug for Source<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.origin.fmt(f)
+    }
+}

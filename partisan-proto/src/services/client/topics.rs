@@ -1,0 +1,73 @@
+//! The requests about topics.
+
+use core::fmt;
+use core::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::request::{Call, done};
+use super::source::Origin;
+use super::{Request, Source};
+use crate::services::topics::{
+    REQUEST_PATIENCE, TopicCall, TopicEvent, TopicName, TopicRefusal, WhenFull,
+};
+use crate::types::ChannelId;
+
+/// A [topic](crate::processes::topics) whose messages have the type `T`.
+pub struct Topic<T> {
+    name: TopicName,
+    channel: ChannelId,
+    message: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Topic<T> {
+    /// Names a topic by any text of at most 255 bytes.
+    ///
+    /// # Errors
+    /// [`TopicRefusal::NameTooLong`].
+    pub fn new(name: &str) -> Result<Self, TopicRefusal> {
+        Ok(Self { name: TopicName::new(name)?, channel: ChannelId::DEFAULT, message: PhantomData })
+    }
+
+    /// Returns the same topic, for publications on another channel. It must not be monotonic.
+    #[must_use]
+    pub const fn on(mut self, channel: ChannelId) -> Self {
+        self.channel = channel;
+        self
+    }
+
+    /// Publishes a message. The outcome comes when it is sent, so a publisher that awaits it keeps pace
+    /// with the subscribers that chose [`WhenFull::Wait`]. After a timeout it may still be published.
+    pub fn publish(&self, message: &T) -> Request<()>
+    where
+        T: Serialize,
+    {
+        let call = TopicCall::publish(&self.name, self.channel, message);
+        let call = call.map(|call| Call::Topic(call, self.channel));
+        Request::new(call.map_err(Into::into), REQUEST_PATIENCE, done)
+    }
+
+    /// The publications, and the losses among them. The process that listens to them is a subscriber.
+    pub fn events(&self, when_full: WhenFull) -> Source<TopicEvent<T>>
+    where
+        T: DeserializeOwned,
+    {
+        let read = |payload: &[u8]| TopicEvent::read_unnamed(payload).map(Ok);
+        Source { origin: Origin::Topic(self.name.clone(), when_full), read }
+    }
+}
+
+// Written by hand, because derives would require the same traits of `T`.
+
+impl<T> Clone for Topic<T> {
+    fn clone(&self) -> Self {
+        Self { name: self.name.clone(), ..*self }
+    }
+}
+
+impl<T> fmt::Debug for Topic<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Topic({:?})", self.name)
+    }
+}

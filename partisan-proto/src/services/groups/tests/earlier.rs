@@ -1,0 +1,114 @@
+//! What a server sends to servers of 0.1.2, which know only the released messages.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Server, at, change, connect, instance, name, process, records};
+use crate::Signal;
+use crate::processes::behaviour::{ServerProcess, ServerRef};
+use crate::processes::{Effect, Solo};
+use crate::services::groups::news::{MemberNews, ValuesAsked, values_name};
+use crate::services::groups::records::Records;
+use crate::services::groups::*;
+use crate::types::HandlerId;
+use crate::types::{CloseReason, Duration};
+
+const OLD: NodeId = NodeId::from_u64(5);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A server with this peer that has caught up, and the records of an old server that has greeted it.
+fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
+    let (mut server, mut old) =
+        (Solo::start(ServerProcess::new(GroupServer::default())), records(5));
+    connect(&mut server, peer);
+    server.advance(5 * SECOND);
+    server.take_effects();
+    old.change(at(0), &change("a", process(5, 7), true));
+    if has_values {
+        old.renew(at(0), values_name(OLD), process(5, 1));
+    }
+    greet(&mut server, &mut old);
+    (server, old)
+}
+
+fn greet(server: &mut Server, old: &mut Records) {
+    old.beat(at(0), OLD);
+    server.message(GroupNews::Record(old.since(OLD, 0).unwrap()).write());
+    server.run();
+}
+
+/// The messages to the old server within a time, and the broadcasts that it gets.
+fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
+    server.advance(span);
+    let (mut messages, mut broadcasts) = (Vec::new(), Vec::new());
+    for effect in server.take_effects() {
+        match effect {
+            Effect::Send(send) if send.to == OLD => messages.push(send.payload),
+            Effect::Broadcast(it) if it.handler == HandlerId::of_library(GROUP_HANDLER) => {
+                broadcasts.push(it.payload);
+            }
+            _ => {}
+        }
+    }
+    (messages, broadcasts)
+}
+
+/// The state of the server after its greeting and so many further beats.
+fn own(server: &Server, beats: u64) -> RecordState {
+    let ProcessId { node, birth, serial } = server.me();
+    RecordState { node, server: ServerRun { term: 0, birth, serial }, beat: 2 + beats, version: 1 }
+}
+
+#[test]
+fn a_far_newcomer_gets_a_short_offer_and_then_whole_comparisons() {
+    let (mut server, old) = greeted(9, false);
+    let from = server.me().node;
+    let offer = GroupNews::Compare { from, known: vec![own(&server, 1)], all: false, mutual: true };
+    assert_eq!(sent(&mut server, SECOND), (vec![offer.write()], vec![]));
+    let mut known = vec![own(&server, 2), old.state(OLD).unwrap()];
+    known.sort_unstable();
+    let comparison = GroupNews::Compare { from, known, all: true, mutual: true };
+    assert_eq!(sent(&mut server, 10 * SECOND).0, [comparison.write()]);
+}
+
+#[test]
+fn the_owner_is_asked_for_its_values_at_once_and_again() {
+    let (mut server, old) = greeted(9, true);
+    let asked = ValuesAsked { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
+    let question = MemberNews::AskValues(asked).write();
+    assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&question));
+    let later = sent(&mut server, 4 * SECOND).0;
+    assert_eq!(later.iter().filter(|it| **it == question).count(), 2);
+}
+
+#[test]
+fn its_question_for_values_gets_the_released_answer() {
+    let (mut server, _) = greeted(9, false);
+    let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
+    server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
+    let asked = ValuesAsked { server: own(&server, 0).server, known: 4, after: 0 };
+    server.message(MemberNews::AskValues(asked).write());
+    server.run();
+    let answer = server.take_effects().into_iter().find_map(|effect| match effect {
+        Effect::Send(send) => MemberNews::read(&send.payload),
+        _ => None,
+    });
+    assert!(
+        matches!(answer, Some(MemberNews::Values { last: 4, values, .. }) if values.len() == 1)
+    );
+}
+
+#[test]
+fn a_former_peer_gets_a_sign_of_life_also_after_an_orderly_end() {
+    let (mut server, mut old) = greeted(5, false);
+    connect(&mut server, 9);
+    sent(&mut server, SECOND);
+    server.signal(Signal::NodeDown { instance: instance(5), reason: CloseReason::NotWanted });
+    server.advance(SECOND / 4);
+    greet(&mut server, &mut old);
+    let life = GroupNews::Record(RecordPart::empty(own(&server, 2))).write();
+    assert_eq!(sent(&mut server, SECOND / 10).1, [life]);
+    assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not given up");
+}

@@ -1,0 +1,467 @@
+//! Tests of values, followers, reads and messages for all members.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Server, ask, at, catch_up, change, name, process, records};
+use crate::processes::behaviour::{ServerProcess, ServerRef};
+use crate::processes::testing::{Bench, assert_golden};
+use crate::processes::{Actor, Effect, Input, Offer, Solo};
+use crate::services::groups::followers::Followers;
+use crate::services::groups::news::{
+    GroupDigest, MemberNews, MemberValue, NodeValues, ValuesAsked, courier_name, values_name,
+};
+use crate::services::groups::records::{Change, Records};
+use crate::services::groups::sending::{Courier, Couriers, offer_to_all};
+use crate::services::groups::values::Values;
+use crate::services::groups::*;
+use crate::types::ChannelId;
+
+fn value(text: &str) -> Value {
+    Value::new(text).unwrap()
+}
+
+fn server() -> Server {
+    Solo::start(ServerProcess::new(GroupServer::default()))
+}
+
+fn request(server: &mut Server, request: MemberRequest) -> MemberReply {
+    let call = server.request(ServerRef::<MemberProtocol>::write_call(&request.into()).unwrap());
+    server.run();
+    ServerRef::<MemberProtocol>::read_reply(&server.take_reply(call).unwrap().unwrap()).unwrap()
+}
+
+/// Tells a server the whole record of another node.
+fn tell(server: &mut Server, node: u64, changes: &[Change]) {
+    let mut there = records(node);
+    changes.iter().for_each(|change| _ = there.change(at(0), change));
+    let news = GroupNews::Record(there.since(NodeId::from_u64(node), 0).unwrap());
+    server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
+    server.run();
+}
+
+/// The records and the values of one node.
+struct Side(Records, Values);
+
+impl Side {
+    fn new(node: u64) -> Self {
+        Self(records(node), Values::default())
+    }
+
+    fn set(&mut self, serial: u64, text: &str) {
+        self.0.change(at(0), &change("a", process(1, serial), true));
+        let member = (name("a"), process(1, serial));
+        self.1.set(&mut self.0, (at(0), process(1, 1)), member, value(text));
+    }
+
+    fn leave(&mut self, serial: u64) {
+        let left = change("a", process(1, serial), false);
+        self.0.change(at(0), &left);
+        self.1.on_change(&left);
+    }
+
+    fn learn_members(&mut self, owner: &Self) {
+        let known: Vec<_> = self.0.states().collect();
+        for part in owner.0.newer(&known, true).0 {
+            self.0.take(at(0), part).changes.iter().for_each(|change| self.1.on_change(change));
+        }
+    }
+
+    /// Asks the owner as a server of 0.1.2 is asked: the answer has no numbers.
+    fn ask(&self, owner: &Self) -> Option<NodeValues> {
+        let mut answer = self.ask_neighbor(owner)?;
+        answer.values.iter_mut().for_each(|(number, _)| *number = 0);
+        Some(answer)
+    }
+
+    fn ask_neighbor(&self, neighbor: &Self) -> Option<NodeValues> {
+        let owner = NodeId::from_u64(1);
+        neighbor.1.answer(&neighbor.0, owner, self.1.question(&self.0, owner)?, &mut 0)
+    }
+
+    fn take(&mut self, answer: Option<NodeValues>) {
+        self.1.take(&self.0, answer.unwrap());
+    }
+
+    fn values(&self) -> Vec<(u64, String)> {
+        let values = self.1.of_group(&name("a")).into_iter();
+        values.map(|(process, value)| (process.serial.0, value.decode().unwrap())).collect()
+    }
+}
+
+#[test]
+fn the_names_of_an_application_do_not_reach_those_of_the_library() {
+    let mut server = server();
+    server.advance(crate::types::Duration::from_secs(1));
+    let (user, topics, node) = (server.other(), name(TOPIC_GROUP), server.me().node);
+    tell(&mut server, 7, &[change(TOPIC_GROUP, process(7, 1), true)]);
+    let places =
+        [news::offers_name(node), values_name(node), courier_name(node, GroupDigest::of(&topics))];
+    let own = places.map(|(Place::Name(name) | Place::Group(name))| name);
+
+    assert_eq!(
+        ask(&mut server, &GroupCall::Watch(topics.clone(), user)),
+        GroupReply::Processes(vec![])
+    );
+    server.take_effects();
+    assert_eq!(
+        request(&mut server, MemberRequest::Join(topics.clone(), user, value("ann"))),
+        MemberReply::Done
+    );
+    let joined = GroupChange { group: topics.clone(), process: user, joined: true };
+    let joined = postcard::to_allocvec(&joined).unwrap();
+    assert!(
+        server
+            .take_effects()
+            .iter()
+            .any(|it| matches!(it, Effect::Send(send) if send.payload == joined))
+    );
+    assert_eq!(
+        ask(&mut server, &GroupCall::Processes(topics.clone())),
+        GroupReply::Processes(vec![user])
+    );
+    assert_eq!(request(&mut server, MemberRequest::Count(topics.clone())), MemberReply::Count(1));
+    assert_eq!(ask(&mut server, &GroupCall::Groups), GroupReply::Groups(vec![topics.clone()]));
+    for name in own {
+        assert_eq!(ask(&mut server, &GroupCall::Whereis(name.clone())), GroupReply::Free);
+        assert_eq!(ask(&mut server, &GroupCall::Register(name.clone(), user)), GroupReply::Done);
+        assert_eq!(ask(&mut server, &GroupCall::Whereis(name)), GroupReply::Taken(user));
+    }
+    let passer = |reply| matches!(reply, MemberReply::Recipients(all) if all[0].is_member);
+    assert!(passer(request(&mut server, MemberRequest::Recipients(topics))), "it is no courier");
+}
+
+#[test]
+fn a_value_is_fetched_once_and_only_for_a_known_member() {
+    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    owner.set(7, "old");
+    other.learn_members(&owner);
+    owner.set(7, "new");
+    owner.set(8, "later");
+    let answer = other.ask(&owner);
+    other.take(answer);
+    assert_eq!(other.values(), [(7, "new".into())]);
+    assert_eq!(other.ask(&owner), None, "its record shows nothing newer");
+    other.learn_members(&owner);
+    let answer = other.ask(&owner);
+    other.take(answer);
+    assert_eq!(other.values(), owner.values());
+}
+
+#[test]
+fn a_late_answer_does_not_bring_a_removed_value_back() {
+    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    owner.set(7, "gone");
+    other.learn_members(&owner);
+    let late = other.ask(&owner);
+    owner.leave(7);
+    owner.0.change(at(0), &change("a", process(1, 7), true));
+    other.learn_members(&owner);
+    other.take(late);
+    assert_eq!(other.values(), []);
+}
+
+#[test]
+fn the_values_of_a_lost_node_are_fetched_again_in_several_answers() {
+    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+    (10..30).for_each(|serial| owner.set(serial, &"x".repeat(4_000)));
+    for _ in 0..2 {
+        catch_up(at(0), &owner.0, &mut other.0);
+        let mut answers = 0;
+        while let answer @ Some(_) = other.ask(&owner) {
+            other.take(answer);
+            answers += 1;
+        }
+        assert_eq!((answers, other.values()), (3, owner.values()));
+        let lost = other.0.state(me).unwrap();
+        other.0.lose(at(0), &lost).iter().for_each(|change| other.1.on_change(change));
+        assert_eq!(other.values(), []);
+        owner.0.beat(at(0), me);
+    }
+}
+
+#[test]
+fn a_node_that_announces_no_values_gets_no_question() {
+    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    owner.0.change(at(0), &change("a", process(1, 7), true));
+    other.learn_members(&owner);
+    assert_eq!(other.ask(&owner), None);
+    owner.set(7, "now");
+    other.learn_members(&owner);
+    assert!(other.ask(&owner).is_some());
+}
+
+#[test]
+fn a_neighbor_passes_on_values_and_never_one_that_is_older() {
+    let [mut owner, mut behind, mut other] = [1, 2, 3].map(Side::new);
+    owner.set(7, "old");
+    owner.set(8, "stays");
+    behind.learn_members(&owner);
+    behind.take(behind.ask_neighbor(&owner));
+    owner.set(7, "new");
+    other.learn_members(&owner);
+    let (old, new) = (other.ask_neighbor(&behind), other.ask_neighbor(&owner));
+    other.take(old.clone());
+    assert_eq!(other.values(), behind.values());
+    other.take(new);
+    other.take(old);
+    assert_eq!((other.values(), other.ask_neighbor(&owner)), (owner.values(), None));
+}
+
+#[test]
+fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() {
+    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+    owner.set(7, "first");
+    let first = owner.1.news(&owner.0, me, 0);
+    owner.set(8, "second");
+    let second = owner.1.news(&owner.0, me, first.as_ref().unwrap().last);
+    assert_eq!(owner.1.news(&owner.0, me, second.as_ref().unwrap().last), None);
+    other.take(first.clone());
+    other.learn_members(&owner);
+    other.take(second.clone());
+    assert_eq!(other.values(), []);
+    [first, second].into_iter().for_each(|news| other.take(news));
+    assert_eq!((other.values(), other.ask(&owner)), (owner.values(), None));
+}
+
+#[test]
+fn values_are_bounded_each_and_together() {
+    assert_eq!(Value::new(&"x".repeat(MAX_VALUE - 1)), Err(ValueError::TooLong(MAX_VALUE + 1)));
+    let (mut owner, long) = (Side::new(1), value(&"x".repeat(MAX_VALUE - 2)));
+    let member = |serial: usize| (name("a"), process(1, serial as u64));
+    let count = MAX_VALUE_BYTES / MAX_VALUE;
+    for serial in 0..count {
+        assert!(owner.1.has_room(&member(serial), &long));
+        owner.1.set(&mut owner.0, (at(0), process(1, 1)), member(serial), long.clone());
+    }
+    assert!(!owner.1.has_room(&member(count), &value("")));
+    assert!(owner.1.has_room(&member(0), &long), "it replaces one");
+    owner.leave(0);
+    assert!(owner.1.has_room(&member(count), &long));
+}
+
+#[test]
+fn a_follower_gets_the_members_and_then_each_difference() {
+    let (mut server, a) = (server(), name("a"));
+    let (follower, one) = (server.other(), process(1, 7));
+    let join = |text| MemberRequest::Join(name("a"), one, value(text));
+    request(&mut server, join("first"));
+    request(&mut server, MemberRequest::Follow(a.clone(), follower));
+    request(&mut server, join("second"));
+    request(&mut server, join("second"));
+    ask(&mut server, &GroupCall::Leave(a.clone(), one));
+    request(&mut server, MemberRequest::Unfollow(a.clone(), follower));
+    request(&mut server, join("unseen"));
+    let told = server.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Send(send) => Some(MemberChange::read(&send.payload)?.1),
+        _ => None,
+    });
+    let expected = [
+        MemberChange::Joined(one, Some(value("first"))),
+        MemberChange::Changed(one, value("second")),
+        MemberChange::Left(one),
+    ];
+    assert_eq!(told.collect::<Vec<_>>(), expected);
+    let far = MemberRequest::Join(a, process(9, 1), value(""));
+    assert_eq!(request(&mut server, far), MemberReply::NotHere);
+}
+
+#[test]
+fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
+    let (mut side, mut followers, mut bench) = (Side::new(1), Followers::default(), Bench::new());
+    let member = |serial| (name("a"), process(1, serial));
+    side.set(7, "stays");
+    side.set(8, "returns");
+    followers.add(&side.0, (name("a"), Serial(5)));
+    bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+    bench.take(5);
+    bench.full.insert(Serial(5));
+    for round in ["one", "two"] {
+        side.set(7, round);
+        followers.on_change(&member(7), true, true);
+        side.set(9, "passes");
+        followers.on_change(&member(9), false, true);
+        bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+        side.leave(9);
+        followers.on_change(&member(9), true, false);
+    }
+    side.leave(8);
+    followers.on_change(&member(8), true, false);
+    side.0.change(at(0), &change("a", process(1, 8), true));
+    followers.on_change(&member(8), false, true);
+    bench.full.clear();
+    followers.on_timer(bench.timers()[0]);
+    bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+    let told = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
+    let expected = [
+        MemberChange::Changed(process(1, 7), value("two")),
+        MemberChange::Left(process(1, 8)),
+        MemberChange::Joined(process(1, 8), None),
+    ];
+    assert_eq!(told.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn members_are_picked_in_turn_and_those_of_this_node_first() {
+    let (mut server, a) = (server(), name("a"));
+    let turns = |server: &mut Server| {
+        let mut last = None;
+        [(); 3].map(|()| {
+            let reply = request(server, MemberRequest::Pick(name("a"), last));
+            let MemberReply::Picked(picked) = reply else { panic!() };
+            last = picked;
+            picked
+        })
+    };
+    assert_eq!(turns(&mut server), [None; 3]);
+    let [below, above, one, two] = [process(0, 5), process(2, 5), process(1, 7), process(1, 8)];
+    tell(&mut server, 0, &[change("a", below, true)]);
+    tell(&mut server, 2, &[change("a", above, true), change("b", above, true)]);
+    assert_eq!(turns(&mut server), [below, above, below].map(Some));
+    for process in [one, two] {
+        ask(&mut server, &GroupCall::Join(a.clone(), process));
+    }
+    assert_eq!(turns(&mut server), [one, two, one].map(Some));
+    assert_eq!(request(&mut server, MemberRequest::Count(a)), MemberReply::Count(4));
+    let counts = GroupCounts { groups: 2, members: 5, local_members: 2, followers: 0 };
+    assert_eq!(request(&mut server, MemberRequest::Counts), MemberReply::Counts(counts));
+}
+
+#[test]
+fn a_node_with_a_courier_gets_one_copy_and_any_other_one_for_each_member() {
+    let (mut server, a) = (server(), name("a"));
+    let members = |node| [7, 8].map(|serial| change("a", process(node, serial), true)).to_vec();
+    let place = courier_name(NodeId::from_u64(3), GroupDigest::of(&a));
+    let announced = Change { place, process: process(3, 9), joined: true };
+    tell(&mut server, 2, &members(2));
+    tell(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
+    let member = |serial| Recipient { process: process(2, serial), members: 1, is_member: true };
+    let courier = Recipient { process: process(3, 9), members: 2, is_member: false };
+    let expected = MemberReply::Recipients(vec![member(7), member(8), courier]);
+    assert_eq!(request(&mut server, MemberRequest::Recipients(a.clone())), expected);
+    let ended = Change { joined: false, ..announced.clone() };
+    tell(&mut server, 3, &[members(3), vec![announced, ended]].concat());
+    let reply = request(&mut server, MemberRequest::Recipients(a));
+    assert!(matches!(reply, MemberReply::Recipients(all) if all.len() == 4));
+}
+
+#[test]
+fn a_courier_runs_from_the_second_member_to_the_last_within_a_bound() {
+    let (mut couriers, mut bench, two) = (Couriers::default(), Bench::new(), [process(1, 7); 2]);
+    let mut change = |group: usize, members: usize| {
+        let change = (&name(&alloc::format!("{group}")), process(1, 7), members > 0);
+        let ended = bench.step(|cx| couriers.on_change(cx, change, two.into_iter().take(members)));
+        let effects = core::mem::take(&mut bench.effects);
+        (effects.iter().any(|effect| matches!(effect, Effect::Spawn { .. })), ended.is_some())
+    };
+    assert_eq!(change(0, 1), (false, false));
+    assert!((0..MAX_COURIERS).all(|group| change(group, 2).0));
+    assert_eq!(change(MAX_COURIERS, 2), (false, false));
+    assert_eq!((change(0, 1), change(0, 0)), ((false, false), (false, true)));
+    assert_eq!(change(MAX_COURIERS, 2), (true, false));
+}
+
+#[test]
+fn a_courier_waits_for_a_full_member_and_keeps_the_sender() {
+    let (mut bench, from) = (Bench::new(), NodeId::from_u64(9));
+    let mut courier = Courier::new(process(1, 1), name("a"), [Serial(7), Serial(8)].into());
+    bench.full.insert(Serial(7));
+    let (channel, payload) = (ChannelId(3), Bytes::from("hello"));
+    let wake = Some(Bench::ME.serial);
+    let copy = |to| vec![Offer { wake, ..Offer::new(Serial(to), from, channel, payload.clone()) }];
+    bench.handle(&mut courier, Input::Message { from, channel, payload: payload.clone() });
+    bench.fire(&mut courier);
+    assert_eq!((courier.is_full(), bench.take(7), bench.take(8)), (true, vec![], copy(8)));
+    bench.full.clear();
+    bench.fire(&mut courier);
+    assert_eq!((courier.is_full(), bench.take(7), bench.take(8)), (false, copy(7), vec![]));
+}
+
+#[test]
+fn a_courier_ends_with_its_server() {
+    let (mut bench, mut courier) =
+        (Bench::new(), Courier::new(process(1, 2), name("a"), [].into()));
+    let down = bench.start_watcher(&mut courier);
+    bench.handle(&mut courier, down);
+    assert!(matches!(bench.effects[..], [Effect::End(_)]));
+}
+
+#[test]
+fn followers_are_bounded() {
+    let (mut server, mut bench) = (GroupServer::default(), Bench::new());
+    server.followers = Followers::idle(&name("a"), MAX_JOINED - 1);
+    let mut serve = |request| bench.step(|cx| server.serve_members(cx, request));
+    let follow = |serial| MemberRequest::Follow(name("b"), process(1, serial));
+    assert_eq!(serve(follow(7)), MemberReply::Done);
+    assert_eq!(serve(follow(8)), MemberReply::Full);
+    assert_eq!(serve(follow(7)), MemberReply::Done, "it follows already");
+    serve(MemberRequest::Unfollow(name("b"), process(1, 7)));
+    assert_eq!(serve(follow(8)), MemberReply::Done);
+}
+
+#[test]
+fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
+    let (mut bench, members) = (Bench::new(), [7, 8, 9].map(|serial| process(1, serial)));
+    bench.full.insert(Serial(8));
+    let message = Offer::new(Serial(0), NodeId::from_u64(2), ChannelId::DEFAULT, "hi".into());
+    let receipt = bench.step(|cx| offer_to_all(cx, members.into_iter(), &message));
+    let mut outcome = SendOutcome::default();
+    outcome.on_sent(&Recipient { process: process(1, 1), members: 3, is_member: false }, false);
+    assert!(!outcome.on_message(members[0].node, b"other"));
+    assert!(outcome.on_message(members[0].node, &receipt));
+    let (passed_over, unconfirmed) = (vec![members[1]], BTreeSet::new());
+    assert_eq!(outcome, SendOutcome { sent: 2, passed_over, unconfirmed });
+}
+
+/// Nodes of different releases exchange these.
+#[test]
+fn the_messages_between_servers_never_change() {
+    let (a, node) = (name("a"), NodeId::from_u64(0xAB));
+    let server = ServerRun { term: 1, birth: Incarnation(2), serial: Serial(3) };
+    let asked = ValuesAsked { server, known: 300, after: 4 };
+    let member = MemberValue { group: a.clone(), process: Serial(5), joined: 6, value: value("v") };
+    let offer = MemberNews::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
+    let news = [
+        MemberNews::AskValues(asked),
+        MemberNews::Values { asked, last: 7, values: vec![member.clone()] },
+        offer,
+    ];
+    assert!(news.iter().all(|news| MemberNews::read(&news.write()).as_ref() == Some(news)));
+    let [ask, values, offer] = news.map(|news| news.write());
+    let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
+    assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
+    let numbered = NodeValues { node, asked, last: 7, values: vec![(9, member)] };
+    let state = RecordState { node, server, beat: 10, version: 11 };
+    let beats =
+        MemberNews::Beats { roster: records(1).roster(), numbers: vec![(2, 3)], is_answer: true };
+    let mut bench = Bench::new();
+    bench.full.insert(Serial(8));
+    let (members, message) = ([7, 8, 9].map(|it| process(1, it)), Bytes::new());
+    let message = Offer::new(Serial(0), node, ChannelId::DEFAULT, message);
+    let text = |place| match place {
+        Place::Name(name) => Bytes::copy_from_slice(name.as_str().as_bytes()),
+        Place::Group(_) => Bytes::new(),
+    };
+    let payloads = [
+        ("ask values", ask),
+        ("values", values),
+        ("offer", offer),
+        ("receipt", bench.step(|cx| offer_to_all(cx, members.into_iter(), &message))),
+        ("name for offers", text(news::offers_name(node))),
+        ("name for values", text(values_name(node))),
+        // It ends with the first 32 digits of `printf a | sha256sum`.
+        ("name of a courier", text(courier_name(node, GroupDigest::of(&a)))),
+        ("name for passing on", text(news::passes_on_name(node))),
+        ("beats", beats.write()),
+        ("ask values of", MemberNews::AskValuesOf(vec![(node, asked)]).write()),
+        ("values of", MemberNews::ValuesOf(vec![numbered.clone()]).write()),
+        ("new values", MemberNews::NewValues(numbered).write()),
+        ("doubt", MemberNews::Doubt(state).write()),
+        ("seek", MemberNews::Seek { state, greeters: 3 }.write()),
+    ];
+    assert_golden(include_str!("../../../../../tests/vectors/presence.txt"), &payloads);
+}

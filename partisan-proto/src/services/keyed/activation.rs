@@ -1,0 +1,486 @@
+//! The process of one keyed server: the behavior of the application, and the rules around it.
+
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::sync::Arc;
+use core::task::Context;
+
+use super::local::{LOOK, RENEW, as_nested, is_look, nested_request};
+use super::messages::{STARTED, STOP, unserved};
+use super::shared::{Activity, Gate, Hosted, Kind, Permit};
+use super::work::Work;
+use super::{Activation, HANG_WARNING, KEYED_PREFIX};
+use crate::interface::{ProcessAct, Send, Server, Signal};
+use crate::processes::behaviour::{Report, SystemRequest};
+use crate::processes::call::{ServerKind, ask_which_ended, read_ended};
+use crate::processes::description::Description;
+use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::services::leases::Offset;
+use crate::types::{
+    ChannelId, Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo, RequestId, Serial,
+    Target,
+};
+use crate::wire::Destination;
+
+/// How often a server looks at unfinished work.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// As [`LOOK_PAUSE`], while its shard waits for that work, or the server for a renewal.
+pub(super) const SHORT_LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// For this long after the check of its lease, a server begins handlers in the same step.
+const STEP_TIME: Duration = Duration::from_millis(1);
+
+/// Runs a behavior while the lease of its shard lasts, and until the shard stops it.
+///
+/// Callers reach the process directly, so some requests are in its mailbox when it ends. The process answers
+/// those that the behavior has begun, and then ends with the reason [`unserved`]. The callers that get that
+/// reason repeat their requests at the next server.
+///
+/// A server that is asked to stop begins no further request, and ends when those that it has begun are
+/// answered. So a hand-over does not wait for a queue, however long it is.
+#[derive(Debug)]
+pub(super) struct KeyedProcess {
+    kind: Arc<Kind>,
+    activation: Activation,
+    /// Created in a step, so that a panic of the application ends only this process.
+    server: Option<Box<dyn Hosted>>,
+    phase: Phase,
+    shard: ProcessId,
+    /// The monitor of the shard.
+    monitor: u64,
+    work: Work,
+    /// The time and the number of the timer for the next look.
+    timer: Option<(Instant, u64)>,
+    /// The call that asks the node which of the begun requests have ended.
+    question: Option<u64>,
+    /// The inputs that wait for a renewal, after a suspend of the machine. They are one message or request at
+    /// most, and signals. `None` while the server runs.
+    suspended: Option<VecDeque<Input>>,
+    /// The steady clock at the last check of the lease, in nanoseconds.
+    checked_at: u64,
+    _permit: Permit,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Running,
+    /// The behavior was told to end.
+    Ending,
+    /// The behavior has crashed. The process refuses the requests in its mailbox, and ends with this reason.
+    Crashed(Box<ExitReason>),
+    Ended,
+}
+
+impl KeyedProcess {
+    pub(super) const fn new(
+        kind: Arc<Kind>,
+        activation: Activation,
+        shard: ProcessId,
+        permit: Permit,
+    ) -> Self {
+        Self {
+            kind,
+            activation,
+            server: None,
+            phase: Phase::Starting,
+            shard,
+            monitor: 0,
+            work: Work::new(),
+            timer: None,
+            question: None,
+            suspended: None,
+            checked_at: 0,
+            _permit: permit,
+        }
+    }
+
+    #[inline]
+    fn activity(&self) -> &Activity {
+        &self.activation.activity
+    }
+
+    #[inline]
+    const fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Crashed(_) | Phase::Ended)
+    }
+
+    /// Returns whether the behavior may take a step. Ends the process if the lease is over.
+    #[inline]
+    fn check_tenure(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        let (tenure, clocks) = (&self.activity().tenure, &self.kind.options.clocks);
+        if !tenure.is_valid(cx.now()) {
+            self.end(cx, ExitReason::Killed);
+            return false;
+        }
+        let reading = clocks.read();
+        if reading.is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
+            self.suspended.get_or_insert_default();
+            cx.send(&self.shard.into(), RENEW.write(&()));
+            self.look_within(cx, SHORT_LOOK_PAUSE);
+            return false;
+        }
+        self.checked_at = reading.map_or(0, |(steady, _)| steady.as_nanos() as u64);
+        self.refuse_held(cx);
+        true
+    }
+
+    /// Lets the behavior handle what it has put aside. A handler may take long, so the next one begins in the
+    /// same step only if the clocks show that the check of the lease is still good.
+    #[inline]
+    fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
+        while self.has_due_input() {
+            let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
+                let tenure = &self.activity().tenure;
+                reading.0 < Duration::from_nanos(self.checked_at) + STEP_TIME
+                    && tenure.is_valid(cx.now() + STEP_TIME)
+                    && tenure.is_trusted(Offset::of(reading))
+            });
+            if !is_checked {
+                return self.look_within(cx, Duration::ZERO);
+            }
+            self.step(cx, |server, cx| server.take_due_input(cx));
+        }
+    }
+
+    #[inline]
+    fn has_due_input(&self) -> bool {
+        !self.is_over() && self.server.as_ref().is_some_and(|server| server.has_due_input())
+    }
+
+    fn create(&mut self, cx: &mut ActorContext<'_>) {
+        let server = self.server.insert((self.kind.create)(self.activation.clone()));
+        server.mark_refusals();
+        server.pace();
+        // A behavior answers this when its `init` or `started` has returned. The request is no call of the
+        // node, so the limits of calls cannot fail a start.
+        let ProcessId { node, birth, serial: owner } = self.shard;
+        let reply_to = ReplyTo { node, birth, request: RequestId { owner, number: 0 } };
+        let payload = SystemRequest::Start.write().unwrap_or_default();
+        self.step(cx, |server, cx| {
+            server.start(cx);
+            server.handle(cx, Input::Request { reply_to, payload });
+        });
+    }
+
+    /// Does what has waited for a renewal.
+    #[cold]
+    fn catch_up(&mut self, cx: &mut ActorContext<'_>) {
+        if self.server.is_none() {
+            self.create(cx);
+        }
+        while !self.is_over()
+            && let Some(input) = self.suspended.as_mut().and_then(VecDeque::pop_front)
+        {
+            let mark = cx.mark();
+            self.take(cx, input);
+            for number in cx.revoked(mark) {
+                self.suspended.iter_mut().for_each(|all| all.retain(|it| !it.is_about(number)));
+            }
+        }
+        self.suspended = None;
+    }
+
+    #[inline]
+    fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input) {
+        match &mut input {
+            Input::Request { reply_to, payload } => {
+                let nested = as_nested(payload).map(|it| payload.slice_ref(it));
+                if !self.activity().gate().admits(nested.is_some()) {
+                    return cx.refuse_request(*reply_to, Failure::NoProcess);
+                }
+                self.activity().on_arrival(reply_to.node);
+                self.work.on_request(*reply_to, nested.is_some());
+                nested.into_iter().for_each(|request| *payload = request);
+            }
+            Input::Message { payload, .. }
+                if is_look(payload) || STOP.read(payload) == Some(()) =>
+            {
+                return self.look(cx);
+            }
+            Input::Message { .. } => self.activity().set_used(cx.now()),
+            Input::Signal(Signal::Answer { number, result }) if self.question == Some(*number) => {
+                self.question = None;
+                for request in read_ended(result) {
+                    self.work.close(request);
+                    self.activity().set_used(cx.now());
+                }
+                return self.publish(cx.now());
+            }
+            Input::Signal(_) => {}
+        }
+        self.step(cx, |server, cx| server.handle(cx, input));
+    }
+
+    /// Lets the behavior take a step, and looks at its answers, its calls and its end.
+    #[inline]
+    fn step(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        run: impl FnOnce(&mut dyn Hosted, &mut ActorContext<'_>),
+    ) {
+        let (Some(server), mark, me) = (&mut self.server, cx.mark(), cx.me()) else { return };
+        run(&mut **server, cx);
+        let ((handler, held), now) = (server.progress(), cx.now());
+        if self.phase != Phase::Ending {
+            self.activation.activity.set_kept(now, server.is_kept());
+        }
+        let end = self.read_effects(me, now, cx.effects_since(mark));
+        cx.skipped.drain(..).for_each(|request| self.work.close(request));
+        self.work.on_step(now, held, handler);
+        self.publish(now);
+        let Some((place, reason)) = end else { return };
+        // Effects behind the first end are ignored.
+        cx.drop_effects_since(mark + place);
+        // A failed start or a crash must reach the shard, and the links and monitors of the application.
+        if self.phase == Phase::Starting {
+            self.phase = Phase::Ended;
+            cx.end(reason);
+        } else if reason.is_orderly() {
+            self.end(cx, reason);
+        } else {
+            self.close(cx);
+            self.phase = Phase::Crashed(Box::new(reason));
+            // A timer of zero comes behind what is in the mailbox.
+            self.set_timer(cx, now);
+        }
+    }
+
+    /// Returns the place and the reason of the first end among the effects of the behavior.
+    #[inline]
+    fn read_effects(
+        &mut self,
+        me: ProcessId,
+        now: Instant,
+        effects: &mut [Effect],
+    ) -> Option<(usize, ExitReason)> {
+        for (place, effect) in effects.iter_mut().enumerate() {
+            match effect {
+                Effect::Act(ProcessAct::Reply { reply_to, .. }) => {
+                    self.activity().set_used(now);
+                    if reply_to.caller() != self.shard {
+                        self.work.close(*reply_to);
+                        continue;
+                    }
+                    *effect = started(me, self.shard);
+                    if self.phase == Phase::Starting {
+                        self.phase = Phase::Running;
+                    }
+                }
+                Effect::Act(ProcessAct::Call {
+                    server: Server::Process(Target::Name(node, name)),
+                    payload,
+                    ..
+                }) if *node == me.node && name.as_str().starts_with(KEYED_PREFIX) => {
+                    *payload = nested_request(payload);
+                }
+                Effect::End(reason) => return Some((place, reason.clone())),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// Tells the shard what is unfinished.
+    #[inline]
+    fn publish(&self, now: Instant) {
+        self.activity().set_work(self.work.oldest(), self.work.handler.is_some());
+        self.activity().set_awaited(now, self.work.is_awaited());
+    }
+
+    /// Asks which callers still wait, and judges a handler for which none does.
+    fn look(&mut self, cx: &mut ActorContext<'_>) {
+        if self.work.is_awaited() && self.question.is_none() {
+            self.question = ask_which_ended(cx, &self.work.begun());
+        }
+        let (Activation { key, activity, .. }, options) = (&self.activation, &self.kind.options);
+        // The shard limits a start and a stop.
+        let is_running = self.phase == Phase::Running && activity.stop_cause().is_none();
+        // A server that ends by itself gets the grace too.
+        let is_ending = self.server.as_ref().is_some_and(|server| server.is_ending());
+        let limit = if is_ending { Some(options.grace) } else { options.hang_limit };
+        let handler = self.work.handler.as_mut().filter(|_| is_running);
+        let Some((handler, gone)) = handler.zip(activity.awaited_until()) else { return };
+        let waited = cx.now().since(handler.began.max(gone));
+        if limit.is_some_and(|limit| waited >= limit) {
+            activity.abort();
+        } else if waited >= HANG_WARNING && !core::mem::replace(&mut handler.was_reported, true) {
+            cx.report(Report::KeyHangs { kind: options.kind().into(), key: key.clone(), waited });
+        }
+    }
+
+    /// Does what follows from a step: ends the server if it is time, and watches unfinished work.
+    #[inline]
+    fn settle(&mut self, cx: &mut ActorContext<'_>) {
+        self.take_due_inputs(cx);
+        let is_aborted = self.activity().is_aborted();
+        if self.activity().stop_cause().is_some()
+            && matches!(self.phase, Phase::Starting | Phase::Running)
+            && (is_aborted || !self.work.has_requests())
+        {
+            self.close(cx);
+            self.phase = Phase::Ending;
+            // A behavior ends in order when its node asks, behind the messages that it holds.
+            let from = ProcessId { serial: Serial::NODE, ..cx.me() };
+            let exit = Input::Signal(Signal::Exit { from, reason: ExitReason::Shutdown });
+            self.step(cx, |server, cx| server.handle(cx, exit));
+        }
+        if self.is_over() {
+            return;
+        }
+        if is_aborted {
+            self.end(cx, ExitReason::Killed);
+        } else if self.work.oldest().is_some() {
+            let pause = match (self.activity().gate(), self.kind.options.hang_limit) {
+                (Gate::Open, None) => LOOK_PAUSE,
+                (Gate::Open, Some(limit)) => (limit / 8).clamp(SHORT_LOOK_PAUSE, LOOK_PAUSE),
+                _ => SHORT_LOOK_PAUSE,
+            };
+            self.look_within(cx, pause);
+        }
+    }
+
+    fn look_within(&mut self, cx: &mut ActorContext<'_>, span: Duration) {
+        let latest = cx.now() + span;
+        if self.timer.is_none_or(|(at, _)| at > latest) {
+            self.set_timer(cx, latest);
+        }
+    }
+
+    fn set_timer(&mut self, cx: &mut ActorContext<'_>, at: Instant) {
+        let number = cx.send_at(at, cx.me(), LOOK.write(&()));
+        if let Some((_, earlier)) = self.timer.replace((at, number)) {
+            cx.cancel_timer(earlier);
+        }
+    }
+
+    /// Tells the callers of the requests that wait behind a handler to locate the key again, unless the gate
+    /// admits them.
+    #[inline]
+    fn refuse_held(&mut self, cx: &mut ActorContext<'_>) {
+        let gate = self.activity().gate();
+        let Some(server) = self.server.as_mut().filter(|_| gate != Gate::Open) else { return };
+        for request in server.take_held_requests(self.work.queued(|nested| !gate.admits(nested))) {
+            self.work.close(request);
+            cx.refuse_request(request, Failure::NoProcess);
+        }
+    }
+
+    fn close(&mut self, cx: &mut ActorContext<'_>) {
+        self.activity().set_gate(Gate::Final);
+        self.refuse_held(cx);
+    }
+
+    /// Fails the requests that may have been carried out, and ends. The callers of all others repeat them.
+    fn end(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        self.close(cx);
+        for request in [self.work.begun(), self.work.queued(|_| true)].concat() {
+            cx.reply(request, Err(Failure::Exited(reason.clone())));
+        }
+        self.phase = Phase::Ended;
+        cx.end(unserved(cx.me()));
+    }
+}
+
+impl Actor for KeyedProcess {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        cx.defer_requests(ServerKind::Keyed);
+        cx.set_keyed_kind(self.kind.options.kind());
+        self.monitor = cx.monitor(self.shard);
+        if self.check_tenure(cx) {
+            self.create(cx);
+            self.settle(cx);
+        }
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        let is_timer = self.timer.take_if(|(_, number)| input.is_about(*number)).is_some();
+        match (&self.phase, &input) {
+            (Phase::Crashed(reason), _) if is_timer => return cx.end((**reason).clone()),
+            (Phase::Crashed(_), Input::Request { reply_to, .. }) => {
+                return cx.refuse_request(*reply_to, Failure::NoProcess);
+            }
+            (Phase::Crashed(_) | Phase::Ended, _) => return,
+            _ if input.is_about(self.monitor) => return self.end(cx, ExitReason::Killed),
+            _ => {}
+        }
+        let input = (!is_timer).then_some(input);
+        if !self.check_tenure(cx) {
+            return self.suspended.iter_mut().zip(input).for_each(|(all, it)| all.push_back(it));
+        }
+        match (&mut self.suspended, input) {
+            (Some(inputs), input) => {
+                inputs.extend(input);
+                self.catch_up(cx);
+            }
+            (None, Some(input)) => self.take(cx, input),
+            (None, None) => {
+                if self.has_due_input() {
+                    self.step(cx, |server, cx| server.take_due_input(cx));
+                }
+                self.look(cx);
+            }
+        }
+        self.settle(cx);
+    }
+
+    fn is_waiting(&self) -> bool {
+        let may_run = self.suspended.is_none() && !self.is_over();
+        may_run && self.server.as_ref().is_some_and(|server| server.is_waiting())
+    }
+
+    fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
+        if self.is_waiting() && self.check_tenure(cx) {
+            self.step(cx, |server, cx| server.resume(cx, task));
+            self.settle(cx);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        let is_full = self.server.as_ref().is_some_and(|server| server.is_full());
+        (is_full || self.suspended.is_some()) && !self.is_over()
+    }
+
+    fn awaits(&self, number: u64) -> bool {
+        number == self.monitor || self.server.as_ref().is_some_and(|server| server.awaits(number))
+    }
+
+    fn stops_its_children(&self) -> bool {
+        self.server.as_ref().is_some_and(|server| server.stops_its_children())
+    }
+
+    fn is_keyed_server(&self) -> bool {
+        true
+    }
+
+    fn label(&self) -> Cow<'static, str> {
+        format!("{}/{}", self.kind.options.kind(), self.activation.key).into()
+    }
+
+    fn describe(&self) -> Description {
+        (self.kind.describe)().with_start(format!("starts with fence {}", self.activation.fence))
+    }
+
+    fn backlog(&self) -> usize {
+        self.server.as_ref().map_or(0, |server| server.backlog())
+    }
+
+    fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        if self.server.is_none() {
+            return cx.end(reason);
+        }
+        // The effects from before the panic have not been looked at.
+        _ = self.read_effects(cx.me(), cx.now(), cx.effects_since(0));
+        self.step(cx, |server, cx| server.panicked(cx, reason));
+        self.settle(cx);
+    }
+}
+
+/// The message that tells a shard that this server has started.
+fn started(server: ProcessId, shard: ProcessId) -> Effect {
+    let payload = STARTED.write(&server.serial);
+    let (to, destination) = (shard.node, Destination::of(&shard.into()));
+    let (channel, key, relay) = (ChannelId::DEFAULT, None, false);
+    Effect::Send(Send { to, channel, key, destination, relay, payload })
+}

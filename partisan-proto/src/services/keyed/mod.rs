@@ -1,0 +1,390 @@
+//! Keyed servers: one server for each key, somewhere in the cluster.
+//!
+//! A call names a key, such as a room or a user. The server of that key starts on demand, and stops when it
+//! is idle. Each node runs a [`LeaseServer`](super::leases::LeaseServer), and one [`KeyRouter`] for each kind
+//! of server. Actors call the router of their own node like any other server:
+//!
+//! ```
+//! use partisan_proto::processes::behaviour::{CallResult, Caller, GenServer, Never, Next, Protocol};
+//! use partisan_proto::processes::keyed::{KeyRouter, KeyedCall, KeyedOptions};
+//! use partisan_proto::processes::ActorContext;
+//! use partisan_proto::{Duration, interface::SpawnOptions};
+//!
+//! #[derive(Debug)]
+//! struct Counter(u64);
+//!
+//! impl Protocol for Counter {
+//!     type Call = u64;
+//!     type Reply = u64;
+//!     type Cast = Never;
+//! }
+//!
+//! impl GenServer for Counter {
+//!     type Continue = ();
+//!
+//!     fn handle_call(&mut self, more: u64, _: Caller<u64>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+//!         self.0 += more;
+//!         CallResult::reply(self.0)
+//!     }
+//!
+//!     fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+//!         match cast {}
+//!     }
+//! }
+//!
+//! fn begin(cx: &mut ActorContext<'_>) -> Result<(), Box<dyn std::error::Error>> {
+//!     let options = KeyedOptions::new("counters")?;
+//!     let router = KeyRouter::new(options.clone(), |_| Counter(0));
+//!     let name = Some(options.router_name().clone());
+//!     cx.spawn_with(Box::new(router), SpawnOptions { name, ..SpawnOptions::default() });
+//!
+//!     let call = KeyedCall { key: "visits".into(), timeout: Duration::from_secs(5), call: 1 };
+//!     let pending = options.router::<Counter>(cx.me().node).call(cx, &call, None)?;
+//!     # _ = pending;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **Promised**, whatever happens to nodes and connections:
+//! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
+//!    server compares the time with its lease before each step. After a suspend of its machine, it waits for a
+//!    renewal ([`KeyedOptions::clocks`]).
+//! 2. Each [`Activation`] of a key has a greater fencing number than all before it.
+//! 3. A request is carried out at most once, and an error says whether it may have been
+//!    ([`KeyedError::may_have_run`]).
+//! 4. A node that stops in order hands its shards over before it says goodbye, and no request fails because
+//!    of that. Within its [grace](KeyedOptions::grace), each server answers the requests that it has begun and
+//!    runs its `terminate`. All other requests go to the next server, which starts after that.
+//! 5. A move to a host that has joined ends no work for which a caller waits.
+//!
+//! **Not promised.**
+//! - The state and the timers of a server do not move with its shard.
+//! - A step that has begun may end after the lease. Guard the database with the fencing number.
+//! - A server that crashes or loses its lease gets no time for a last write.
+//! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
+//!   way of another process, a task or a node of 0.1.2 waits for the next host. If the move waits for that very
+//!   handler, the handler is killed after the grace.
+//! - Nothing is relayed: callers, hosts and voters must be connected to each other, or reach each other
+//!   [on demand](crate::config::OnDemandConfig).
+//!
+//! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
+//! that disagreed about it would run a key twice. A rendezvous hash with bounded loads proposes the owner of a
+//! shard, and one lease for each shard decides. So there is no coordinator, and nodes that see different hosts
+//! only cause a delay. A shard is taken when a request needs it, and given up when it has no servers or another
+//! host is proposed.
+//!
+//! ```text
+//! router of the caller       router of the owner       process of the shard       server
+//! | Find(shard) -----------> | spawns ---------------> | gets lease and number
+//! | Find(shard) --------------------------------------> |
+//! | Locate(key) --------------------------------------> | spawns ---------------> |
+//! | the call --------------------------------------------------------------------> |
+//! ```
+//!
+//! The router notes the server in its [`Locations`], so later calls take only the last step. A driver may
+//! share them, and call the server without the router.
+//!
+//! **There are no casts.** A location may be out of date, and only the answer to a call tells the caller so. A
+//! cast to a server that has stopped would be lost untold. The price is an answer for each request.
+
+mod activation;
+mod agenda;
+mod directory;
+mod error;
+mod local;
+mod locations;
+mod messages;
+mod moving;
+mod peers;
+mod placement;
+mod requests;
+mod router;
+mod shard;
+mod shared;
+mod shares;
+mod slot;
+mod standing;
+#[cfg(test)]
+mod tests;
+mod work;
+
+pub(crate) use directory::HOST_HANDLER;
+pub use error::KeyedError;
+pub(crate) use local::is_look;
+pub(crate) use messages::is_question;
+pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
+pub use router::KeyRouter;
+pub use shared::KeyedCounts;
+
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use {
+    local::nested_request,
+    locations::{Locations, SharedLocations},
+};
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+use core::panic::RefUnwindSafe;
+
+use self::shared::{Activity, Tenure};
+use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
+use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
+
+/// The name of each router begins with this, and so does the name of the lease of each shard.
+pub const KEYED_PREFIX: &str = "partisan-keyed-";
+/// The number of shards of each kind of server.
+pub const SHARDS: usize = 1 << u8::BITS;
+/// The longest key, in bytes.
+pub const MAX_KEY: usize = 255;
+/// The most requests that one router has taken and not answered.
+pub const MAX_WAITING: usize = 1 << 14;
+/// As [`MAX_WAITING`], in bytes. A single request may be longer.
+pub const MAX_WAITING_BYTES: usize = 16 << 20;
+/// A server whose start takes this long is killed.
+pub const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default of [`KeyedOptions::grace`].
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// After a start that failed, the callers of the key get the same error for this long.
+pub const START_PAUSE: Duration = Duration::from_secs(1);
+/// A handler that has run for this long without a waiting caller is reported.
+const HANG_WARNING: Duration = Duration::from_secs(5);
+
+/// The number of a shard.
+type ShardId = u8;
+
+/// Describes one kind of keyed servers. Give all nodes the same options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyedOptions {
+    router: ProcessName,
+    idle: Duration,
+    max_servers: usize,
+    kept: Vec<String>,
+    grace: Duration,
+    hang_limit: Option<Duration>,
+    clocks: ReadClocks,
+}
+
+/// Reads the clocks of a machine that can be suspended. It is no part of the comparison of options.
+#[derive(Clone, Default)]
+struct ReadClocks(Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>);
+
+/// A function that makes the server of a key from its [`Activation`]. It returns an `AsyncServer`, a
+/// [`GenServer`](crate::processes::behaviour::GenServer), or any [`Behaviour`] with the engine `E`.
+pub trait CreateServer<E>:
+    Fn(Activation) -> <Self as CreateServer<E>>::Server + Send + Sync + 'static
+{
+    /// What the function returns.
+    type Server: Into<Behaviour<E>>;
+}
+
+impl<E, S, F> CreateServer<E> for F
+where
+    S: Into<Behaviour<E>>,
+    F: Fn(Activation) -> S + Send + Sync + 'static,
+{
+    type Server = S;
+}
+
+/// One run of the server of a key.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Activation {
+    /// The key.
+    pub key: String,
+    /// Greater than the numbers of all earlier activations of this key, and less than 2⁶³. Pass it with each
+    /// write, and let the database refuse a lower number than it has seen for this key.
+    pub fence: u64,
+    activity: Arc<Activity>,
+}
+
+/// Why a keyed server is asked to end: see [`Activation::stop_cause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopCause {
+    /// It has had nothing to do for its [idle time](KeyedOptions::idle).
+    Idle,
+    /// Its shard moves to another host.
+    Move,
+    /// Its node stops or leaves the cluster.
+    Shutdown,
+}
+
+impl Activation {
+    /// Makes an activation for a unit test. It belongs to no node and holds no lease.
+    #[must_use]
+    pub fn new(key: &str, fence: u64) -> Self {
+        let activity = Activity::new(Arc::new(Tenure::new(Instant::ZERO)), Instant::ZERO);
+        Self { key: key.into(), fence, activity: Arc::new(activity) }
+    }
+
+    /// Makes an activation for a unit test of `terminate`, with the same key and fence and this
+    /// [`stop_cause`](Activation::stop_cause). It stops no server.
+    #[must_use]
+    pub fn with_stop_cause(self, cause: StopCause) -> Self {
+        let activation = Self::new(&self.key, self.fence);
+        activation.activity.stop(cause);
+        activation
+    }
+
+    /// Returns why the server is asked to end, once it is. Its `terminate` then gets the reason
+    /// [`Shutdown`](crate::ExitReason::Shutdown).
+    #[must_use]
+    pub fn stop_cause(&self) -> Option<StopCause> {
+        self.activity.stop_cause()
+    }
+}
+
+impl KeyedOptions {
+    /// Names a kind of servers, such as `rooms`. Servers stop after two idle minutes, and a node runs at most
+    /// 131,072 of them.
+    ///
+    /// # Errors
+    /// If the name is no [`ProcessName`], or leaves no room for [`KEYED_PREFIX`] and four more bytes.
+    pub fn new(kind: &str) -> Result<Self, NameError> {
+        ProcessName::new(kind)?;
+        let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
+        let idle = Duration::from_secs(120);
+        let (grace, clocks, kept) = (STOP_TIMEOUT, ReadClocks::default(), Vec::new());
+        let options =
+            Self { router, idle, max_servers: 1 << 17, kept, grace, hang_limit: None, clocks };
+        options.lease_name(ShardId::MAX)?;
+        Ok(options)
+    }
+
+    /// Stops a server that has had no request, no message, no unfinished work and no timer of
+    /// `AsyncContext::set_timer` for this long, at least 10 ms. A server also waits for each caller that has just located it, for up to five seconds.
+    #[must_use]
+    pub fn idle(mut self, idle: Duration) -> Self {
+        self.idle = idle.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Sets how long a server may take to end, at least 10 ms: for the requests that it has begun, and for its
+    /// `terminate`. Then it is killed. The default is [`STOP_TIMEOUT`].
+    ///
+    /// When the node stops or leaves, the grace counts from then. Otherwise it counts from when the caller of no
+    /// begun request waits any more. Other keys of the shard may wait for as long.
+    #[must_use]
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Kills a server whose handler goes on for this long after its caller has gone. A handler of a message or a
+    /// timer has no caller from its beginning. The next call starts another server.
+    ///
+    /// By default there is no limit, and such a handler is only [reported](crate::processes::behaviour::Report::KeyHangs).
+    #[must_use]
+    pub const fn hang_limit(mut self, limit: Duration) -> Self {
+        self.hang_limit = Some(limit);
+        self
+    }
+
+    /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for
+    /// [`Clocks`](super::leases::Clocks).
+    /// After a suspend, a server takes no step until the lease of its shard is renewed.
+    #[must_use]
+    pub fn clocks(
+        mut self,
+        read: impl Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        self.clocks = ReadClocks(Some(Arc::new(read)));
+        self
+    }
+
+    /// Sets how many servers of this kind one node runs at most. Each counts as a process in the
+    /// node's [limits](crate::config::ProcessConfig), and takes none of its monitors and timers.
+    #[must_use]
+    pub const fn max_servers(mut self, servers: usize) -> Self {
+        self.max_servers = servers;
+        self
+    }
+
+    /// Keeps the server of this key running, also without calls. That makes it a singleton of the cluster.
+    ///
+    /// # Errors
+    /// [`KeyedError::KeyTooLong`].
+    pub fn keep(mut self, key: &str) -> Result<Self, KeyedError> {
+        check_key(key)?;
+        self.kept.push(key.into());
+        Ok(self)
+    }
+
+    /// Returns the name under which each node must spawn its [`KeyRouter`].
+    #[must_use]
+    pub const fn router_name(&self) -> &ProcessName {
+        &self.router
+    }
+
+    /// Returns the router of a node, for servers with the protocol `P`.
+    #[must_use]
+    pub fn router<P: Protocol>(&self, node: NodeId) -> ServerRef<KeyedProtocol<P>> {
+        ServerRef::named(node, self.router.clone())
+    }
+
+    fn kind(&self) -> &str {
+        &self.router.as_str()[KEYED_PREFIX.len()..]
+    }
+
+    fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {
+        ProcessName::new(&format!("{}-{shard:03}", self.router.as_str()))
+    }
+}
+
+impl ReadClocks {
+    #[inline]
+    fn read(&self) -> Option<(Duration, Duration)> {
+        self.0.as_ref().map(|read| read())
+    }
+}
+
+impl PartialEq for ReadClocks {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ReadClocks {}
+
+impl fmt::Debug for ReadClocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.is_some().fmt(f)
+    }
+}
+
+impl PartialEq for Activation {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.key, self.fence) == (&other.key, other.fence)
+    }
+}
+
+impl Eq for Activation {}
+
+impl fmt::Debug for Activation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Activation").field("key", &self.key).field("fence", &self.fence).finish()
+    }
+}
+
+const fn check_key(key: &str) -> Result<(), KeyedError> {
+    if key.len() <= MAX_KEY { Ok(()) } else { Err(KeyedError::KeyTooLong) }
+}
+
+/// Returns the shard of a key. All nodes of all versions must agree on it.
+#[must_use]
+pub fn shard_of(key: &str) -> u8 {
+    // FNV-1a.
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
+    mix(key.bytes().fold(0xCBF2_9CE4_8422_2325, step)).to_be_bytes()[0]
+}
+
+/// The finalizer of `SplitMix64`.
+const fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    bits ^ (bits >> 31)
+}

@@ -1,0 +1,455 @@
+//! What the processes of one kind of keyed servers share within a node.
+//!
+//! The end of a lease, the last use of a server and the counts are atomic numbers. With messages instead, each
+//! renewal would wake every server, each server would need a timer, and a server would learn too late that
+//! its shard has ended.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
+
+use super::error::undecodable;
+use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
+use crate::processes::behaviour::{Behaviour, Engine, Report};
+use crate::processes::description::Description;
+use crate::processes::{Actor, ActorContext};
+use crate::services::leases::Offset;
+use crate::types::{Duration, Instant, NodeId, ReplyTo};
+
+/// The shortest time between two reports of shards that wait for votes, in seconds.
+const WAIT_REPORT_PAUSE: usize = 10;
+/// Stands for no time, among milliseconds.
+const NO_TIME: usize = usize::MAX;
+
+/// The live counts of one kind of keyed servers on one node. Reading them takes no lock and no call.
+#[derive(Clone, Debug, Default)]
+pub struct KeyedCounts {
+    pub(super) shards: Gauge,
+    pub(super) moving: Gauge,
+    pub(super) servers: Gauge,
+    pub(super) waiting: Gauge,
+    totals: Arc<Totals>,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    moves: AtomicUsize,
+    vote_waits: AtomicUsize,
+    /// Whether no other host could take a shard.
+    is_alone: AtomicBool,
+    crashes: AtomicUsize,
+    /// The earliest second for the next report of a wait.
+    next_wait_report: AtomicUsize,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gauge(Arc<AtomicUsize>);
+
+/// Counts as one in a [`Gauge`] until it is dropped.
+#[derive(Debug)]
+pub(super) struct Permit(Gauge);
+
+/// What a host needs to start servers.
+pub(super) struct Kind {
+    pub(super) options: KeyedOptions,
+    pub(super) counts: KeyedCounts,
+    pub(super) create: Box<dyn Fn(Activation) -> Box<dyn Hosted> + Send + Sync>,
+    pub(super) describe: fn() -> Description,
+}
+
+/// A behavior of any type.
+pub(super) trait Hosted: Actor {
+    /// Returns the number of the handler that waits, and how many requests the behavior has put aside.
+    fn progress(&self) -> (Option<u64>, usize);
+
+    /// Whether the handler that waits is the last one.
+    fn is_ending(&self) -> bool;
+
+    /// See [`Engine::is_kept`].
+    fn is_kept(&self) -> bool;
+
+    /// Removes those of these requests that the behavior has put aside and not begun, and returns them.
+    fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
+
+    /// Makes the answer to a request that does not decode prove that the request was not begun.
+    fn mark_refusals(&mut self);
+
+    /// See [`Behaviour::pace`].
+    fn pace(&mut self);
+
+    /// Whether the behavior can handle an input that it has put aside.
+    fn has_due_input(&self) -> bool;
+
+    /// Handles that input.
+    fn take_due_input(&mut self, cx: &mut ActorContext<'_>);
+}
+
+/// The time until which the servers of a shard may work.
+#[derive(Debug)]
+pub(super) struct Tenure {
+    began: Instant,
+    /// In milliseconds. Some targets have no atomic `u64`.
+    length: AtomicUsize,
+    /// Whether no suspend was noticed since the last renewal.
+    is_trusted: AtomicBool,
+    /// The [`Offset`] of the clocks at that renewal.
+    offset: AtomicUsize,
+}
+
+/// What a server and its shard know of each other. Times are milliseconds of the tenure.
+#[derive(Debug)]
+pub(super) struct Activity {
+    pub(super) tenure: Arc<Tenure>,
+    used_at: AtomicUsize,
+    busy_since: AtomicUsize,
+    /// [`NO_TIME`] while the caller of a begun request waits.
+    awaited_until: AtomicUsize,
+    /// One bit for each node that has located the server and not called it yet. Nodes may share a bit.
+    expected: AtomicUsize,
+    has_handler: AtomicBool,
+    is_kept: AtomicBool,
+    gate: AtomicU8,
+    cause: AtomicU8,
+    is_aborted: AtomicBool,
+}
+
+/// Which requests a server begins. It refuses the others, and their callers locate the key again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gate {
+    Open,
+    /// Only [nested](super::local) ones.
+    Nested,
+    Closed,
+    /// Closed for good.
+    Final,
+}
+
+impl KeyedCounts {
+    /// Returns how many shards this node holds.
+    #[must_use]
+    pub fn shards(&self) -> usize {
+        self.shards.get()
+    }
+
+    /// Returns how many of those shards wait to move to another host.
+    #[must_use]
+    pub fn moving(&self) -> usize {
+        self.moving.get()
+    }
+
+    /// Returns how many keys have their server on this node.
+    #[must_use]
+    pub fn servers(&self) -> usize {
+        self.servers.get()
+    }
+
+    /// Returns how many requests the router of this node has taken and not answered.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.waiting.get()
+    }
+
+    /// Returns how many shards this node has handed over since the start.
+    #[must_use]
+    pub fn moves(&self) -> usize {
+        self.totals.moves.load(Relaxed)
+    }
+
+    /// Returns how many attempts to reach a shard have failed for lack of votes or of a fencing number.
+    #[must_use]
+    pub fn vote_waits(&self) -> usize {
+        self.totals.vote_waits.load(Relaxed)
+    }
+
+    /// Returns how many servers have crashed, failed to start or were killed.
+    #[must_use]
+    pub fn crashes(&self) -> usize {
+        self.totals.crashes.load(Relaxed)
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.totals.is_alone.load(Relaxed)
+    }
+
+    pub(super) fn set_alone(&self, is_alone: bool) {
+        self.totals.is_alone.store(is_alone, Relaxed);
+    }
+
+    /// Reports no wait for a while. At a start the node has yet to meet the voters, and they may give no votes
+    /// for the length of a lease.
+    pub(super) fn begin(&self, now: Instant) {
+        let second = now.since(Instant::ZERO).as_secs() as usize;
+        self.totals.next_wait_report.store(second.saturating_add(2 * WAIT_REPORT_PAUSE), Relaxed);
+    }
+
+    pub(super) fn note_move(&self) {
+        self.totals.moves.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_crash(&self) {
+        self.totals.crashes.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a wait for votes. One report stands for all shards, which try several times a second.
+    pub(super) fn note_wait(
+        &self,
+        cx: &mut ActorContext<'_>,
+        options: &KeyedOptions,
+        (shard, error): (ShardId, KeyedError),
+    ) {
+        self.totals.vote_waits.fetch_add(1, Relaxed);
+        let second = cx.now().since(Instant::ZERO).as_secs() as usize;
+        let advance = |next| (second >= next).then_some(second.saturating_add(WAIT_REPORT_PAUSE));
+        if self.totals.next_wait_report.fetch_update(Relaxed, Relaxed, advance).is_ok() {
+            cx.report(Report::ShardWaits { kind: options.kind().into(), shard, error });
+        }
+    }
+}
+
+impl Gauge {
+    fn get(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    /// Counts one more, unless there are `max` already.
+    pub(super) fn take(&self, max: usize) -> Option<Permit> {
+        let (before, permit) = (self.0.fetch_add(1, Relaxed), Permit(self.clone()));
+        (before < max).then_some(permit)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl fmt::Debug for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.options.fmt(f)
+    }
+}
+
+impl<E: Engine> Hosted for Behaviour<E> {
+    fn progress(&self) -> (Option<u64>, usize) {
+        Self::progress(self)
+    }
+
+    fn is_ending(&self) -> bool {
+        Self::is_ending(self)
+    }
+
+    fn is_kept(&self) -> bool {
+        self.engine().is_kept()
+    }
+
+    fn take_held_requests(&mut self, mut requests: Vec<ReplyTo>) -> Vec<ReplyTo> {
+        requests.sort_unstable();
+        Self::take_held_requests(self, |request| requests.binary_search(request).is_ok())
+    }
+
+    fn mark_refusals(&mut self) {
+        self.refuse_with(undecodable);
+    }
+
+    fn pace(&mut self) {
+        Self::pace(self);
+    }
+
+    fn has_due_input(&self) -> bool {
+        Self::has_due_input(self)
+    }
+
+    fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
+        Self::take_due_input(self, cx);
+    }
+}
+
+impl Tenure {
+    pub(super) const fn new(now: Instant) -> Self {
+        let (length, offset) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
+    }
+
+    /// Returns `false` if the time does not fit, which takes 49 days on a machine with 32 bits.
+    pub(super) fn extend(&self, until: Instant) -> bool {
+        let length = usize::try_from(until.since(self.began).as_millis());
+        length.map(|length| self.length.store(length, Release)).is_ok()
+    }
+
+    pub(super) fn end(&self) {
+        self.length.store(0, Release);
+    }
+
+    #[inline]
+    pub(super) fn is_valid(&self, now: Instant) -> bool {
+        self.millis(now) < self.length.load(Acquire)
+    }
+
+    /// Says at which offset of the clocks the length holds. With `None` it holds at none.
+    pub(super) fn trust(&self, offset: Option<Offset>) {
+        offset.into_iter().for_each(|Offset(offset)| self.offset.store(offset, Release));
+        self.is_trusted.store(offset.is_some(), Release);
+    }
+
+    /// Whether the machine was not suspended since the last renewal, if its clocks have this offset now.
+    #[inline]
+    pub(super) fn is_trusted(&self, offset: Offset) -> bool {
+        self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
+    }
+
+    #[inline]
+    fn millis(&self, time: Instant) -> usize {
+        let millis = time.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
+        usize::try_from(millis).unwrap_or(usize::MAX)
+    }
+
+    fn time(&self, millis: &AtomicUsize) -> Option<Instant> {
+        let millis = millis.load(Relaxed);
+        (millis != NO_TIME).then(|| self.began + Duration::from_millis(millis as u64))
+    }
+}
+
+impl Activity {
+    /// The activity of a server that starts now.
+    pub(super) fn new(tenure: Arc<Tenure>, now: Instant) -> Self {
+        let now = tenure.millis(now);
+        Self {
+            tenure,
+            used_at: AtomicUsize::new(now),
+            busy_since: AtomicUsize::new(now),
+            awaited_until: AtomicUsize::new(now),
+            expected: AtomicUsize::new(0),
+            has_handler: AtomicBool::new(false),
+            is_kept: AtomicBool::new(false),
+            gate: AtomicU8::new(Gate::Open as u8),
+            cause: AtomicU8::new(0),
+            is_aborted: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns when the server was last used. `None` while it has unfinished work, or a timer keeps it.
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        if self.is_kept() {
+            return None;
+        }
+        self.tenure.time(&self.used_at).filter(|_| self.busy_since().is_none())
+    }
+
+    /// Whether a timer keeps the server from ending as idle.
+    #[inline]
+    pub(super) fn is_kept(&self) -> bool {
+        self.is_kept.load(Acquire)
+    }
+
+    /// The idle time begins when no timer keeps the server any more.
+    #[inline]
+    pub(super) fn set_kept(&self, now: Instant, is_kept: bool) {
+        if is_kept != self.is_kept() {
+            self.set_used(now);
+            self.is_kept.store(is_kept, Release);
+        }
+    }
+
+    /// Returns when the oldest unfinished work began.
+    pub(super) fn busy_since(&self) -> Option<Instant> {
+        self.tenure.time(&self.busy_since)
+    }
+
+    /// Returns when the caller of a begun request last waited. `None` while one does.
+    pub(super) fn awaited_until(&self) -> Option<Instant> {
+        self.tenure.time(&self.awaited_until)
+    }
+
+    /// Whether a handler waits, so that further requests would wait too.
+    pub(super) fn has_handler(&self) -> bool {
+        self.has_handler.load(Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn set_used(&self, now: Instant) {
+        self.used_at.store(self.tenure.millis(now), Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn set_work(&self, oldest: Option<Instant>, has_handler: bool) {
+        self.busy_since.store(oldest.map_or(NO_TIME, |time| self.tenure.millis(time)), Relaxed);
+        self.has_handler.store(has_handler, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn set_awaited(&self, now: Instant, is_awaited: bool) {
+        if is_awaited {
+            self.awaited_until.store(NO_TIME, Relaxed);
+        } else if self.awaited_until.load(Relaxed) == NO_TIME {
+            self.awaited_until.store(self.tenure.millis(now), Relaxed);
+        }
+    }
+
+    /// Notes that a node has located the server.
+    pub(super) fn expect(&self, node: NodeId) {
+        self.expected.fetch_or(bit_of(node), Relaxed);
+    }
+
+    /// Notes that the server has taken a request of a node.
+    #[inline]
+    pub(super) fn on_arrival(&self, node: NodeId) {
+        if self.expects_callers() {
+            self.expected.fetch_and(!bit_of(node), Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(super) fn expects_callers(&self) -> bool {
+        self.expected.load(Relaxed) != 0
+    }
+
+    #[inline]
+    pub(super) fn gate(&self) -> Gate {
+        [Gate::Open, Gate::Nested, Gate::Closed, Gate::Final]
+            [usize::from(self.gate.load(Acquire) & 3)]
+    }
+
+    /// Sets the gate from the next step of the server on, also for the requests in its mailbox.
+    pub(super) fn set_gate(&self, gate: Gate) {
+        let change = |before| (before != Gate::Final as u8).then_some(gate as u8);
+        _ = self.gate.fetch_update(Release, Relaxed, change);
+    }
+
+    #[inline]
+    pub(super) fn stop_cause(&self) -> Option<StopCause> {
+        let causes =
+            [None, Some(StopCause::Idle), Some(StopCause::Move), Some(StopCause::Shutdown)];
+        causes[usize::from(self.cause.load(Acquire) & 3)]
+    }
+
+    /// Makes the server end when it has answered its requests.
+    pub(super) fn stop(&self, cause: StopCause) {
+        self.cause.store(cause as u8 + 1, Release);
+    }
+
+    #[inline]
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Acquire)
+    }
+
+    /// Makes the server end in its next step.
+    pub(super) fn abort(&self) {
+        self.set_gate(Gate::Final);
+        self.is_aborted.store(true, Release);
+    }
+}
+
+impl Gate {
+    #[inline]
+    pub(super) fn admits(self, is_nested: bool) -> bool {
+        self == Self::Open || (self == Self::Nested && is_nested)
+    }
+}
+
+fn bit_of(node: NodeId) -> usize {
+    1 << (node.as_u64() % u64::from(usize::BITS))
+}

@@ -1,0 +1,70 @@
+//! Whether the voters would give this node a lease.
+//!
+//! A node is a host only while they would. Otherwise it would be proposed for shards that it cannot get, for
+//! example right after its start. The lease server may begin to refuse at any time, so the check repeats.
+
+use super::KeyedError;
+use super::agenda::Alarm;
+use crate::interface::Signal;
+use crate::processes::ActorContext;
+use crate::processes::behaviour::Pending;
+use crate::services::leases::{LeaseCall, LeaseReply, LeaseServer};
+use crate::types::{Duration, Instant, ProcessName};
+
+/// The time between two checks while there is a doubt, and while there is none.
+const SHORT_PAUSE: Duration = Duration::from_millis(200);
+const LONG_PAUSE: Duration = Duration::from_millis(800);
+
+/// Asks the lease server of this node about a lease that nobody holds.
+#[derive(Debug, Default)]
+pub(super) struct Standing {
+    is_good: bool,
+    /// Whether the last check has failed. One failure alone moves no shard: it may be one late answer.
+    has_failed: bool,
+    has_doubt: bool,
+    /// The cause of the last failure, if the lease server has named one.
+    cause: Option<KeyedError>,
+    check: Option<Pending<LeaseReply>>,
+    checked_at: Option<Instant>,
+    alarm: Alarm,
+}
+
+impl Standing {
+    pub(super) const fn is_good(&self) -> bool {
+        self.is_good
+    }
+
+    /// Returns why this node takes no shards.
+    pub(super) fn cause(&self) -> KeyedError {
+        self.cause.clone().unwrap_or(KeyedError::NoMajority)
+    }
+
+    /// Brings the next check forward.
+    pub(super) const fn doubt(&mut self) {
+        self.has_doubt = true;
+    }
+
+    pub(super) fn on_signal(&mut self, signal: &Signal) {
+        self.has_doubt |= matches!(signal, Signal::NodeUp { .. } | Signal::NodeDown { .. });
+        let Some(reply) = self.check.and_then(|check| check.answer(signal)) else { return };
+        self.cause = match reply {
+            Ok(LeaseReply::OtherOptions(voter)) => Some(KeyedError::OtherOptions(voter)),
+            _ => None,
+        };
+        let has_failed = !matches!(reply, Ok(LeaseReply::Free | LeaseReply::Taken(_)));
+        self.is_good = !has_failed || self.is_good && !self.has_failed && self.cause.is_none();
+        (self.has_failed, self.check) = (has_failed, None);
+    }
+
+    /// Begins a check if one is due.
+    pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, unheld: &ProcessName) {
+        let pause = if self.has_doubt || self.has_failed { SHORT_PAUSE } else { LONG_PAUSE };
+        if self.check.is_none()
+            && self.checked_at.is_none_or(|at| self.alarm.is_due(cx, at + pause))
+        {
+            let call = LeaseCall::Holder(unheld.clone());
+            self.check = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();
+            (self.has_doubt, self.checked_at) = (false, Some(cx.now()));
+        }
+    }
+}

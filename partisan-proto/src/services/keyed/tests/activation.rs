@@ -1,0 +1,195 @@
+//! The process of one server.
+
+use super::*;
+use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
+use crate::services::keyed::activation::{KeyedProcess, SHORT_LOOK_PAUSE};
+use crate::services::keyed::messages::{STARTED, STOP};
+use crate::services::keyed::shared::{Activity, Gate, Tenure};
+use crate::services::leases::Offset;
+
+/// Takes a second for its start, and for each call. It never answers 0.
+#[derive(Debug)]
+struct Slow;
+
+impl Protocol for Slow {
+    type Call = u8;
+    type Reply = u8;
+    type Cast = ();
+}
+
+impl AsyncServer for Slow {
+    async fn started(&mut self, cx: &AsyncContext) {
+        cx.sleep(SECOND).await;
+    }
+
+    async fn handle_call(&mut self, call: u8, cx: &AsyncContext) -> u8 {
+        cx.sleep(if call == 0 { 1_000 * SECOND } else { SECOND }).await;
+        call
+    }
+}
+
+/// Starts a server that may work for ten seconds, as its shard does.
+fn start_of(kind: Arc<Kind>, key: &str) -> (Solo<KeyedProcess>, Arc<Activity>) {
+    let activity = Arc::new(Activity::new(Arc::new(Tenure::new(Instant::ZERO)), Instant::ZERO));
+    activity.tenure.trust(Some(Offset(0)));
+    activity.tenure.extend(Instant::from_secs(10));
+    let permit = kind.counts.servers.take(1).unwrap();
+    let activation = Activation { key: key.into(), fence: 1, activity: Arc::clone(&activity) };
+    (Solo::start(KeyedProcess::new(kind, activation, process(1, 50), permit)), activity)
+}
+
+fn start(key: &str) -> Solo<KeyedProcess> {
+    start_of(kind(options()), key).0
+}
+
+fn start_slow(options: KeyedOptions) -> (Solo<KeyedProcess>, Arc<Activity>) {
+    let create = Box::new(|_| Box::new(AsyncServerProcess::of_async(Slow)) as _);
+    start_of(Arc::new(Kind { create, ..Arc::into_inner(kind(options)).unwrap() }), "a")
+}
+
+fn has_started(solo: &mut Solo<KeyedProcess>) -> bool {
+    let message = STARTED.write(&solo.me().serial);
+    solo.take_effects().iter().any(|it| matches!(it, Effect::Send(it) if it.payload == message))
+}
+
+fn stop(activity: &Activity) {
+    activity.set_gate(Gate::Final);
+    activity.stop(StopCause::Move);
+}
+
+fn call(solo: &mut Solo<KeyedProcess>, call: u8) -> ReplyTo {
+    let request = solo.request(ServerRef::<Echo>::write_call(&call).unwrap());
+    solo.run();
+    request
+}
+
+#[test]
+fn a_server_that_ends_tells_begun_requests_from_the_others() {
+    for (is_aborted, reason) in [(true, ExitReason::Shutdown), (false, ExitReason::Normal)] {
+        let (mut solo, activity) = start_of(kind(options()), "a");
+        let (answered, begun) = (call(&mut solo, 5), call(&mut solo, 0));
+        if is_aborted {
+            stop(&activity);
+            activity.abort();
+            solo.message(STOP.write(&()));
+        } else {
+            call(&mut solo, 1);
+        }
+        solo.run();
+        assert_eq!(reply(&mut solo, answered), Some(5_u8));
+        assert_eq!(solo.take_reply(begun), Some(Err(Failure::Exited(reason))));
+        assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+    }
+}
+
+#[test]
+fn begun_requests_keep_a_server_until_its_node_says_that_they_have_ended() {
+    let (mut solo, activity) = start_of(kind(options()), "a");
+    let begun: Vec<_> = (0..3_000).map(|_| call(&mut solo, 0)).collect();
+    stop(&activity);
+    solo.message(STOP.write(&()));
+    answer_call(&mut solo, Ok(&begun[1..]));
+    assert_eq!((solo.ended(), activity.idle_since()), (None, None));
+    solo.advance(SHORT_LOOK_PAUSE);
+    answer_call(&mut solo, Ok(&begun[..1]));
+    assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+    assert!(begun.into_iter().all(|request| solo.take_reply(request).is_none()));
+}
+
+#[test]
+fn a_handler_without_a_caller_is_reported_once_and_ends_only_at_a_limit() {
+    for limit in [None, Some(8 * SECOND)] {
+        let (mut solo, activity) =
+            start_slow(limit.map_or_else(options, |it| options().hang_limit(it)));
+        activity.tenure.extend(Instant::from_secs(100));
+        solo.advance(SECOND);
+        let (hanging, held) = (call(&mut solo, 0), call(&mut solo, 5));
+        solo.advance(20 * SECOND);
+        answer_call(&mut solo, Ok(vec![hanging]));
+        solo.advance(7 * SECOND);
+        let report = Report::KeyHangs { kind: "echo".into(), key: "a".into(), waited: 5 * SECOND };
+        assert_eq!((reports(&mut solo), solo.ended()), (vec![report], None));
+        solo.advance(SECOND);
+        assert_eq!(solo.ended(), limit.map(|_| unserved(solo.me())).as_ref());
+        assert_eq!(solo.take_reply(held), limit.map(|_| Err(Failure::NoProcess)));
+    }
+}
+
+#[test]
+fn a_crash_keeps_its_reason_and_fails_only_begun_requests() {
+    let mut solo = start("a");
+    let begun = call(&mut solo, 0);
+    let in_mailbox = solo.request(ServerRef::<Echo>::write_call(&5).unwrap());
+    solo.panicked("oh");
+    solo.run();
+    assert_eq!(solo.ended(), Some(&ExitReason::panicked("oh")));
+    assert_eq!(
+        [begun, in_mailbox].map(|it| solo.take_reply(it)),
+        [None, Some(Err(Failure::NoProcess))]
+    );
+}
+
+#[test]
+fn after_a_suspend_a_server_takes_no_step_until_its_lease_is_renewed() {
+    let (options, suspend) = suspendable();
+    let (mut solo, activity) = start_slow(options);
+    solo.advance(SECOND);
+    let begun = call(&mut solo, 5);
+    suspend();
+    let later = call(&mut solo, 6);
+    solo.advance(3 * SECOND);
+    assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
+    activity.tenure.trust(Some(Offset(1_000)));
+    solo.advance(SECOND + SHORT_LOOK_PAUSE);
+    assert_eq!([begun, later].map(|it| reply(&mut solo, it)), [Some(5_u8), Some(6)]);
+
+    suspend();
+    let lost = call(&mut solo, 7);
+    down(&mut solo, 1, process(1, 50), ExitReason::Killed);
+    assert_eq!((solo.take_reply(lost), solo.ended()), (None, Some(&unserved(solo.me()))));
+}
+
+#[test]
+fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
+    let mut solo = start("a");
+    solo.advance(10 * SECOND);
+    let late = call(&mut solo, 5);
+    assert_eq!((solo.take_reply(late), solo.ended()), (None, Some(&unserved(process(1, 1)))));
+    let mut solo = start("a");
+    down(&mut solo, 1, process(1, 50), ExitReason::Killed);
+    assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+}
+
+#[test]
+fn a_server_that_does_not_start_keeps_its_reason() {
+    let mut solo = start("bad");
+    assert_eq!((has_started(&mut solo), solo.ended()), (false, Some(&ExitReason::Normal)));
+}
+
+#[test]
+fn a_server_is_in_use_until_its_start_or_its_last_handler_has_returned() {
+    let (mut solo, activity) = start_slow(options());
+    assert_eq!((has_started(&mut solo), activity.idle_since()), (false, None));
+    solo.advance(2 * SECOND);
+    assert!(has_started(&mut solo));
+    assert_eq!(activity.idle_since(), Some(Instant::from_secs(1)));
+    call(&mut solo, 5);
+    assert_eq!(activity.idle_since(), None);
+    solo.advance(2 * SECOND);
+    assert_eq!(activity.idle_since(), Some(Instant::from_secs(3)));
+}
+
+#[test]
+fn a_server_that_must_stop_finishes_one_request_and_refuses_those_behind_it() {
+    let (mut solo, activity) = start_slow(options());
+    solo.advance(SECOND);
+    let (begun, held) = (call(&mut solo, 5), call(&mut solo, 6));
+    stop(&activity);
+    let late = call(&mut solo, 7);
+    let refused = Some(Err(Failure::NoProcess));
+    assert_eq!([held, late].map(|it| solo.take_reply(it)), [refused.clone(), refused]);
+    solo.message(STOP.write(&()));
+    solo.advance(SECOND);
+    assert_eq!(reply(&mut solo, begun), Some(5_u8));
+    assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+}

@@ -1,0 +1,149 @@
+//! The shares of the hosts, and the router of a host.
+
+use super::*;
+use crate::services::keyed::placement::PATIENCE;
+use crate::services::keyed::router::MAX_DRAINS;
+use crate::services::keyed::shares::{Shares, score};
+use crate::services::leases::{LEASE_SERVER, LeaseReply};
+use crate::types::{Channels, Instance, NodeName, NodeSpec};
+
+/// A host of this version.
+fn even(node: u64) -> Presence {
+    Presence { version: Presence::FIRST_VERSION, ..host(node) }
+}
+
+fn owners(hosts: impl Iterator<Item = Presence>) -> Vec<ProcessId> {
+    let mut shares = Shares::default();
+    shares.update(hosts);
+    (0..=ShardId::MAX).filter_map(|shard| shares.owner(shard)).collect()
+}
+
+/// Answers the open check of a router.
+fn answer_check(solo: &mut Solo<KeyRouter>, reply: &LeaseReply) {
+    let is_check = |to: &Target| matches!(to, Target::Name(_, it) if it.as_str() == LEASE_SERVER);
+    let (number, ..) = calls(solo).into_iter().find(|(_, to, _)| is_check(to)).expect("a check");
+    solo.signal(Signal::Answer { number, result: Ok(write_whole(reply).unwrap()) });
+    solo.run();
+}
+
+/// The router of a host that is connected to these.
+fn hosting(peers: impl IntoIterator<Item = Presence>) -> Solo<KeyRouter> {
+    let mut solo = Solo::start(KeyRouter::new(options(), |it| ServerProcess::new(Echo(it))));
+    answer_check(&mut solo, &LeaseReply::Free);
+    for peer in peers {
+        let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
+        let instance = Instance { node: peer.router.node, incarnation: Incarnation(1) };
+        solo.signal(Signal::NodeUp { instance, spec: spec.unwrap().into() });
+        solo.request(Question::Tell(peer).write());
+    }
+    solo.run();
+    solo
+}
+
+fn find(solo: &mut Solo<KeyRouter>, shard: ShardId) -> Found {
+    let request = solo.request(Question::Find(shard).write());
+    reply(solo, request).unwrap()
+}
+
+#[test]
+fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
+    let (mut before, mut ratios) = (owners((1..=3).map(|it| even(mix(it)))), 0.0);
+    for hosts in 4..=100 {
+        let after = owners((1..=hosts as u64).map(|it| even(mix(it))));
+        let share = |owner| after.iter().filter(|other| *other == owner).count();
+        assert_eq!(after.len(), SHARDS);
+        assert!(after.iter().map(share).max() <= Some(SHARDS.div_ceil(hosts) + 1), "{hosts}");
+        let moved = before.iter().zip(&after).filter(|(old, new)| old != new).count();
+        ratios += (moved * hosts) as f64 / SHARDS as f64;
+        before = after;
+    }
+    assert!(ratios / 97.0 < 2.0, "{}", ratios / 97.0);
+}
+
+/// All nodes must find the same owners, so these never change.
+#[test]
+fn the_owners_follow_from_the_hosts_alone() {
+    let found = owners((1..=30).map(even));
+    assert_eq!(found, owners((1..=30).rev().map(even)));
+    assert_eq!(
+        found.iter().fold(0, |sum, owner| mix(sum ^ owner.node.as_u64())),
+        14_937_519_790_334_850_984
+    );
+    let others =
+        [Role::CutOff, Role::Client, Role::Leaving].map(|role| Presence { role, ..host(31) });
+    assert_eq!(owners((1..=30).map(even).chain(others)), found);
+    assert_eq!(owners(others.into_iter()), []);
+}
+
+#[test]
+fn beside_a_host_of_0_1_2_each_shard_goes_to_its_best_host() {
+    let best = |shard| (1..=30).map(|node| process(node, 1)).max_by_key(|it| score(*it, shard));
+    let expected: Vec<_> = (0..=ShardId::MAX).filter_map(best).collect();
+    assert_eq!(owners((1..30).map(even).chain([host(30)])), expected);
+    assert_ne!(owners((1..=30).map(even)), expected);
+}
+
+/// A client of 0.1.2 asks the host with the best score, also if that one is full.
+#[test]
+fn a_question_goes_on_only_to_a_lower_score_and_one_that_lasts_gets_the_shard() {
+    let is_higher = |owners: &[ProcessId], shard: ShardId| {
+        score(owners[usize::from(shard)], shard).cmp(&score(process(1, 1), shard))
+    };
+    let mut cases = (3..40).map(|last| (last, owners((1..=last).map(even))));
+    let (last, owners, passed) = cases
+        .find_map(|(last, owners)| {
+            let shard = (0..=ShardId::MAX).find(|it| is_higher(&owners, *it).is_lt())?;
+            Some((last, owners, shard))
+        })
+        .unwrap();
+    let mut solo = hosting((2..=last).map(even));
+    assert_eq!(find(&mut solo, passed), Ok(owners[usize::from(passed)]));
+
+    let refused = (0..=ShardId::MAX).find(|it| is_higher(&owners, *it).is_gt()).unwrap();
+    for pause in [PATIENCE + SECOND, PATIENCE / 2, PATIENCE / 2] {
+        assert_eq!(find(&mut solo, refused), Err(KeyedError::NotRunning));
+        solo.advance(pause);
+    }
+    assert_eq!(find(&mut solo, refused).map(|shard| shard.node), Ok(NodeId::from_u64(1)));
+}
+
+#[test]
+fn a_host_whose_lease_server_begins_to_refuse_stops_within_a_second_and_says_why() {
+    let voter = NodeId::from_u64(9);
+    for (refusal, cause, checks) in [
+        (LeaseReply::OtherOptions(voter), KeyedError::OtherOptions(voter), 1),
+        (LeaseReply::Unavailable, KeyedError::NoMajority, 2),
+    ] {
+        let mut solo = hosting([]);
+        for pause in [SECOND * 4 / 5, SECOND / 5].into_iter().take(checks) {
+            let probe = solo.request(Bytes::new());
+            assert_eq!(reply(&mut solo, probe).map(|it: Presence| it.role), Some(Role::Host));
+            solo.advance(pause);
+            answer_check(&mut solo, &refusal);
+        }
+        assert_eq!(find(&mut solo, 0), Err(cause.clone()));
+        let request = solo.request(KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap());
+        solo.advance(SECOND);
+        assert_eq!(reply(&mut solo, request), Some(Result::<u8, _>::Err(cause)));
+    }
+}
+
+#[test]
+fn a_drain_is_answered_when_no_shard_is_left_or_when_it_is_undone() {
+    assert_eq!(
+        [HostRequest::Drain, HostRequest::Undrain].map(HostRequest::write),
+        [&[3, 0][..], &[3, 1]]
+    );
+    let mut solo = hosting([]);
+    let shard = find(&mut solo, 0).unwrap();
+    let drains: Vec<_> =
+        (0..=MAX_DRAINS).map(|_| solo.request(HostRequest::Drain.write())).collect();
+    assert_eq!(reply::<_, bool>(&mut solo, drains[1]), None);
+    assert_eq!(solo.take_reply(drains[0]), Some(Err(Failure::Overloaded)));
+    assert_eq!(find(&mut solo, 1), Err(KeyedError::NotRunning));
+    solo.request(HostRequest::Undrain.write());
+    assert_eq!(reply(&mut solo, drains[1]), Some(false));
+    let drain = solo.request(HostRequest::Drain.write());
+    down(&mut solo, u64::MAX, shard, ExitReason::Normal);
+    assert_eq!(reply(&mut solo, drain), Some(true));
+}

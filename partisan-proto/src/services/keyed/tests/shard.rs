@@ -1,0 +1,322 @@
+//! The process of one shard.
+
+use super::*;
+use crate::processes::Input;
+use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Info};
+use crate::services::keyed::local::{MOVE, RENEW};
+use crate::services::keyed::messages::{QUESTION_TIMEOUT, STARTED, STOP};
+use crate::services::keyed::shard::{
+    ABORT_TIMEOUT, ACTIVATION_BITS, EXPLAIN_AFTER, MAX_FAILURES, Shard,
+};
+use crate::services::keyed::slot::MAX_ASKING;
+use crate::services::leases::LeaseReply;
+use crate::types::{ChannelId, write_behind};
+
+fn acquiring(options: KeyedOptions) -> Solo<Shard> {
+    let lease = options.lease_name(0).unwrap();
+    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, process(1, 9_999)))
+}
+
+fn give_lease(solo: &mut Solo<Shard>, fence: Option<u64>) {
+    answer_call(solo, Ok(LeaseReply::Held(Instant::from_secs(200))));
+    solo.message(write_behind(b"\xFFfence", &fence).unwrap());
+}
+
+fn serving(options: KeyedOptions) -> Solo<Shard> {
+    let mut solo = acquiring(options);
+    give_lease(&mut solo, Some(3));
+    solo
+}
+
+fn locate(solo: &mut Solo<Shard>, key: &str) -> ReplyTo {
+    solo.request(Question::Locate(key.into()).write())
+}
+
+fn on_started(solo: &mut Solo<Shard>, serial: u64) {
+    solo.message(STARTED.write(&Serial(serial)));
+    solo.run();
+}
+
+/// Takes the effects, and returns the servers that they spawn.
+fn spawned(solo: &mut Solo<Shard>) -> Vec<Box<dyn Actor>> {
+    solo.run();
+    let actors = solo.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Spawn { actor, .. } => Some(actor),
+        _ => None,
+    });
+    actors.collect()
+}
+
+/// Lets a server take its first step, after which it is idle.
+fn start(server: &mut dyn Actor, now: Instant) {
+    let (mut numbers, serials, mut effects) = (0, &mut || Serial(9), Vec::new());
+    server.start(&mut ActorContext::new(now, process(1, 2), &mut numbers, serials, &mut effects));
+}
+
+fn is_killed_within(solo: &mut Solo<Shard>, span: Duration) -> bool {
+    solo.advance(span);
+    let kills =
+        |it: &Effect| matches!(it, Effect::Act(ProcessAct::Exit { reason: ExitReason::Kill, .. }));
+    solo.take_effects().iter().any(kills)
+}
+
+#[test]
+fn a_shard_serves_only_with_its_lease_and_a_number() {
+    for (fence, expected) in [(Some(3), Ok(process(1, 1))), (None, Err(KeyedError::NoMajority))] {
+        let mut solo = acquiring(options());
+        let (find, early) = (solo.request(Question::Find(0).write()), locate(&mut solo, "a"));
+        assert_eq!(reply(&mut solo, early), Some(Found::Err(KeyedError::NotRunning)));
+        give_lease(&mut solo, fence);
+        assert_eq!(reply(&mut solo, find), Some(expected));
+        assert_eq!(solo.ended().is_some(), fence.is_none());
+    }
+    let mut solo = acquiring(options());
+    let find = solo.request(Question::Find(0).write());
+    answer_call(&mut solo, Ok(LeaseReply::Taken(process(2, 7))));
+    assert_eq!(reply(&mut solo, find), Some(Found::Ok(process(2, 7))));
+}
+
+#[test]
+fn the_next_server_of_a_key_starts_after_the_end_of_the_last_with_a_greater_number() {
+    let mut solo = serving(options().idle(SECOND));
+    let asked = [locate(&mut solo, "a"), locate(&mut solo, "a")];
+    on_started(&mut solo, 2);
+    assert_eq!(
+        asked.map(|it| reply(&mut solo, it)),
+        [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
+    );
+    start(&mut *spawned(&mut solo).remove(0), solo.now());
+    solo.advance(QUESTION_TIMEOUT);
+    let meanwhile = locate(&mut solo, "a");
+    assert_eq!((spawned(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
+    down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
+    assert_eq!(reply(&mut solo, meanwhile), Some(Found::Err(KeyedError::NotRunning)));
+    locate(&mut solo, "a");
+    solo.run();
+    assert!(format!("{:?}", solo.take_effects()).contains(&format!("fence: {}", (3 << 20) + 1)));
+}
+
+#[test]
+fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
+    for (key, is_idle) in [("a", true), ("kept", false)] {
+        let mut solo = serving(options().idle(2 * SECOND).keep("kept").unwrap());
+        locate(&mut solo, key);
+        let mut server = spawned(&mut solo).remove(0);
+        on_started(&mut solo, 2);
+        solo.advance(QUESTION_TIMEOUT);
+        let is_stopped_within = |solo: &mut Solo<_>, span| {
+            solo.advance(span);
+            solo.take_effects().iter().any(|effect| matches!(effect, Effect::Send(_)))
+        };
+        assert!(!is_stopped_within(&mut solo, 3 * SECOND), "it counts as busy so far");
+        start(&mut *server, solo.now());
+        assert!(!is_stopped_within(&mut solo, SECOND * 3 / 2));
+        assert_eq!(is_stopped_within(&mut solo, SECOND / 2), is_idle);
+    }
+}
+
+#[test]
+fn a_shard_that_has_used_up_its_fencing_numbers_ends() {
+    let lease = options().lease_name(0).unwrap();
+    let shard = Shard::new(Instant::ZERO, kind(options()), lease, process(1, 9_999));
+    let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
+    give_lease(&mut solo, Some(3));
+    let (_, beyond) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    assert!(format!("{:?}", spawned(&mut solo)).contains(&format!("fence: {}", (4 << 20) - 1)));
+    assert_eq!(reply(&mut solo, beyond), Some(Found::Err(KeyedError::NotRunning)));
+    down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
+    assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+}
+
+#[test]
+fn a_start_that_fails_is_not_tried_again_at_once() {
+    let (mut solo, error) = (serving(options()), Found::Err(KeyedError::Start(ExitReason::Killed)));
+    let first = locate(&mut solo, "a");
+    solo.advance(EXPLAIN_AFTER);
+    assert_eq!(reply(&mut solo, first), Some(Found::Err(KeyedError::Starting)));
+    assert!(is_killed_within(&mut solo, START_TIMEOUT - EXPLAIN_AFTER));
+    let first = locate(&mut solo, "a");
+    down(&mut solo, 0, process(1, 2), ExitReason::Killed);
+    let second = locate(&mut solo, "a");
+    assert_eq!([first, second].map(|it| reply(&mut solo, it)), [Some(error.clone()), Some(error)]);
+    assert!(spawned(&mut solo).is_empty());
+    solo.advance(START_PAUSE);
+    locate(&mut solo, "a");
+    assert_eq!(spawned(&mut solo).len(), 1);
+}
+
+#[test]
+fn a_node_runs_as_many_servers_as_stated() {
+    let mut solo = serving(options().max_servers(1));
+    let (_, second) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    assert_eq!(reply(&mut solo, second), Some(Found::Err(KeyedError::TooManyServers)));
+}
+
+#[test]
+fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
+    let mut solo = serving(options());
+    let asked: Vec<_> = (0..=MAX_ASKING).map(|_| locate(&mut solo, "a")).collect();
+    let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_ASKING - back]));
+    assert_eq!(answers, [None, Some(Found::Err(KeyedError::NotRunning))]);
+    for number in 0..=MAX_FAILURES {
+        locate(&mut solo, &format!("{number}"));
+        down(&mut solo, 0, process(1, 3 + number as u64), ExitReason::Killed);
+    }
+    spawned(&mut solo);
+    for (number, starts) in [(MAX_FAILURES - 1, 0), (MAX_FAILURES, 1)] {
+        locate(&mut solo, &format!("{number}"));
+        assert_eq!(spawned(&mut solo).len(), starts);
+    }
+}
+
+#[test]
+fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
+    let mut solo = serving(options());
+    locate(&mut solo, "a");
+    on_started(&mut solo, 2);
+    solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
+    let late = locate(&mut solo, "a");
+    assert_eq!(reply(&mut solo, late), Some(Found::Err(KeyedError::NotRunning)));
+    assert!(is_killed_within(&mut solo, STOP_TIMEOUT + ABORT_TIMEOUT) && solo.ended().is_none());
+    down(&mut solo, 0, process(1, 2), ExitReason::Killed);
+    assert_eq!(solo.ended(), Some(&ExitReason::Shutdown));
+}
+
+#[test]
+fn a_shard_without_servers_ends() {
+    let mut solo = serving(options());
+    solo.advance(100 * SECOND);
+    answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(300))));
+    solo.advance(100 * SECOND);
+    assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+}
+
+#[test]
+fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
+    let kind = kind(options());
+    let start = || {
+        let lease = options().lease_name(7).unwrap();
+        Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)))
+    };
+    let mut solo = start();
+    give_lease(&mut solo, Some(3));
+    locate(&mut solo, "a");
+    on_started(&mut solo, 2);
+    down(&mut solo, 0, process(1, 2), ExitReason::panicked("oh"));
+    solo.message(MOVE.write(&true));
+    solo.advance(SECOND);
+    let texts: Vec<_> = reports(&mut solo).iter().map(|report| format!("{report}")).collect();
+    let crash = "the server of \"a\" in `echo` ended: panicked: oh";
+    assert_eq!(texts, [crash, "shard 7 of `echo` was handed over after 10.0ms"]);
+
+    let wait = Report::ShardWaits { kind: "echo".into(), shard: 7, error: KeyedError::NoMajority };
+    for expected in [vec![wait], vec![]] {
+        let mut solo = start();
+        give_lease(&mut solo, None);
+        solo.run();
+        assert_eq!(reports(&mut solo), expected, "one report stands for many attempts");
+    }
+    let counts = &kind.counts;
+    assert_eq!((counts.crashes(), counts.moves(), counts.vote_waits()), (1, 1, 2));
+}
+
+#[test]
+fn a_start_reports_no_wait_and_the_last_host_no_move() {
+    let kind = kind(options());
+    kind.counts.begin(Instant::ZERO);
+    kind.counts.set_alone(true);
+    for fence in [None, Some(3)] {
+        let lease = options().lease_name(7).unwrap();
+        let mut solo =
+            Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)));
+        give_lease(&mut solo, fence);
+        solo.message(MOVE.write(&true));
+        solo.advance(SECOND);
+        assert_eq!(reports(&mut solo), []);
+    }
+    assert_eq!((kind.counts.moves(), kind.counts.vote_waits()), (0, 1));
+}
+
+#[test]
+fn a_shard_that_may_stay_after_all_serves_again() {
+    let mut solo = serving(options());
+    locate(&mut solo, "a");
+    solo.message(MOVE.write(&true));
+    let paused = locate(&mut solo, "b");
+    assert_eq!(reply(&mut solo, paused), Some(Found::Err(KeyedError::NotRunning)));
+    solo.message(MOVE.write(&false));
+    locate(&mut solo, "b");
+    solo.advance(SECOND);
+    assert_eq!((spawned(&mut solo).len(), solo.ended()), (2, None));
+}
+
+#[test]
+fn after_a_suspend_servers_start_only_with_votes_from_after_it() {
+    let (options, suspend) = suspendable();
+    let mut solo = serving(options);
+    let starts = |solo: &mut Solo<Shard>, key| {
+        locate(solo, key);
+        let mut server = spawned(solo).remove(0);
+        start(&mut *server, solo.now());
+        !server.is_full()
+    };
+    assert!(starts(&mut solo, "a"));
+    solo.advance(10 * SECOND);
+    suspend();
+    assert!(!starts(&mut solo, "b"));
+    solo.message(RENEW.write(&()));
+    // A renewal lasts for 200 s, and the shard notices the suspend after 11 s.
+    for (until, key, is_trusted) in [(200, "c", false), (209, "d", false), (212, "e", true)] {
+        solo.advance(SECOND);
+        answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(until))));
+        assert_eq!(starts(&mut solo, key), is_trusted, "{until}");
+    }
+}
+
+/// Sets a timer for a message, and another at its end.
+#[derive(Debug)]
+struct Waking;
+
+impl Protocol for Waking {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Waking {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn handle_info(&mut self, _: Info, cx: &AsyncContext) {
+        cx.set_timer("wake", SECOND);
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.set_timer("in vain", SECOND);
+    }
+}
+
+#[test]
+fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
+    for (payload, starts) in [(Bytes::from("set a timer"), 1), (STOP.write(&()), 0)] {
+        let create = Box::new(|_| Box::new(AsyncServerProcess::of_async(Waking)) as _);
+        let kind = Kind { create, ..Arc::into_inner(kind(options().idle(SECOND))).unwrap() };
+        let lease = options().lease_name(0).unwrap();
+        let mut solo =
+            Solo::start(Shard::new(Instant::ZERO, kind.into(), lease, process(1, 9_999)));
+        give_lease(&mut solo, Some(3));
+        locate(&mut solo, "a");
+        let mut server = spawned(&mut solo).remove(0);
+        start(&mut *server, solo.now());
+        on_started(&mut solo, 2);
+        solo.advance(QUESTION_TIMEOUT);
+
+        let (mut numbers, serials, mut effects) = (9, &mut || Serial(9), Vec::new());
+        let mut cx =
+            ActorContext::new(solo.now(), process(1, 2), &mut numbers, serials, &mut effects);
+        let (from, channel) = (cx.me().node, ChannelId::DEFAULT);
+        server.handle(&mut cx, Input::Message { from, channel, payload });
+        assert!(matches!(effects.last(), Some(Effect::End(_))));
+        down(&mut solo, 0, process(1, 2), unserved(process(1, 2)));
+        assert_eq!(spawned(&mut solo).len(), starts);
+    }
+}

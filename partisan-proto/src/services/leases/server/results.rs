@@ -1,0 +1,159 @@
+//! What a lease server does with the results of its rounds.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::{Claim, LeaseServer, State, Waiter};
+use crate::interface::LeaseLoss;
+use crate::processes::{ActorContext, Order};
+use crate::services::leases::LeaseReply;
+use crate::services::leases::rounds::{Decision, Kind, Subject};
+use crate::services::leases::tally::Outcome;
+use crate::types::ordered::OrderedMap;
+use crate::types::{Duration, Instant, ProcessId, ProcessName};
+
+/// How long a candidate tries again while the votes are split, at most.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The shortest pause between two tries.
+const MIN_PAUSE: Duration = Duration::from_millis(2);
+
+impl LeaseServer {
+    pub(super) fn take_decisions(&mut self, cx: &mut ActorContext<'_>) {
+        let mut renewed: OrderedMap<Instant, Vec<_>> = OrderedMap::new();
+        for Decision { kind, round, began, item, outcome } in mem::take(&mut self.rounds.decisions)
+        {
+            let (Subject { name, process, .. }, caller) = item;
+            let outcome = self.contradicted_by().map_or(outcome, Outcome::OtherOptions);
+            let counts = |claim: &Claim| claim.process.serial == process && round > claim.after;
+            match (kind, caller) {
+                (Kind::Find, Some(caller)) => caller.reply(cx, &reply_of(outcome)),
+                _ if !self.claims.get(&name).is_some_and(counts) => {}
+                (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
+                (Kind::Renew, _) => {
+                    if self.on_renew_result(cx, &name, began, outcome) {
+                        renewed.entry(began).or_default().push((process, name));
+                    }
+                }
+                (Kind::GiveBack | Kind::Find, _) => {}
+            }
+        }
+        for (began, leases) in renewed {
+            Order::KillAt(self.rounds.options().kill_at(began), leases).give(cx);
+        }
+    }
+
+    /// Returns whether the lease lasts longer now.
+    fn on_renew_result(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        began: Instant,
+        outcome: Outcome,
+    ) -> bool {
+        let Some(claim) = self.claims.get_mut(name) else { return false };
+        let State::Holder { renewed } = claim.state else { return false };
+        match outcome {
+            Outcome::Won
+                if began > renewed && cx.now() < self.rounds.options().kill_at(renewed) =>
+            {
+                self.hold(name, began);
+                return true;
+            }
+            // The clock of this node has stood still, as it does while a machine is suspended.
+            Outcome::Taken(other) => {
+                claim.state = State::Lost { until: cx.now() };
+                Order::Kill(claim.process.serial, name.clone(), LeaseLoss::Taken(other)).give(cx);
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Notes that a round that began at this time has won. Returns the state before.
+    fn hold(&mut self, name: &ProcessName, began: Instant) -> Option<State> {
+        let (claim, options) = (self.claims.get_mut(name)?, self.rounds.options());
+        self.to_renew.remove(&(claim.due, name.clone()));
+        claim.due = options.slot(began + options.shortest() / 4);
+        self.to_renew.insert((claim.due, name.clone()));
+        Some(mem::replace(&mut claim.state, State::Holder { renewed: began }))
+    }
+
+    fn on_acquire_result(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        began: Instant,
+        outcome: Outcome,
+    ) {
+        let Some(claim) = self.claims.get(name) else { return };
+        let (now, process, monitor) = (cx.now(), claim.process, claim.monitor);
+        let kill_at = self.rounds.options().kill_at(began);
+        let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
+        // Whether the candidate gives way to a rival, if it tries again.
+        let yields = match outcome {
+            Outcome::Won if now < kill_at => {
+                Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
+                if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
+                    self.callers -= callers.len();
+                    for Waiter { process: asking, caller, .. } in callers {
+                        let reply = self.reply_about(now, name, Some(asking));
+                        caller.reply(cx, &reply.unwrap_or(LeaseReply::Unavailable));
+                    }
+                }
+                return;
+            }
+            Outcome::Split(rival) => Some(rival.is_holder || rival.process < process),
+            // That process has no claim any more, so its votes are about to be free.
+            Outcome::Taken(other) if is_here(other) => Some(false),
+            _ => None,
+        };
+        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began), yields)) {
+            return;
+        }
+        let reply = match outcome {
+            Outcome::Taken(other) if !is_here(other) => LeaseReply::Taken(other),
+            Outcome::OtherOptions(voter) => LeaseReply::OtherOptions(voter),
+            _ => LeaseReply::Unavailable,
+        };
+        cx.demonitor(monitor);
+        self.remove(now, name).into_iter().for_each(|waiter| waiter.caller.reply(cx, &reply));
+    }
+
+    /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps
+    /// its votes and asks again first. The others give back theirs, so it wins.
+    fn try_again(
+        &mut self,
+        now: Instant,
+        name: &ProcessName,
+        took: Duration,
+        yields: bool,
+    ) -> bool {
+        let length = self.rounds.options().shortest();
+        let Some(claim) = self.claims.get_mut(name) else { return false };
+        let State::Candidate { since, tries, .. } = &mut claim.state else { return false };
+        *tries += 1;
+        if *tries > 2 && now.since(*since) >= PATIENCE.min(length / 2) {
+            return false;
+        }
+        let pause = took.max(MIN_PAUSE * *tries).min(length / 32);
+        claim.due = now + pause * if yields { 4 } else { 1 };
+        claim.after = self.rounds.last();
+        self.to_acquire.insert((claim.due, name.clone()));
+        let process = claim.process;
+        if yields {
+            self.give_back(now, name, process);
+        }
+        true
+    }
+}
+
+/// The reply to [`LeaseCall::Holder`].
+const fn reply_of(outcome: Outcome) -> LeaseReply {
+    match outcome {
+        Outcome::Won => LeaseReply::Free,
+        Outcome::Taken(holder) => LeaseReply::Taken(holder),
+        Outcome::OtherOptions(node) => LeaseReply::OtherOptions(node),
+        Outcome::Split(_) | Outcome::Unavailable => LeaseReply::Unavailable,
+    }
+}

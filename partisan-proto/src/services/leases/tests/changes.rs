@@ -1,0 +1,182 @@
+//! Tests of the rules for options that differ. Tests on whole nodes are in the service simulator.
+
+use alloc::vec::Vec;
+
+use super::{LENGTH, at, candidate, options, process};
+use crate::processes::testing::hex;
+use crate::services::leases::dissent::Dissent;
+use crate::services::leases::peers::{Introduction, Peers, Server};
+use crate::services::leases::tally::{Outcome, Tally};
+use crate::services::leases::votes::Verdict;
+use crate::services::leases::*;
+use crate::types::{Bounded, Incarnation, NodeName, read_whole, write_whole};
+
+fn single(node: u64) -> LeaseOptions {
+    LeaseOptions { is_single_node: true, ..options(&[node]) }
+}
+
+/// What node `me` knows of nodes with these options. Nodes with smaller numbers are older.
+fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], Option<&LeaseOptions>)]) -> Peers {
+    let mut peers = Peers::new(own.clone());
+    (peers.me, peers.incarnation) = (NodeId::from_u64(me), Incarnation(me));
+    for (numbers, options) in others {
+        for &number in *numbers {
+            let (options, incarnation) = (options.cloned(), Incarnation(number));
+            peers.set(NodeId::from_u64(number), Some(Server { options, name: None, incarnation }));
+        }
+    }
+    peers
+}
+
+fn is_enough(peers: &Peers, voters: &[u64]) -> bool {
+    peers.quorum.is_met(|node| voters.contains(&node.as_u64()))
+}
+
+fn is_contradicted(mut peers: Peers) -> bool {
+    Dissent::default().update(at(0), &mut peers)
+}
+
+#[test]
+fn options_keep_their_encoding_and_lose_nothing() {
+    let both = options(&[2]).previous(options(&[3, 4]).length(LENGTH / 4));
+    for (options, bytes) in
+        [(options(&[2]), "01020800"), (single(2), "0202000800"), (both, "05020080a8d6b90703040800")]
+    {
+        let written = write_whole(&options).unwrap();
+        assert_eq!((hex(&written).as_str(), read_whole(&written)), (bytes, Ok(options)));
+    }
+    let name = NodeName::new("a@h").unwrap();
+    let introduction = Introduction {
+        options: options(&[2]),
+        name: name.clone(),
+        incarnation: Incarnation(7),
+        voter_names: Bounded::from_first([name]),
+        counts_receiver: true,
+    };
+    assert_eq!(hex(&write_whole(&introduction).unwrap()), "010208000361406807010361406801");
+}
+
+#[test]
+fn holders_count_with_the_shorter_length_and_voters_with_the_longer() {
+    let (long, short) = (options(&[1]), options(&[1]).length(LENGTH / 2));
+    for both in [long.clone().previous(short.clone()), short.clone().previous(long)] {
+        assert_eq!((both.working_time(), both.start_wait()), (short.working_time(), LENGTH));
+    }
+}
+
+#[test]
+fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them() {
+    let (old, new) = (options(&[1, 2, 3]), options(&[4, 5, 6]));
+    let both = new.clone().previous(old.clone());
+    for own in [&both, &new] {
+        let early = peers(7, own, &[(&[4, 5], Some(&both)), (&[6], Some(&new))]);
+        assert!(!is_enough(&early, &[1, 4, 5, 6]) && !is_enough(&early, &[1, 2, 3, 6]));
+        assert!(is_enough(&early, &[1, 2, 4, 6]));
+        let late = peers(7, own, &[(&[4], Some(&both)), (&[5, 6], Some(&new))]);
+        assert!(is_enough(&late, &[5, 6]) && !is_enough(&late, &[4, 5]));
+    }
+    assert!(is_enough(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
+}
+
+/// The nodes 1, 2 and 3 are the only voters of three terms. Each node has any options made of these.
+#[test]
+fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
+    let of = |(current, previous): (u64, u64)| match current == previous {
+        true => options(&[current]),
+        false => options(&[current]).previous(options(&[previous])),
+    };
+    let all: Vec<_> = (0..9).map(|it| of((1 + it / 3, 1 + it % 3))).collect();
+    // By symmetry, the first candidate has the terms 1, or these with the previous terms 2.
+    for mix in 0..2 * 9_usize.pow(4) {
+        let nodes = [0, 1, 2, 3, 4].map(|place| &all[mix / 9_usize.pow(place) % 9]);
+        let own = |node: u64| nodes[node as usize - 1];
+        let view = |me: u64| {
+            let mut view = peers(me, own(me), &[]);
+            for node in (1..=5).filter(|node| *node != me) {
+                let (options, incarnation) = (Some(own(node).clone()), Incarnation(node));
+                view.set(NodeId::from_u64(node), Some(Server { options, name: None, incarnation }));
+            }
+            view
+        };
+        let votes_for = |voter: u64, candidate| {
+            let (mut view, mut dissent) = (view(voter), Dissent::default());
+            !dissent.update(at(0), &mut view) && dissent.allows(&view, own(candidate))
+        };
+        let candidates = [4, 5].map(|node| (node, view(node)));
+        for split in 1..7 {
+            let part =
+                |candidate| (1..=3).filter(move |it| (split >> (it - 1)) & 1 == candidate - 4);
+            let is_met =
+                |(node, view): &(u64, Peers)| is_enough(view, &Vec::from_iter(part(*node)));
+            let is_allowed = |(node, _): &(u64, Peers)| {
+                part(*node).all(|voter| votes_for(voter, *node)) && !is_contradicted(view(*node))
+            };
+            assert!(
+                !(candidates.iter().all(is_met) && candidates.iter().all(is_allowed)),
+                "{nodes:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
+    let (old, new) = (options(&[1, 2]), options(&[3]));
+    let both = new.clone().previous(old.clone());
+    let (rival, taken) = (candidate(9, 1), Verdict::Taken(candidate(9, 1)));
+    let (has_won, is_split) = (Outcome::Taken(process(9)), Outcome::Split(rival));
+    for (theirs, expected) in [(&old, has_won), (&both, is_split), (&new, is_split)] {
+        let mut tally = Tally::default();
+        let verdicts = (1..).map(NodeId::from_u64).zip([taken, taken, Verdict::Yes]);
+        verdicts.for_each(|(voter, verdict)| tally.count(voter, verdict));
+        assert_eq!(tally.outcome(&peers(7, &both, &[(&[9], Some(theirs))]), &[]), Some(expected));
+    }
+}
+
+#[test]
+fn only_a_majority_of_other_voters_with_company_contradicts() {
+    let (ours, theirs, lone) = (options(&[1, 2, 3]), options(&[4, 5, 6]), options(&[4]));
+    let both = theirs.clone().previous(ours.clone());
+    let cases: [(&[u64], _, _); 7] = [
+        (&[4, 5], Some(&theirs), true),
+        (&[4, 7, 8], Some(&theirs), false),
+        (&[4, 5, 6], Some(&both), false),
+        (&[4], Some(&lone), false),
+        (&[4, 7], Some(&lone), true),
+        (&[4], None, false),
+        (&[7, 8], None, true),
+    ];
+    for (nodes, options, expected) in cases {
+        assert_eq!(is_contradicted(peers(1, &ours, &[(nodes, options)])), expected, "{nodes:?}");
+    }
+}
+
+#[test]
+fn of_two_single_nodes_the_older_one_goes_on() {
+    let verdicts = [(1, 2), (2, 1)].map(|(me, other)| {
+        is_contradicted(peers(me, &single(me), &[(&[other], Some(&single(other)))]))
+    });
+    assert_eq!(verdicts, [false, true]);
+    assert!(!Dissent::default().allows(&peers(1, &single(1), &[]), &single(1)));
+}
+
+#[test]
+fn a_contradiction_outlasts_its_nodes_by_a_lease() {
+    let (ours, theirs) = (options(&[1]), options(&[4, 5]));
+    let (mut peers, mut dissent) =
+        (peers(1, &ours, &[(&[4, 5], Some(&theirs))]), Dissent::default());
+    assert!(dissent.update(at(0), &mut peers));
+    peers.set(NodeId::from_u64(4), None);
+    let allows =
+        |seconds| !dissent.update(at(seconds), &mut peers) && dissent.allows(&peers, &ours);
+    assert_eq!(Vec::from_iter([1, 8, 9].map(allows)), [false, false, true]);
+}
+
+#[test]
+fn a_voter_with_both_options_refuses_a_node_that_the_new_voters_contradict() {
+    let (old, new) = (options(&[1]), options(&[4, 5]));
+    let both = new.clone().previous(old.clone());
+    let allows =
+        |voters| Dissent::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);
+    assert_eq!([allows(&[4]), allows(&[4, 5])], [true, false]);
+}

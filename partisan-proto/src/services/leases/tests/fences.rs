@@ -1,0 +1,228 @@
+//! Tests of fencing numbers. Tests on whole nodes are in the service simulator.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::options;
+use crate::interface::{ProcessAct, Server, Signal};
+use crate::processes::behaviour::{ServerProcess, ServerRef};
+use crate::processes::{Effect, Mail, Order, Solo};
+use crate::services::leases::fences::{Answer, Question, write_question};
+use crate::services::leases::highest::{Highest, Memory};
+use crate::services::leases::peers::Peers;
+use crate::services::leases::*;
+use crate::types::{Bounded, CallError, Duration, Incarnation, Serial, read_whole, write_whole};
+use crate::wire::LeaseMessage;
+
+const LENGTH: Duration = Duration::from_secs(8);
+
+fn server(number: u64) -> ProcessId {
+    ProcessId {
+        node: NodeId::from_u64(number),
+        birth: Incarnation(number * 100),
+        serial: Serial(1),
+    }
+}
+
+fn name() -> ProcessName {
+    ProcessName::new("w").unwrap()
+}
+
+/// Lets server 1 recall its number from the servers 2, 3 and so on.
+fn recall(options: LeaseOptions, memories: &[Memory]) -> Highest {
+    let memories: Vec<_> = (2..).map(NodeId::from_u64).zip(memories.iter().copied()).collect();
+    let mut highest = Highest::default();
+    highest.recall(server(1), &Peers::new(options), &memories);
+    highest
+}
+
+fn recalled(voters: u64, memories: &[Memory]) -> Option<u64> {
+    recall(options(&Vec::from_iter(1..=voters)), memories).get()
+}
+
+#[test]
+fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
+    let (kept, lost) = (Memory::Kept, |number| Memory::Lost(server(number)));
+    assert_eq!(recalled(3, &[kept(700)]), None);
+    assert_eq!(recalled(3, &[kept(700), kept(900)]), Some(900));
+    assert_eq!(recalled(5, &[kept(700), kept(900), lost(4)]), None);
+    assert_eq!(recalled(5, &[kept(700), kept(900), kept(800), lost(5)]), Some(900));
+}
+
+#[test]
+fn a_majority_without_numbers_begins_above_its_incarnations() {
+    assert_eq!(recalled(1, &[]), Some(100));
+    assert_eq!(recalled(3, &[Memory::Lost(server(2)), Memory::Kept(900)]), Some(900));
+    let first = recall(three_voters(), &[Memory::Lost(server(2))]);
+    assert_eq!(recalled(3, &[first.memory(server(1), server(2))]), Some(200), "it took part");
+    assert_eq!(recalled(3, &[first.memory(server(1), server(3))]), None);
+}
+
+#[test]
+fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
+    let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
+    let (kept, lost) = (Memory::Kept, Memory::Lost(server(2)));
+    assert_eq!(recall(both(), &[lost, kept(700)]).get(), None);
+    assert_eq!(recall(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
+}
+
+#[test]
+fn a_number_that_is_older_than_the_time_of_day_is_not_used() {
+    assert_eq!(recalled(3, &[Memory::Kept(7), Memory::Kept(9)]), Some(100));
+    for (stored, expected) in [(7, 100), (700, 700)] {
+        let store = Server::Function(NodeId::from_u64(1), name());
+        let mut highest = Highest::with_store(store, Some(stored));
+        highest.start(server(1));
+        assert_eq!(highest.get(), Some(expected));
+    }
+}
+
+fn three_voters() -> LeaseOptions {
+    options(&[1, 2, 3])
+}
+
+/// A voter that has run for a lease. The others take only calls, so it lacks its highest number.
+fn one_of_three() -> Solo<ServerProcess<LeaseServer>> {
+    let mut solo = Solo::start(ServerProcess::new(LeaseServer::new(three_voters())));
+    solo.advance(LENGTH);
+    solo
+}
+
+fn sent_answer(solo: &mut Solo<ServerProcess<LeaseServer>>) -> Option<Answer> {
+    solo.run();
+    solo.take_effects().into_iter().find_map(|effect| {
+        let Effect::Act(ProcessAct::SendAt { payload, .. }) = effect else { return None };
+        let Ok(Order::Send(_, message)) = read_whole(&payload) else { return None };
+        read_whole::<Answer>(&message.content).ok()
+    })
+}
+
+/// The only voter, with a lease for [`Solo::other`].
+struct Voter(Solo<ServerProcess<LeaseServer>>, Vec<(u64, u64)>);
+
+impl Voter {
+    fn start(stored: Option<u64>) -> Self {
+        let options = options(&[1]);
+        let store = Server::Function(NodeId::from_u64(1), name());
+        let mut solo =
+            Solo::start(ServerProcess::new(LeaseServer::new(options).with_store(store, stored)));
+        solo.advance(LENGTH);
+        let call = LeaseCall::Acquire(name(), solo.other());
+        solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
+        Self(solo, Vec::new())
+    }
+
+    fn ask(&mut self, holder: ProcessId) {
+        self.0.message(FenceRequest { name: name(), holder, reply_to: self.0.other() }.write());
+    }
+
+    /// Lets time pass. Returns the replies, and notes the calls to the store.
+    fn replies(&mut self, span: Duration) -> Vec<Option<u64>> {
+        self.0.advance(span);
+        let mut replies = Vec::new();
+        for effect in self.0.take_effects() {
+            match effect {
+                Effect::Send(send) => replies.extend(FenceRequest::read_reply(&send.payload)),
+                Effect::Act(ProcessAct::Call { number, payload, .. }) => {
+                    self.1.push((number, read_whole(&payload).unwrap()));
+                }
+                _ => {}
+            }
+        }
+        replies
+    }
+
+    /// Answers the call to the store. Returns the number that it stores.
+    fn store(&mut self, result: Result<(), CallError>) -> u64 {
+        let (number, stored) = self.1.pop().unwrap();
+        self.0.signal(Signal::Answer { number, result: result.map(|()| "".into()) });
+        stored
+    }
+}
+
+#[test]
+fn a_number_is_given_only_to_the_holder_and_only_when_it_is_stored() {
+    let mut voter = Voter::start(Some(500));
+    voter.ask(server(9));
+    voter.ask(voter.0.other());
+    assert_eq!(voter.replies(LENGTH / 4), [None]);
+    assert_eq!(voter.store(Ok(())), 756);
+    let [Some(first @ 501..756)] = voter.replies(LENGTH / 8)[..] else { panic!() };
+    voter.ask(voter.0.other());
+    assert_eq!(voter.replies(Duration::ZERO), [Some(first + 1)]);
+}
+
+#[test]
+fn a_voter_confirms_a_number_only_for_the_process_that_has_its_vote() {
+    let mut voter = Voter::start(Some(500));
+    voter.replies(Duration::ZERO);
+    let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.0.other())]);
+    let content = Bounded::from_first(write_question(&question));
+    assert!(read_whole::<rounds::Question>(&content).is_err(), "no question about votes");
+    let message = LeaseMessage { round: u64::MAX, is_answer: false, content };
+    let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
+    // The first act of a lease server asks for mail.
+    voter.0.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
+    assert_eq!(sent_answer(&mut voter.0), Some(Answer::Raised(500, vec![false, true])));
+}
+
+#[test]
+fn a_store_that_fails_gives_no_number_and_is_tried_again() {
+    let mut voter = Voter::start(None);
+    voter.replies(Duration::ZERO);
+    voter.store(Err(CallError::Timeout));
+    voter.ask(voter.0.other());
+    assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
+    assert_eq!(voter.1.len(), 1);
+}
+
+#[test]
+fn the_last_number_is_never_passed() {
+    let mut voter = Voter::start(Some(MAX_FENCE));
+    voter.replies(Duration::ZERO);
+    voter.store(Ok(()));
+    voter.ask(voter.0.other());
+    assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
+}
+
+#[test]
+fn a_voter_without_its_number_votes_and_confirms_no_number() {
+    let mut solo = one_of_three();
+    let call = LeaseCall::Vote(VoteRequest {
+        name: name(),
+        holder: server(2),
+        attempt: 1,
+        options: three_voters(),
+    });
+    let vote = solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
+    solo.run();
+    assert_eq!(read_whole(&solo.take_reply(vote).unwrap().unwrap()), Ok(LeaseReply::Done));
+    let content = write_question(&Question::Raise(0, vec![(name(), server(2))]));
+    let message =
+        LeaseMessage { round: u64::MAX, is_answer: false, content: Bounded::from_first(content) };
+    let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
+    solo.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
+    assert_eq!(sent_answer(&mut solo), Some(Answer::Unavailable));
+}
+
+#[test]
+fn a_holder_whose_number_is_not_confirmed_asks_for_votes_at_once() {
+    let mut solo = one_of_three();
+    let (name, holder) = (name(), solo.other());
+    solo.request(
+        ServerRef::<LeaseServer>::write_call(&LeaseCall::Acquire(name.clone(), holder)).unwrap(),
+    );
+    let calls = |solo: &mut Solo<_>| {
+        solo.advance(Duration::from_millis(1));
+        let numbers = solo.take_effects().into_iter().filter_map(|effect| match effect {
+            Effect::Act(ProcessAct::Call { number, .. }) => Some(number),
+            _ => None,
+        });
+        numbers.collect::<Vec<_>>()
+    };
+    let number = calls(&mut solo)[0];
+    solo.signal(Signal::Answer { number, result: Ok(write_whole(&LeaseReply::Done).unwrap()) });
+    assert_eq!(calls(&mut solo), []);
+    solo.message(FenceRequest { name, holder, reply_to: holder }.write());
+    assert_eq!(calls(&mut solo).len(), 2);
+}
