@@ -21,3 +21,7 @@ pub struct Second;
 /// The examples in all documentation of 0.1.2, if they differ from those above.
 #[doc = include_str!("../released/3029a68/snippets.md")]
 pub struct Third;
+
+/// The examples in all documentation of 0.1.3, if they differ from those above.
+#[doc = include_str!("../released/c93ad33/snippets.md")]
+pub struct Fourth;

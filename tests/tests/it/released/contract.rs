@@ -5,7 +5,7 @@
 //! program uses the other types as a program for a release may: it matches the enums and structs
 //! exhaustively. It only has to compile. If it does not, put the new variant or field in a new type.
 //!
-//! The modules list every such type of 0.1.2. The functions below use those of 0.1.0 with
+//! The modules list every such type of 0.1.3. The functions below use those of 0.1.0 with
 //! the types of their fields.
 
 /// Matches each enum with these variants and no others, and each struct with these fields and no

@@ -27,6 +27,11 @@ fn third() -> PathBuf {
     first().join("3029a68")
 }
 
+/// The folder of files of 0.1.3.
+fn fourth() -> PathBuf {
+    first().join("c93ad33")
+}
+
 /// `.ci/run api` takes the commits from this table, too.
 #[test]
 fn the_table_of_releases_has_every_folder_and_the_present_version() {
@@ -36,5 +41,5 @@ fn the_table_of_releases_has_every_folder_and_the_present_version() {
     let [(present, _), released @ .., _] = &rows[..] else { panic!("{rows:?}") };
     assert_eq!(present, env!("CARGO_PKG_VERSION"));
     let folders: Vec<_> = released.iter().map(|(_, rest)| first().join(&rest[1..8])).collect();
-    assert_eq!(folders, [third(), second()]);
+    assert_eq!(folders, [fourth(), third(), second()]);
 }

@@ -48,13 +48,16 @@ fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
 /// Other tests compare the files in `tests/vectors` with the code, and may add lines to them.
 #[test]
 fn the_vectors_of_topics_presence_keys_and_fences_keep_the_lines_of_the_release() {
-    for file in ["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"] {
-        let released = super::third().join("tests/vectors").join(file);
+    let third = ["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"];
+    let third = third.map(|file| (super::third(), file));
+    let fourth = ["keyed.txt", "presence.txt"].map(|file| (super::fourth(), file));
+    for (release, file) in third.into_iter().chain(fourth) {
+        let released = release.join("tests/vectors").join(file);
         let present = super::first().with_file_name("vectors").join(file);
         let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());
         let mut present = present.lines();
         for line in released.lines() {
-            assert!(present.any(|it| it == line), "{file} has lost what 0.1.2 writes: {line}");
+            assert!(present.any(|it| it == line), "{file} has lost a line of {release:?}: {line}");
         }
     }
 }

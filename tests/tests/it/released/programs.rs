@@ -82,6 +82,49 @@ mod third {
     }
 }
 
+/// The examples of 0.1.3 whose code no earlier release has. The backend of the guide runs.
+#[path = "../../../released/c93ad33"]
+mod fourth {
+    #[path = "partisan-sim/examples/actors.rs"]
+    mod actors;
+    #[path = "partisan-sim/examples/cache.rs"]
+    mod cache;
+    #[path = "partisan-tokio/examples/calls.rs"]
+    mod calls;
+    #[path = "partisan-sim/examples/chat.rs"]
+    mod chat;
+    #[path = "partisan-tokio/examples/fifty.rs"]
+    mod fifty;
+    #[path = "partisan-sim/examples/kv.rs"]
+    mod kv;
+    #[path = "partisan-proto/examples/mio.rs"]
+    mod mio;
+    #[path = "partisan-tokio/examples/monitors.rs"]
+    mod monitors;
+    #[path = "partisan-sim/examples/ring/main.rs"]
+    mod ring;
+    #[path = "partisan-tokio/examples/rooms/main.rs"]
+    mod rooms;
+    #[path = "partisan-sim/examples/router.rs"]
+    mod router;
+    #[path = "partisan-proto/examples/std_net.rs"]
+    mod std_net;
+    #[path = "partisan-tokio/examples/tick/main.rs"]
+    mod tick;
+
+    /// The backend of the guide for newcomers, and its test.
+    #[allow(unreachable_pub, reason = "the backend is written as a library")]
+    #[path = "."]
+    pub(super) mod guide {
+        #[path = "partisan-tokio/examples/rooms/chat.rs"]
+        mod chat;
+        #[path = "tests/tests/it/guide/faults.rs"]
+        pub(in super::super) mod faults;
+        #[path = "tests/tests/it/guide/memory.rs"]
+        mod memory;
+    }
+}
+
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
 use partisan_tokio::Settings;
@@ -121,8 +164,13 @@ fn the_chat_of_the_guide_passes_its_test() {
 }
 
 #[test]
+fn the_chat_of_the_guide_of_0_1_3_passes_its_test() {
+    Sweep::new(0..tier::pick(1, 2)).once().run(fourth::guide::faults::all_users_see_the_same_chat);
+}
+
+#[test]
 fn the_settings_files_are_read() {
-    for release in [super::first(), super::second(), super::third()] {
+    for release in [super::first(), super::second(), super::third(), super::fourth()] {
         let settings = release.join("partisan-tokio/examples/partisan.toml");
         Settings::from_file(settings).unwrap().validate().unwrap();
     }

@@ -11,12 +11,13 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig,
 };
+use partisan_proto::endpoint::{Endpoint, EndpointOptions};
 use partisan_proto::{
     Config, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox, Snapshot, Tag,
 };
 use partisan_tokio::{LeaseOptions, NodeName, Settings};
 
-use super::{first, second, third};
+use super::{first, fourth, second, third};
 
 /// The managers and, for each of the nodes n1 to n3, the nodes that it knew.
 fn clusters() -> Vec<(&'static str, ManagerConfig, [&'static [usize]; 3])> {
@@ -137,6 +138,36 @@ async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
     let fence = tokio::time::timeout(Duration::from_secs(30), fence).await.unwrap();
     assert!(fence > STORED, "{fence}");
     node.shutdown().await;
+}
+
+/// The state reserves tokens ahead of its incarnation, from which a voter would count otherwise.
+#[test]
+fn an_endpoint_counts_on_from_the_fencing_token_that_0_1_3_stored() {
+    const RESERVED: u64 = 1_800_000_000_256;
+    let token = first_token_of_endpoint(read(&fourth().join("state/endpoint-voter.state")));
+    assert!(token > RESERVED, "{token}");
+}
+
+/// Runs an endpoint as the only voter. Returns its first fencing token.
+fn first_token_of_endpoint(stored: Snapshot) -> u64 {
+    let mut options = EndpointOptions::new(name(1), vec![], Duration::ZERO, || [7; 32]);
+    options.stored = Some(stored);
+    let mut endpoint = Endpoint::start(Instant::ZERO, options).unwrap();
+    let holder = endpoint.attach(Instant::ZERO, Default::default()).unwrap();
+    let leases = endpoint.leases(Instant::ZERO, LeaseOptions::single_node(&name(1))).unwrap();
+    let hold = endpoint.request(Instant::ZERO, leases.hold("orders", holder));
+    let mut fence = None;
+    for now in (0..2_000).map(|millis| Instant::ZERO + Duration::from_millis(millis)) {
+        while endpoint.poll_io(now).is_some() {}
+        if let Some(fence) = &fence {
+            if let Some(token) = endpoint.take_outcome(fence) {
+                return token.unwrap();
+            }
+        } else if let Some(lease) = endpoint.take_outcome(&hold) {
+            fence = Some(endpoint.request(now, lease.unwrap().fence()));
+        }
+    }
+    panic!("no fencing token within two seconds");
 }
 
 fn copy(folder: &Path) -> tempfile::TempDir {

@@ -1,4 +1,4 @@
-//! The exhaustive types of the protocol in 0.1.1 and 0.1.2.
+//! The exhaustive types of the protocol in 0.1.1 to 0.1.3.
 
 frozen! {
     partisan_proto {
@@ -347,5 +347,18 @@ frozen! {
     partisan_proto::wire {
         struct LeaseMessage { round is_answer content }
         struct RenewedCertificate { chain scheme signature }
+    }
+}
+
+// Since 0.1.3.
+frozen! {
+    partisan_proto::driver::call {
+        enum Turn { Begin Skip Refuse }
+    }
+    partisan_proto::driver::host {
+        struct Dispatcher<()> { 0 }
+    }
+    partisan_proto::driver::services {
+        enum CopyWay { Direct Relayed Later PassedOver }
     }
 }

@@ -1,4 +1,4 @@
-//! The exhaustive types of the simulator in 0.1.1 and 0.1.2.
+//! The exhaustive types of the simulator in 0.1.1 to 0.1.3.
 
 frozen! {
     partisan_sim::applications::actors {

@@ -1,0 +1,67 @@
+//! Shared by the examples of applications: three nodes over TCP, output, and checks.
+#![allow(dead_code, unreachable_pub, missing_docs)]
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+
+/// The time limit for each step. Usually a step takes a few milliseconds.
+pub const DEADLINE: Duration = Duration::from_secs(30);
+
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Prints one text.
+pub type Say<'a> = &'a (dyn Fn(&str) + Sync);
+
+/// Prints the outcome and returns the matching exit code.
+pub fn conclude(outcome: Result<(), Failure>) -> ExitCode {
+    match outcome {
+        Ok(()) => {
+            println!("\nall checks passed");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("\na check failed: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Starts three nodes that are connected to each other.
+pub async fn three(config: Config) -> Result<LocalCluster, Failure> {
+    let cluster = LocalCluster::builder(3).config(config).start().await?;
+    cluster.join_all(DEADLINE).await?;
+    Ok(cluster)
+}
+
+/// A configuration with short intervals, so that the example need not wait for them.
+pub fn quick() -> Config {
+    let mut config = Config::default();
+    config.broadcast.exchange.interval = Duration::from_millis(300);
+    config.connections.retry_least = Duration::from_millis(50);
+    config.connections.retry_most = Duration::from_millis(200);
+    config
+}
+
+/// Fails with this text unless the condition is true.
+pub fn demand(condition: bool, text: &str) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(text.into()) }
+}
+
+/// Repeats a check until it succeeds. Returns how long that took.
+pub async fn eventually<F: Future<Output = Result<bool, Failure>>>(
+    what: &str,
+    mut asked: impl FnMut() -> F,
+) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let mut beat = tokio::time::interval(Duration::from_millis(10));
+    while began.elapsed() < DEADLINE {
+        beat.tick().await;
+        if asked().await? {
+            return Ok(began.elapsed());
+        }
+    }
+    Err(format!("not within {DEADLINE:?}: {what}").into())
+}
