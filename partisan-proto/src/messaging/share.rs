@@ -3,14 +3,9 @@
 //! The frame alone decides, so the node and its driver always agree.
 
 use crate::interface::Share;
-use crate::processes::is_between_servers;
+use crate::processes::declaration::{is_between_servers, is_control_handler};
 use crate::types::HandlerId;
 use crate::wire::{Destination, Frame, ProcessMessage};
-
-/// The identifier of [`GROUP_HANDLER`](crate::processes::groups::GROUP_HANDLER).
-const GROUPS: HandlerId = HandlerId::from_u64(0xFEBF_3178_BF14_ECB4);
-/// The identifier of the handler for the news that nodes before 0.1.3 do not read.
-const NEWS: HandlerId = HandlerId::from_u64(0xEF25_2CAF_D05F_51BE);
 
 impl Share {
     /// The share of a frame with a payload.
@@ -46,7 +41,7 @@ impl Share {
     /// The share of a broadcast that arrives with this number of hops.
     pub(crate) fn of_broadcast(handler: HandlerId, hops: u8) -> Self {
         match hops {
-            _ if handler == GROUPS || handler == NEWS => Self::Library,
+            _ if is_control_handler(handler) => Self::Library,
             ..=1 => Self::Broadcasts,
             _ => Self::Forwarded,
         }

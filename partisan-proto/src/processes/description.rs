@@ -14,10 +14,11 @@ use core::fmt;
 
 use serde::de::DeserializeOwned;
 
-use super::behaviour::envelope::{self, RequestKind};
-use super::behaviour::{Protocol, SystemRequest, shown};
+use super::behaviour::{Protocol, SystemRequest};
+use super::declaration;
+use super::envelope::{self, RequestKind};
 use super::marked::Mark;
-use super::{groups, topics};
+use super::report::shown;
 use crate::types::read_whole;
 
 /// Describes a process: see [`Actor::describe`](super::Actor::describe). The default is a process of
@@ -193,7 +194,7 @@ impl<'a> Meaning<'a> {
     /// library, or a plain one.
     #[must_use]
     pub fn of_message(message: &'a [u8]) -> Self {
-        if let Some(meaning) = topics::meaning(message).or_else(|| groups::meaning(message)) {
+        if let Some(meaning) = declaration::describe(message) {
             return meaning;
         }
         match envelope::as_cast(message) {
@@ -237,6 +238,7 @@ impl Decoder {
 mod tests {
     use super::*;
     use crate::processes::behaviour::ServerRef;
+    use crate::services::topics;
 
     struct Counter;
 

@@ -62,13 +62,17 @@
 //! leave keeps them and a restart does not.
 
 pub mod behaviour;
+pub(crate) mod declaration;
 pub mod description;
+mod envelope;
 pub(crate) mod marked;
 pub(crate) mod names;
 pub(crate) mod offer;
 pub mod overview;
 mod process;
+mod report;
 pub(crate) mod retry;
+mod solo;
 pub mod streams;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -84,9 +88,9 @@ mod for_drivers {
 #[doc(hidden)]
 pub use for_drivers::{call, host, mailbox};
 
-pub(crate) use marked::{is_between_servers, is_publication, is_record};
 pub use offer::Offer;
 pub use process::*;
+pub use solo::Solo;
 
 #[doc(inline)]
 pub use crate::services::{client, groups, keyed, leases, topics};

@@ -1,9 +1,25 @@
 //! The cluster services. Each is a set of actors on top of the process runtime.
 //!
-//! Their public paths are in [`processes`](crate::processes), which re-exports them.
+//! ```text
+//! client                typed requests to all of them
+//! keyed   -> leases     the owner of a shard holds a lease on it
+//! topics  -> groups     topic servers discover each other through a group
+//! ```
+//!
+//! The runtime knows a service only through its entry in [`DECLARATIONS`]. The public paths of the
+//! services are in [`processes`](crate::processes), which re-exports them.
 
 pub mod client;
 pub mod groups;
 pub mod keyed;
 pub mod leases;
+mod library_call;
+mod receiver_poll;
+pub(crate) mod startup;
 pub mod topics;
+
+use crate::processes::declaration::Declaration;
+
+/// What each service asks of the process runtime.
+pub(crate) const DECLARATIONS: &[Declaration] =
+    &[topics::DECLARATION, groups::DECLARATION, leases::DECLARATION, keyed::DECLARATION];

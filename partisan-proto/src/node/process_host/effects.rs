@@ -10,8 +10,9 @@ use crate::node::Node;
 use crate::node::built_in::act;
 use crate::processes::behaviour::Report;
 use crate::processes::host::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place};
-use crate::processes::{Actor, Effect, is_record};
+use crate::processes::{Actor, Effect};
 use crate::services::topics::TOPIC_SERVER;
+use crate::services::topics::record::is_record;
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 use crate::wire::Frame;
 

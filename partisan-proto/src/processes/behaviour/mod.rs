@@ -22,7 +22,6 @@
 #[cfg(any(test, feature = "std"))]
 pub mod async_server;
 mod engine;
-pub(super) mod envelope;
 pub mod gen_event;
 pub mod gen_server;
 pub mod gen_statem;
@@ -32,12 +31,10 @@ pub mod membership;
 mod pending;
 mod process;
 mod protocol;
-mod report;
 pub mod supervisor;
 mod system;
 #[cfg(test)]
 mod testing;
-mod time_of_day;
 
 #[cfg(any(test, feature = "std"))]
 pub use async_server::{AsyncContext, AsyncEngine, AsyncServer, AsyncServerProcess};
@@ -50,9 +47,10 @@ pub use many::{Answers, PendingAll, Servers};
 pub use pending::PendingCalls;
 pub use process::{Behaviour, DEFAULT_HELD};
 pub use protocol::{AnswerError, Caller, Messages, Never, Pending, Protocol, ServerRef, Term};
-pub(super) use report::shown;
 pub use report::{MAX_REPORT_TEXT, Report, Severity};
 pub use supervisor::{ChildSpec, Supervisor, SupervisorProcess};
 pub use system::{MAX_STATE, Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
+
 #[doc(hidden)]
-pub use time_of_day::TimeOfDay;
+pub use super::process::time_of_day::TimeOfDay;
+use super::{envelope, report};

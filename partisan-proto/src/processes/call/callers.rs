@@ -12,7 +12,7 @@ use super::counters::{ServerKind, Tally};
 use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::trace::Handlers;
 use super::wait::Wait;
-use crate::processes::host::is_service;
+use crate::processes::declaration::is_service;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 

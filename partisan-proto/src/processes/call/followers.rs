@@ -12,8 +12,7 @@ use super::backlog::{CallMessage, HEADER, Outgoing};
 use super::pace::PROBER;
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Share;
-use crate::processes::host::Service;
-use crate::processes::{is_between_servers, keyed};
+use crate::processes::declaration::{is_between_servers, is_control_request, is_control_server};
 use crate::types::{Incarnation, ReplyTo, RequestId, Serial};
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 
@@ -36,7 +35,7 @@ impl Hash for Follower {
 /// What a request is for, as far as it shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// It is for a [`Service`].
+    /// It is for the server of a service.
     Service,
     /// It looks like a question of the library. A payload of the application may look the same.
     Question,
@@ -47,10 +46,10 @@ impl Purpose {
     #[inline]
     pub(super) fn of(to: &ServerAt, payload: &[u8]) -> Self {
         match to {
-            ServerAt::Name(name) if Service::NAMES.contains(&name.as_str()) => Self::Service,
+            ServerAt::Name(name) if is_control_server(name.as_str()) => Self::Service,
             ServerAt::Function(name) if name.is_reserved() => Self::Question,
             ServerAt::Function(_) => Self::Other,
-            _ if keyed::is_question(payload) => Self::Question,
+            _ if is_control_request(payload) => Self::Question,
             _ => Self::Other,
         }
     }

@@ -12,7 +12,7 @@ use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
 use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
-use crate::processes::behaviour::envelope::{RequestKind, request_kind};
+use crate::processes::envelope::{RequestKind, request_kind};
 use crate::types::{
     CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, Instant,
     NodeId, ProcessId, ReplyTo, RequestId, Serial,

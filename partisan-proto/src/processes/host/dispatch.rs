@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 
 use super::{Due, Output, Place, caught};
 use crate::interface::{Broadcast, ProcessAct, Send, Signal, SpawnOptions};
-use crate::processes::behaviour::Report;
+use crate::processes::report::Report;
 use crate::processes::{Actor, Effect};
 use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Serial};
 

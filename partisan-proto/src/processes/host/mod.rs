@@ -23,7 +23,6 @@ mod output;
 mod panics;
 mod retries;
 mod runner;
-mod service;
 mod stop;
 #[cfg(test)]
 mod tests;
@@ -38,6 +37,8 @@ pub use output::{
 };
 pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use runner::{Intake, Runner, Step};
-pub use service::{Service, is_service};
 pub(crate) use stop::UNSENT_TIME;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
+
+pub use crate::processes::declaration::is_service;
+pub use crate::services::startup::Service;

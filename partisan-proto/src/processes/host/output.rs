@@ -9,7 +9,7 @@ use alloc::collections::VecDeque;
 use super::line::{Line, Lines, Load, Place, Receiver};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
-use crate::processes::behaviour::Report;
+use crate::processes::report::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,

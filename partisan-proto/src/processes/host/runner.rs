@@ -14,9 +14,9 @@ use core::task::Context;
 use core::{fmt, mem};
 
 use super::{Catch, Output, Queued, caught, urgent_signal};
-use crate::processes::behaviour::TimeOfDay;
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::offer::RunMailboxes;
+use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 

@@ -18,6 +18,7 @@
 //! Names and labels are the application's text. Escape them for the place that shows them.
 
 mod concerns;
+pub(crate) mod counts;
 mod details;
 mod mailboxes;
 mod services;

@@ -7,9 +7,8 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::counts::{GroupCounts, TopicCounts};
 use super::{KeyedDetails, rank};
-use crate::processes::groups::GroupCounts;
-use crate::processes::topics::TopicCounts;
 use crate::types::{Duration, Instant, NodeId};
 
 /// The most topics whose losses a server remembers. The one with the oldest loss gives way.

@@ -8,16 +8,17 @@ use core::task::Context;
 
 use bytes::Bytes;
 
+use super::time_of_day::TimeOfDay;
 use crate::interface::{
     Alias, Broadcast, Lane, MonitorOptions, NodeFilter, ProcessAct, Send, Server, Signal,
     SpawnOptions,
 };
 use crate::processes::Offer;
-use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::call::Callers;
 use crate::processes::description::Description;
 use crate::processes::offer::RunMailboxes;
 use crate::processes::overview::Overview;
+use crate::processes::report::Report;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
     ProcessName, ReplyTo, Serial, Target,

@@ -21,7 +21,6 @@ use super::{ActorContext, Processes};
 use crate::interface::{
     Action, Context, LeaseLoss, LeaseStatus, Notification, Signal, Step, Timer, Transport,
 };
-use crate::processes::leases::LEASE_SERVER;
 use crate::processes::names::Namespace;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
@@ -329,7 +328,7 @@ impl Processes {
     }
 
     fn receive_lease_mail(&mut self, cx: &mut Context<'_>, TimerId { owner, number }: TimerId) {
-        if self.is_named(owner, LEASE_SERVER) {
+        if self.declarations(owner).any(|service| service.receives_votes) {
             self.leasing.server.take_if(|server| server.process != owner);
         }
         let server = self.leasing.server.get_or_insert_with(|| Server {
@@ -383,7 +382,7 @@ impl Processes {
     ) {
         if holder != Serial::NODE && self.lives(holder) {
             self.leasing.lost += 1;
-            let name = Namespace::Leases.to_application(&name);
+            let name = Namespace::LEASES.to_application(&name);
             cx.notify(Notification::LeaseLost { name, holder: self.id(cx, holder), reason });
             self.kill(cx, transport, holder, ExitReason::Killed);
         }

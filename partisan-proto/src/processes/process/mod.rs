@@ -11,16 +11,15 @@ mod naming;
 mod order;
 mod serving;
 mod sessions;
-mod solo;
 mod subscriptions;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(super) mod time_of_day;
 mod timers;
 mod watchers;
 mod watches;
 
 pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
-pub use solo::Solo;
 
 use core::hash::Hash;
 
@@ -35,6 +34,7 @@ pub(crate) use self::timers::Late;
 use self::timers::SendLater;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
+use super::declaration::{Declaration, is_internal_timer};
 use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
@@ -132,9 +132,10 @@ impl Processes {
         self.names.get(name).copied()
     }
 
-    fn is_named(&self, serial: Serial, name: &str) -> bool {
-        let has_name = |process: &Process| process.names.iter().any(|own| own.as_str() == name);
-        self.table.get(&serial).is_some_and(has_name)
+    /// The declarations of the services that have this process as their server.
+    fn declarations(&self, serial: Serial) -> impl Iterator<Item = &'static Declaration> {
+        let names = self.table.get(&serial).into_iter().flat_map(|process| process.names.iter());
+        names.filter_map(|name| Declaration::of_server(name.as_str()))
     }
 
     /// Starts a process.
@@ -259,7 +260,7 @@ impl Processes {
         if Order::is_target(&late.target, cx.me.instance.node) {
             return self.on_lease_order(cx, transport, timer, &late.payload);
         }
-        let is_exempt = self.is_of_library(owner) || super::keyed::is_look(&late.payload);
+        let is_exempt = self.is_of_library(owner) || is_internal_timer(&late.payload);
         let limit = (!is_exempt).then_some(cx.config.processes.max_timers);
         if !self.timers.set(cx, timer, at, late, limit) {
             self.kill(cx, transport, owner, ExitReason::SystemLimit);

@@ -5,7 +5,7 @@
 
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
 use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
-use crate::processes::host::is_service;
+use crate::processes::declaration::is_service;
 use crate::types::planted::Bug;
 use crate::types::{CommandError, ExitReason, MonitorId, NodeId, Serial, Target};
 use crate::wire::{Frame, ProcessMessage, TargetAt};

@@ -7,10 +7,7 @@ use super::subscriptions::is_about;
 use super::{Processes, Watched, send};
 use crate::config::ManagerConfig;
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
-use crate::processes::keyed::KEYED_PREFIX;
-use crate::types::{
-    CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, ProcessName, Serial,
-};
+use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial};
 use crate::wire::ProcessMessage;
 
 impl Processes {
@@ -156,7 +153,7 @@ impl Processes {
         let manager = &cx.config.manager;
         if manager.has_partial_view()
             && !cx.config.on_demand.enabled
-            && self.table.get(&serial).is_some_and(|it| it.names.iter().any(is_router))
+            && self.declarations(serial).any(|service| service.needs_sessions_on_demand)
         {
             self.leasing.warn(cx);
         }
@@ -181,8 +178,4 @@ impl Processes {
             }
         }
     }
-}
-
-fn is_router(name: &ProcessName) -> bool {
-    name.as_str().starts_with(KEYED_PREFIX)
 }

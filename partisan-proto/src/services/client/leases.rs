@@ -128,7 +128,7 @@ impl Lease {
 
     /// The name as the node keeps it.
     pub(crate) fn wire_name(&self) -> ProcessName {
-        Namespace::Leases.to_wire(&self.bid.name)
+        Namespace::LEASES.to_wire(&self.bid.name)
     }
 }
 

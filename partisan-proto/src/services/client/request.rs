@@ -7,12 +7,12 @@ use bytes::Bytes;
 use super::groups::pick_among;
 use super::{Lease, ServiceError};
 use crate::processes::behaviour::{Protocol, ServerRef};
-use crate::processes::host::Service;
 use crate::services::groups::{
     GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest,
 };
 use crate::services::keyed::KeyedError;
 use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
+use crate::services::startup::Service;
 use crate::services::topics::{TopicCall, TopicReply, TopicServer};
 use crate::types::{
     CallError, ChannelId, Duration, Failure, NodeId, ProcessId, ProcessName, Target, TraceParent,

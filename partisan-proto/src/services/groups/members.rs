@@ -6,10 +6,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Recipient;
+use super::{GROUP_NAMES, GroupCounts, Recipient};
 use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::marked::Mark;
-use crate::processes::names::Namespace;
 use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
 
 /// The greatest length of the value of a member, in bytes.
@@ -102,7 +101,7 @@ impl MemberRequest {
             | Self::Recipients(group)
             | Self::Reachable { group, .. }
             | Self::IsMember(group, _)
-            | Self::OfferRecipients(group) => *group = Namespace::Groups.to_wire(group),
+            | Self::OfferRecipients(group) => *group = GROUP_NAMES.to_wire(group),
             Self::Counts => {}
         }
         self
@@ -140,20 +139,6 @@ pub enum MemberReply {
         /// The nodes that have members and were left out.
         silent: Vec<NodeId>,
     },
-}
-
-/// The sizes of what a group server keeps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct GroupCounts {
-    /// The groups of the cluster that have a member.
-    pub groups: usize,
-    /// Their members. A process counts once for each of its groups.
-    pub members: usize,
-    /// The members on this node.
-    pub local_members: usize,
-    /// The followers and watchers on this node, once for each group.
-    pub followers: usize,
 }
 
 /// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.
@@ -217,6 +202,6 @@ impl MemberChange {
     }
 
     pub(super) fn write(&self, group: &ProcessName) -> Bytes {
-        CHANGE_MARK.write(&(Namespace::Groups.to_application(group), self))
+        CHANGE_MARK.write(&(GROUP_NAMES.to_application(group), self))
     }
 }

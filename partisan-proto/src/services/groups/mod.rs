@@ -55,6 +55,7 @@
 //! available, so two processes can have one for a while.
 
 mod catch_up;
+mod declaration;
 mod doubts;
 mod exchange;
 mod fanout;
@@ -73,18 +74,20 @@ mod tests;
 mod values;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
+pub(super) use declaration::DECLARATION;
 pub use members::{
-    GroupCounts, MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
+    MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
-pub(crate) use news::{is_announcement, meaning};
 pub use sending::{MAX_COURIERS, SendOutcome};
 pub use server::GroupServer;
+
+pub use crate::processes::overview::counts::GroupCounts;
 
 #[deprecated(note = "it is in `driver`")]
 #[doc(hidden)]
 pub use {
-    crate::processes::offer::RECHECK,
+    super::receiver_poll::RECHECK,
     fanout::{Fanout, OFFER_PATIENCE},
     sending::Recipient,
 };
@@ -94,7 +97,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::processes::names::Namespace;
-use crate::types::{ExitReason, Incarnation, NodeId, ProcessId, ProcessName, Serial};
+use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
 
 /// The name under which each node runs its [`GroupServer`].
 pub const GROUP_SERVER: &str = "partisan-groups";
@@ -107,7 +110,12 @@ pub const GROUP_HANDLER: &str = "partisan-groups";
 pub(crate) const NEWS_HANDLER: &str = "partisan-news";
 
 /// The group of the servers for topics. It is left out of the lists and the counts of groups.
-pub(crate) const TOPIC_GROUP: &str = "partisan.topics";
+pub(super) const TOPIC_GROUP: &str = "partisan.topics";
+
+/// Keeps the application's groups apart from the library's.
+const GROUP_NAMES: Namespace = Namespace::reserving(|name| name == TOPIC_GROUP);
+/// Keeps the application's cluster names apart from the library's.
+const CLUSTER_NAMES: Namespace = Namespace::reserving(news::is_announcement);
 
 /// The greatest number of places in groups, and of cluster names, that the processes of one node may
 /// have together. They may also watch as many groups.
@@ -115,11 +123,6 @@ pub const MAX_JOINED: usize = 1 << 20;
 
 /// What a process is told that has to end because another one has the same cluster name.
 pub const NAME_LOST: &str = "another process of the cluster has the same name";
-
-/// Whether an exit signal tells the process `to` that it has lost a cluster name.
-pub(crate) fn is_name_lost(to: ProcessId, from: ProcessId, reason: &ExitReason) -> bool {
-    from.node == to.node && ExitReason::shutdown_with(NAME_LOST.as_bytes()).as_ref() == Some(reason)
-}
 
 /// A request to the group server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,9 +158,9 @@ impl GroupCall {
             | Self::Leave(group, _)
             | Self::Processes(group)
             | Self::Watch(group, _)
-            | Self::Unwatch(group, _) => *group = Namespace::Groups.to_wire(group),
+            | Self::Unwatch(group, _) => *group = GROUP_NAMES.to_wire(group),
             Self::Register(name, _) | Self::Unregister(name, _) | Self::Whereis(name) => {
-                *name = Namespace::ClusterNames.to_wire(name);
+                *name = CLUSTER_NAMES.to_wire(name);
             }
             Self::Groups => {}
         }

@@ -19,6 +19,8 @@ use crate::processes::marked::Mark;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 
 const MARK: Mark = Mark::new(*b"gn");
+/// The index of [`MemberNews::Offer`], which follows the mark on the wire.
+const OFFER: u8 = 2;
 const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const COURIER_PREFIX: &str = "partisan.courier.";
@@ -105,15 +107,19 @@ impl MemberNews {
     }
 }
 
+/// Whether a payload is a [`MemberNews::Offer`], without decoding it.
+pub(super) fn is_offer(payload: &[u8]) -> bool {
+    matches!(MARK.split(payload), Some((OFFER, _)))
+}
+
 /// The message of the application in a [`MemberNews::Offer`].
-pub(crate) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
-    const OFFER: u8 = 2;
+pub(super) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
     let (variant, group, _, message) = MARK.read::<(u8, &str, ProcessId, &[u8])>(payload)?;
     (variant == OFFER).then(|| Meaning::new(MessageKind::Message, message).about(group))
 }
 
 /// Whether a cluster name begins as an announcement of any node does.
-pub(crate) fn is_announcement(name: &str) -> bool {
+pub(super) fn is_announcement(name: &str) -> bool {
     let prefixes = [OFFERS_PREFIX, VALUES_PREFIX, COURIER_PREFIX];
     let node = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)?.get(..16));
     node.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))

@@ -10,8 +10,10 @@ use alloc::vec::Vec;
 use super::news::{GroupDigest, offers_name};
 use super::reach::Doubt;
 use super::records::Records;
-use super::{GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient, TOPIC_GROUP};
-use crate::processes::names::Namespace;
+use super::{
+    GROUP_NAMES, GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient,
+    TOPIC_GROUP,
+};
 use crate::types::{NodeId, ProcessId, ProcessName};
 
 /// How many members each group has on each node, and its couriers.
@@ -131,7 +133,7 @@ impl GroupServer {
     /// The processes of a group. Those of this node come first.
     #[must_use]
     pub fn processes(&self, group: &ProcessName) -> Vec<ProcessId> {
-        let group = Namespace::Groups.to_wire(group);
+        let group = GROUP_NAMES.to_wire(group);
         self.node.map(|me| self.records.processes(me, group)).unwrap_or_default()
     }
 
@@ -139,7 +141,7 @@ impl GroupServer {
     #[must_use]
     pub fn groups(&self) -> Vec<ProcessName> {
         let groups = self.sizes.by_group.keys();
-        let mut groups: Vec<_> = groups.map(|it| Namespace::Groups.to_application(it)).collect();
+        let mut groups: Vec<_> = groups.map(|it| GROUP_NAMES.to_application(it)).collect();
         groups.sort();
         groups
     }

@@ -17,13 +17,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::GROUP_NAMES;
 use super::news::MemberNews;
 use crate::interface::Signal;
 use crate::processes::marked::Mark;
-use crate::processes::names::Namespace;
-use crate::processes::offer::{LeftQuestion, ROOM_NUMBER};
+use crate::processes::offer::ROOM_NUMBER;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
+use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
 
 /// The greatest number of groups that have a courier on one node. Couriers count as processes of
@@ -64,7 +65,7 @@ impl SendOutcome {
     /// `reply_to`.
     #[must_use]
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: &[u8]) -> Bytes {
-        let group = Namespace::Groups.to_wire(group);
+        let group = GROUP_NAMES.to_wire(group);
         MemberNews::Offer { group, reply_to, payload: payload.to_vec() }.write()
     }
 
@@ -180,7 +181,7 @@ pub(super) struct Courier {
     /// The copies of the last message that found no room.
     blocked: Vec<Offer>,
     retry: Retry,
-    left: LeftQuestion,
+    left: ReceiverPoll,
 }
 
 impl Courier {

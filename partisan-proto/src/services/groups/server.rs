@@ -18,19 +18,19 @@ use super::records::{Change, Records};
 use super::sending::{Couriers, offer_to_all};
 use super::values::{Member, Values};
 use super::{
-    GROUP_HANDLER, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, MAX_JOINED,
-    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER, Place,
-    RecordState, ServerRun, Value,
+    GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply,
+    MAX_JOINED, MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER,
+    Place, RecordState, ServerRun, Value,
 };
 use crate::interface::ReachNews;
 use crate::interface::{NodeFilter, Signal, Spread};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
-use crate::processes::names::{Namespace, read_library_call};
-use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
+use crate::services::library_call::read_library_call;
+use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, ExitReason, HandlerId, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
@@ -303,8 +303,7 @@ impl GroupServer {
         let first = (group.clone(), Serial(0));
         let watchers = self.watchers.range(first..);
         let mut watchers = watchers.take_while(|(watched, _)| watched == group).peekable();
-        let change =
-            || GroupChange { group: Namespace::Groups.to_application(group), process, joined };
+        let change = || GroupChange { group: GROUP_NAMES.to_application(group), process, joined };
         let payload = watchers.peek().and_then(|_| postcard::to_allocvec(&change()).ok());
         let Some(payload) = payload.map(Bytes::from) else { return };
         for (_, serial) in watchers {
@@ -520,7 +519,7 @@ impl GenServer for GroupServer {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;
         }
-        LeftQuestion::answer(cx, (call, from), |group, process| {
+        ReceiverPoll::answer(cx, (call, from), |group, process| {
             let joined = self.local.get(&process).map(|local| &local.joined);
             let group = ProcessName::new(group).ok().map(Place::Group);
             joined.zip(group).is_some_and(|(joined, group)| joined.contains(&group))
@@ -537,8 +536,7 @@ impl GenServer for GroupServer {
         let mut groups = Groups::new(self.counts(), self.sizes.all());
         for group in &mut groups.largest {
             let name = ProcessName::new(&group.name).ok();
-            if let Some(text) = name.and_then(|it| Namespace::Groups.to_application(&it).unescape())
-            {
+            if let Some(text) = name.and_then(|it| GROUP_NAMES.to_application(&it).unescape()) {
                 group.name = text;
             }
         }

@@ -89,6 +89,7 @@
 
 mod activation;
 mod agenda;
+mod declaration;
 mod directory;
 mod error;
 mod local;
@@ -108,10 +109,11 @@ mod standing;
 mod tests;
 mod work;
 
+pub(super) use declaration::DECLARATION;
 pub(crate) use directory::HOST_HANDLER;
 pub use error::KeyedError;
-pub(crate) use local::is_look;
-pub(crate) use messages::is_question;
+use local::is_look;
+use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;

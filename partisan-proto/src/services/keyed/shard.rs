@@ -22,9 +22,9 @@ use super::{
 use crate::interface::Signal;
 use crate::processes::behaviour::{Pending, Report};
 use crate::processes::description::Description;
-use crate::processes::names::call_as_library;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer};
+use crate::services::library_call::call_as_library;
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
     Target,

@@ -100,6 +100,7 @@
 mod backoff;
 mod bids;
 mod clocks;
+mod declaration;
 mod dissent;
 mod fences;
 mod highest;
@@ -116,6 +117,7 @@ mod votes;
 
 pub(crate) use bids::{Bid, HolderCall};
 pub(crate) use clocks::Offset;
+pub(super) use declaration::DECLARATION;
 pub use fences::FenceRequest;
 pub use options::LeaseOptions;
 pub use server::LeaseServer;

@@ -20,9 +20,10 @@ use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
 use crate::processes::host::Notice;
-use crate::processes::names::{Namespace, read_library_call};
+use crate::processes::names::Namespace;
 use crate::processes::overview::Overview;
 use crate::processes::{ActorContext, Condition, Order};
+use crate::services::library_call::read_library_call;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
@@ -159,12 +160,12 @@ impl LeaseServer {
         match call {
             HolderCall::Hold(Bid { name, process, number }) => {
                 let waiter = Waiter { process, bid: Some(number), caller: Caller::new(from) };
-                if let Some(reply) = self.acquire(cx, Namespace::Leases.to_wire(&name), waiter) {
+                if let Some(reply) = self.acquire(cx, Namespace::LEASES.to_wire(&name), waiter) {
                     waiter.caller.reply(cx, &reply);
                 }
             }
             HolderCall::Fence(name, holder) => {
-                let (name, by) = (Namespace::Leases.to_wire(&name), Asker::Call(Caller::new(from)));
+                let (name, by) = (Namespace::LEASES.to_wire(&name), Asker::Call(Caller::new(from)));
                 self.ask_fence(cx, Asked { name, holder, by });
             }
         }
@@ -177,7 +178,7 @@ impl LeaseServer {
         } else if let Some(mut request) = Asked::read(payload) {
             // Shards and applications ask in the same way, and only the holder tells their names apart.
             if !self.is_from_holder(cx.now(), &request) {
-                request.name = Namespace::Leases.to_wire(&request.name);
+                request.name = Namespace::LEASES.to_wire(&request.name);
             }
             self.ask_fence(cx, request);
         } else if let Some(bid) = Bid::read_withdrawal(payload).filter(|_| from == cx.me().node) {
@@ -194,7 +195,7 @@ impl LeaseServer {
 
     /// Takes back one request for a lease, whether or not it has been answered.
     fn on_withdrawal(&mut self, cx: &mut ActorContext<'_>, bid: &Bid) {
-        let name = Namespace::Leases.to_wire(&bid.name);
+        let name = Namespace::LEASES.to_wire(&bid.name);
         let Some(claim) = self.claims.get_mut(&name) else { return };
         if let State::Candidate { callers, .. } = &mut claim.state {
             for waiter in callers.extract_if(.., |it| it.bid == Some(bid.number)) {
@@ -463,7 +464,7 @@ impl GenServer for LeaseServer {
         caller: Caller<LeaseReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
-        let to_wire = |name| Namespace::Leases.to_wire(&name);
+        let to_wire = |name| Namespace::LEASES.to_wire(&name);
         let call = match call {
             LeaseCall::Acquire(name, process) => LeaseCall::Acquire(to_wire(name), process),
             LeaseCall::Release(name, process) => LeaseCall::Release(to_wire(name), process),

@@ -14,9 +14,10 @@ use super::record::EventRun;
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
-use crate::processes::offer::{LeftQuestion, ROOM_NUMBER};
+use crate::processes::offer::ROOM_NUMBER;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
+use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::{
     ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, read_flat,
 };
@@ -51,7 +52,7 @@ pub(super) struct Courier {
     /// The publications that came in the same message behind that one.
     rest: Option<((NodeId, ChannelId), Bytes)>,
     retry: Retry,
-    left: LeftQuestion,
+    left: ReceiverPoll,
     unreported: Unreported,
 }
 
@@ -93,7 +94,7 @@ impl Courier {
             blocked: Vec::new(),
             rest: None,
             retry: Retry::default(),
-            left: LeftQuestion::default(),
+            left: ReceiverPoll::default(),
             unreported: Unreported::default(),
         }
     }

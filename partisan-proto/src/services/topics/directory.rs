@@ -17,8 +17,8 @@ use super::{NODE_PATIENCE, TopicCall, TopicReply, TopicServer};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
-use crate::processes::names::call_as_library;
 use crate::services::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
+use crate::services::library_call::call_as_library;
 use crate::types::{
     CallError, CommandError, Duration, Failure, Incarnation, Instance, Instant, NodeId, ProcessId,
     ProcessName, read_flat,

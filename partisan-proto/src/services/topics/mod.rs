@@ -64,6 +64,7 @@
 mod absent;
 mod audiences;
 mod courier;
+mod declaration;
 mod dialing;
 mod directory;
 mod draft;
@@ -82,10 +83,12 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(super) use declaration::DECLARATION;
 pub use progress::NODE_PATIENCE;
-pub(crate) use record::HEAD as RECORD_HEAD;
 pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
+
+pub use crate::processes::overview::counts::TopicCounts;
 
 #[deprecated(note = "it is in `driver`")]
 #[doc(hidden)]
@@ -131,7 +134,7 @@ pub const MAX_WAITING_BYTES: usize = 64 << 20;
 /// [`WhenFull::Wait`] holds up its topic on the same node.
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
-pub(crate) const EVENT_MARK: Mark = Mark::new(*b"te");
+const EVENT_MARK: Mark = Mark::new(*b"te");
 /// The first byte of a [`TopicEvent::Message`].
 const MESSAGE: u8 = 0;
 
@@ -242,7 +245,7 @@ impl<T: DeserializeOwned> TopicEvent<T> {
 }
 
 /// The publication in a message to a subscriber.
-pub(crate) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
+fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
     let (topic, [MESSAGE, message @ ..]) = EVENT_MARK.split(payload)? else { return None };
     Some(Meaning::new(MessageKind::Publication, message).about(topic))
 }
@@ -328,20 +331,6 @@ impl TopicReply {
             Self::Server(_) | Self::Counts(_) => None,
         }
     }
-}
-
-/// The sizes of what a topic server keeps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TopicCounts {
-    /// The topics of the cluster.
-    pub topics: usize,
-    /// The topics that have a subscriber on this node.
-    pub local_topics: usize,
-    /// The subscribers on this node. A process counts once for each of its topics.
-    pub subscribers: usize,
-    /// The other nodes with topics.
-    pub nodes: usize,
 }
 
 /// Why a name, a message or a request is refused.

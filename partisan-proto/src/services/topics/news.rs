@@ -174,3 +174,9 @@ pub(super) struct Way {
     /// If true, the driver sends the publications. If false, the server does.
     pub(super) is_direct: bool,
 }
+
+/// Whether a payload is a [`ServerNews`], without decoding it.
+#[inline]
+pub(super) fn is_server_message(payload: &[u8]) -> bool {
+    MARK.is_prefix_of(payload)
+}

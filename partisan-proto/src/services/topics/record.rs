@@ -10,14 +10,27 @@
 
 use bytes::Bytes;
 
+use super::EVENT_MARK;
 use super::news::{Run, Stamp, Way};
 use crate::processes::mailbox::Load;
 use crate::types::ChannelId;
 
 /// The length of all that precedes the event, in bytes.
-pub(crate) const HEAD: usize = 31;
+pub(super) const HEAD: usize = 31;
 /// The first byte. No [`CourierNews`](super::news::CourierNews) begins with it.
 const MARK: u8 = 0x70;
+
+/// Whether an arbitrary message begins with a publication: a record that holds a marked event.
+#[inline]
+pub(crate) fn is_publication(payload: &[u8]) -> bool {
+    is_record(payload) && payload.get(HEAD..).is_some_and(|event| EVENT_MARK.is_prefix_of(event))
+}
+
+/// A cheaper [`is_publication`], for a message that is known to be addressed to a courier.
+#[inline]
+pub(crate) const fn is_record(payload: &[u8]) -> bool {
+    matches!(payload, [MARK, ..])
+}
 
 pub(super) fn write(stamp: Stamp, event: &[u8]) -> Bytes {
     [&head(stamp, event.len()), event].concat().into()

@@ -31,8 +31,8 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
-use crate::processes::offer::LeftQuestion;
 use crate::processes::overview::{Losses, Overview, Topics};
+use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::{
     CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
 };
@@ -398,7 +398,7 @@ impl GenServer for TopicServer {
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
-        LeftQuestion::answer(cx, (call, from), |topic, process| {
+        ReceiverPoll::answer(cx, (call, from), |topic, process| {
             TopicName::new(topic).is_ok_and(|topic| self.subscriptions.contains(&topic, process))
         })
     }

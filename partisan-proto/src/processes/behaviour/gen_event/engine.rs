@@ -14,10 +14,10 @@ use super::{
 };
 use crate::interface::Signal;
 use crate::processes::ActorContext;
-use crate::processes::behaviour::report::shown;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Report, Started, envelope,
 };
+use crate::processes::report::shown;
 use crate::types::{ExitReason, MAX_REASON, ProcessId, ReplyTo, Target};
 
 /// Identifies a handler. A manager never uses a key twice.

@@ -20,6 +20,7 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Never, Report, Started, SystemRequest, envelope,
 };
+use crate::processes::declaration::is_eviction;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, MAX_REASON, ProcessId, ReplyTo, Target,
@@ -440,7 +441,7 @@ impl SupervisorEngine {
             _ => {
                 if let Some(key) = self.children.ended(from) {
                     self.waiting.push_back(Waiting::Ended { key, process: from, reason });
-                } else if crate::processes::groups::is_name_lost(cx.me(), from, &reason) {
+                } else if from.node == cx.me().node && is_eviction(&reason) {
                     self.end_all(cx, reason);
                 }
             }

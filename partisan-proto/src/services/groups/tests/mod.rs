@@ -2,6 +2,7 @@
 
 mod earlier;
 mod members;
+mod names;
 
 use alloc::collections::BTreeSet;
 use alloc::format;

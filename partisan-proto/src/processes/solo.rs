@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::{Actor, Effect, Input};
 use crate::interface::{ProcessAct, Signal};
-use crate::processes::behaviour::TimeOfDay;
 use crate::processes::host::{Queued, Runner, Step};
+use crate::processes::process::time_of_day::TimeOfDay;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, Incarnation, Instant, NodeId, ProcessId, ReplyTo,

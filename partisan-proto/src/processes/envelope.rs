@@ -27,7 +27,7 @@ const SYSTEM: u8 = 1;
 
 /// The kind of a request, with its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestKind<'a> {
+pub(super) enum RequestKind<'a> {
     Call(&'a [u8]),
     System(&'a [u8]),
     /// A request that no function of this module wrote.
@@ -42,7 +42,7 @@ pub(super) fn cast(
 }
 
 /// Returns the content of a cast, if the payload is one.
-pub(crate) fn as_cast(payload: &[u8]) -> Option<&[u8]> {
+pub(super) fn as_cast(payload: &[u8]) -> Option<&[u8]> {
     payload.strip_prefix(&CAST)
 }
 
@@ -50,7 +50,7 @@ pub(super) const fn timer() -> Bytes {
     Bytes::from_static(TIMER)
 }
 
-pub(crate) fn is_timer(payload: &[u8]) -> bool {
+pub(super) fn is_timer(payload: &[u8]) -> bool {
     payload == TIMER
 }
 
@@ -62,7 +62,7 @@ pub(super) fn system(question: &impl Serialize) -> Result<Bytes, postcard::Error
     write_behind(&[SYSTEM], question)
 }
 
-pub(crate) const fn request_kind(payload: &[u8]) -> RequestKind<'_> {
+pub(super) const fn request_kind(payload: &[u8]) -> RequestKind<'_> {
     match payload {
         [CALL, rest @ ..] => RequestKind::Call(rest),
         [SYSTEM, rest @ ..] => RequestKind::System(rest),

@@ -2,13 +2,12 @@
 
 use alloc::boxed::Box;
 
+use super::groups::{GROUP_SERVER, GroupServer};
+use super::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use super::topics::{TOPIC_SERVER, TopicServer};
 use crate::interface::SpawnOptions;
 use crate::processes::Actor;
 use crate::processes::behaviour::ServerProcess;
-use crate::processes::groups::{GROUP_SERVER, GroupServer};
-use crate::processes::keyed::KEYED_PREFIX;
-use crate::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
-use crate::processes::topics::{TOPIC_SERVER, TopicServer};
 use crate::types::ProcessName;
 
 /// A server of the library. It works for the whole cluster, so it never pauses for one peer, has
@@ -52,10 +51,4 @@ impl Service {
         };
         (actor, options)
     }
-}
-
-/// Whether this is the name of a [`Service`], or of a router of [keyed servers](crate::processes::keyed).
-#[must_use]
-pub fn is_service(name: &str) -> bool {
-    Service::NAMES.contains(&name) || name.starts_with(KEYED_PREFIX)
 }

@@ -3,10 +3,10 @@
 use alloc::string::String;
 use core::fmt::{self, Write};
 
-use super::Info;
-use super::gen_event::HandlerId;
-use super::supervisor::ChildError;
-use crate::processes::keyed::KeyedError;
+use super::behaviour::Info;
+use super::behaviour::gen_event::HandlerId;
+use super::behaviour::supervisor::ChildError;
+use crate::services::keyed::KeyedError;
 use crate::types::{Duration, ExitReason, ProcessId};
 
 /// The maximum length of a state or a message in a report, in bytes. Longer texts are cut.

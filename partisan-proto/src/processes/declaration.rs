@@ -1,0 +1,133 @@
+//! What the process runtime must know about the cluster services.
+//!
+//! Services run as ordinary actors, but they need some privileges. For example, a lease renewal must not
+//! queue behind application traffic. Each service lists its privileges in a [`Declaration`], and the
+//! runtime consults those through the functions below instead of naming a service.
+//!
+//! The list is a constant and not a registry, for two reasons. Drivers classify frames on any thread,
+//! without access to a node. And a node that only relays the traffic of a service must classify it too.
+
+use super::description::Meaning;
+use crate::services::DECLARATIONS;
+use crate::types::{ExitReason, HandlerId};
+use crate::wire::Destination;
+
+/// The reserved names and the special treatment of one service.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Declaration {
+    /// The registered name of the service's server. That process has its own limits for monitors and
+    /// timers, never pauses for one slow peer, and stops after the application in a graceful shutdown.
+    pub(crate) server: ServerName,
+    /// Recognizes the lease names that the service reserves.
+    pub(crate) is_reserved_lease: fn(&str) -> bool,
+    /// The broadcast handlers whose messages are control traffic, which bypasses application traffic.
+    pub(crate) control_handlers: &'static [HandlerId],
+    /// Recognizes control traffic among the messages that are addressed by process identifier.
+    pub(crate) is_control_message: fn(&[u8]) -> bool,
+    /// Recognizes control traffic among the requests that are not for a [`ServerName::Exact`].
+    pub(crate) is_control_request: fn(&[u8]) -> bool,
+    /// Recognizes application traffic among the messages for a [`ServerName::Exact`].
+    pub(crate) is_application_message: fn(&[u8]) -> bool,
+    /// Recognizes the timers that the service sets inside application processes. They count toward no limit.
+    pub(crate) is_internal_timer: fn(&[u8]) -> bool,
+    /// The text of the [`ExitReason::ShutdownWith`] with which the service evicts a local process.
+    /// A supervisor obeys that exit signal, although it does not come from its parent.
+    pub(crate) eviction_reason: Option<&'static str>,
+    /// Whether the node delivers the votes of its peers to this server.
+    pub(crate) receives_votes: bool,
+    /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions on
+    /// demand are disabled.
+    pub(crate) needs_sessions_on_demand: bool,
+    /// Extracts the application's value from a message of the service, for simulator reports.
+    pub(crate) describe: fn(&[u8]) -> Option<Meaning<'_>>,
+}
+
+impl Declaration {
+    /// A service that reserves the name of its server and nothing else.
+    pub(crate) const fn new(server: ServerName) -> Self {
+        Self {
+            server,
+            is_reserved_lease: |_| false,
+            control_handlers: &[],
+            is_control_message: |_| false,
+            is_control_request: |_| false,
+            is_application_message: |_| false,
+            is_internal_timer: |_| false,
+            eviction_reason: None,
+            receives_votes: false,
+            needs_sessions_on_demand: false,
+            describe: |_| None,
+        }
+    }
+
+    /// The declaration of the service whose server has this name.
+    pub(super) fn of_server(name: &str) -> Option<&'static Self> {
+        DECLARATIONS.iter().find(|service| match service.server {
+            ServerName::Exact(server) => name == server,
+            ServerName::Prefix(prefix) => name.starts_with(prefix),
+        })
+    }
+}
+
+/// How the servers of a service are named.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ServerName {
+    /// Each node runs one server. Messages and requests to this name are control traffic by default.
+    Exact(&'static str),
+    /// A node may run several servers. Their traffic is the application's by default.
+    Prefix(&'static str),
+}
+
+/// Whether this is the name of a [`Service`](crate::driver::host::Service), or of a router of
+/// [keyed servers](crate::processes::keyed).
+#[must_use]
+pub fn is_service(name: &str) -> bool {
+    Declaration::of_server(name).is_some()
+}
+
+/// Whether traffic to this name is control traffic by default.
+#[inline]
+pub(super) fn is_control_server(name: &str) -> bool {
+    DECLARATIONS.iter().any(|it| matches!(it.server, ServerName::Exact(server) if server == name))
+}
+
+/// Whether a message goes from one server of a service to another, and carries no application data.
+#[inline]
+pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> bool {
+    let mut services = DECLARATIONS.iter();
+    match destination {
+        Destination::Inbox => false,
+        Destination::Process(_) => services.any(|service| (service.is_control_message)(payload)),
+        Destination::Name(_) => {
+            destination.as_name().is_some_and(is_control_server)
+                && !services.any(|service| (service.is_application_message)(payload))
+        }
+    }
+}
+
+/// Whether a request looks like control traffic. An application's payload may look the same.
+#[inline]
+pub(super) fn is_control_request(payload: &[u8]) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_control_request)(payload))
+}
+
+pub(crate) fn is_control_handler(handler: HandlerId) -> bool {
+    DECLARATIONS.iter().any(|service| service.control_handlers.contains(&handler))
+}
+
+pub(super) fn is_reserved_lease(name: &str) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_reserved_lease)(name))
+}
+
+pub(super) fn is_internal_timer(payload: &[u8]) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_internal_timer)(payload))
+}
+
+pub(super) fn is_eviction(reason: &ExitReason) -> bool {
+    let mut texts = DECLARATIONS.iter().filter_map(|service| service.eviction_reason);
+    texts.any(|text| ExitReason::shutdown_with(text.as_bytes()).as_ref() == Some(reason))
+}
+
+pub(super) fn describe(message: &[u8]) -> Option<Meaning<'_>> {
+    DECLARATIONS.iter().find_map(|service| (service.describe)(message))
+}
