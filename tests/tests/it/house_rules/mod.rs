@@ -4,6 +4,7 @@
 mod floors;
 mod front;
 mod layers;
+mod parts;
 mod repeatable;
 mod source;
 
@@ -16,12 +17,13 @@ const LONGEST_FILE_WITH_TESTS: usize = 900;
 const LONGEST_FUNCTION: usize = 70;
 const TOP_LEVEL: [&str; 7] =
     ["docs", "fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "target", "tests"];
-/// The wings of the core, from the top.
-const WINGS: [&str; 10] = [
+/// The layers of the core, from the top.
+const LAYERS: [&str; 11] = [
     "endpoint",
     "node",
     "connections",
     "messaging",
+    "services",
     "processes",
     "membership",
     "interface",
@@ -220,30 +222,35 @@ fn the_core_is_pure() {
     }
 }
 
-/// A wing of the core uses only those below it. The node for Erlang clusters stands beside them.
-fn wing_order(source: &Source) -> Complaints {
+/// A layer of the core uses only those below it. The node for Erlang clusters stands beside them.
+fn layer_order(source: &Source) -> Complaints {
     let Some(path) = source.path.strip_prefix("partisan-proto/src/") else {
         return Vec::new();
     };
     let folder = path.split('/').next().unwrap_or_default();
-    let forbidden = match WINGS.iter().position(|wing| *wing == folder) {
-        Some(own) => [&WINGS[..own], &["erlang"]].concat(),
-        None if folder == "erlang" => WINGS[..WINGS.len() - 1].to_vec(),
+    let mut forbidden = match LAYERS.iter().position(|layer| *layer == folder) {
+        Some(own) => [&LAYERS[..own], &["erlang"]].concat(),
+        None if folder == "erlang" => LAYERS[..LAYERS.len() - 1].to_vec(),
         None => return Vec::new(),
     };
-    // `driver` shows items of all wings.
+    // `parts.rs` checks this boundary item by item.
+    forbidden.retain(|layer| (folder, *layer) != ("processes", "services"));
+    // `driver` shows items of all layers.
     let forbidden = forbidden.iter().chain(&["driver"]);
-    let forbidden: Vec<String> = forbidden.map(|wing| format!("crate::{wing}")).collect();
+    let forbidden: Vec<String> = forbidden.map(|layer| format!("crate::{layer}")).collect();
     let forbidden: Vec<&str> = forbidden.iter().map(String::as_str).collect();
-    let advice = "that is a higher wing: leave a `Change` for it, or move the type to a lower one";
+    let advice = "that is a higher layer: leave a `Change` for it, or move the type to a lower one";
     ban(source, 0..source.tests_at, &forbidden, advice)
 }
 
 #[test]
-fn the_wings_of_the_core_stand_on_those_below() {
-    check(wing_order);
-    for wing in WINGS {
-        assert!(root().join("partisan-proto/src").join(wing).is_dir(), "there is no wing {wing}");
+fn the_layers_of_the_core_stand_on_those_below() {
+    check(layer_order);
+    for layer in LAYERS {
+        assert!(
+            root().join("partisan-proto/src").join(layer).is_dir(),
+            "there is no layer {layer}"
+        );
     }
 }
 
@@ -332,11 +339,11 @@ mod violations_are_found {
     }
 
     #[test]
-    fn in_wings_that_use_a_higher_one() {
-        let complaints = |text| wing_order(&Source::new("partisan-proto/src/wire/x.rs", text));
+    fn in_layers_that_use_a_higher_one() {
+        let complaints = |text| layer_order(&Source::new("partisan-proto/src/wire/x.rs", text));
         assert_eq!(complaints("use crate::node::Node;").len(), 1);
         assert_eq!(complaints("use crate::types::NodeId;"), Complaints::new());
-        let beside = |text| wing_order(&Source::new("partisan-proto/src/erlang/x.rs", text));
+        let beside = |text| layer_order(&Source::new("partisan-proto/src/erlang/x.rs", text));
         assert_eq!(beside("use crate::wire::Frame;").len(), 1);
         assert_eq!(beside("use crate::erlang::term::Term;"), Complaints::new());
     }
