@@ -1,7 +1,7 @@
 //! How a forwarder that is blocked by full mailboxes learns that their owners have left.
 //!
-//! A blocked forwarder takes no messages, so its server's notice would wait behind the backlog forever.
-//! Replies bypass that backlog, so the forwarder polls its server with a call.
+//! A blocked forwarder takes no messages, so its server's notice would wait behind the backlog
+//! forever. Replies bypass that backlog, so the forwarder polls its server with a call.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -35,7 +35,8 @@ impl ReceiverPoll {
     pub(super) fn ask(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (server, subject): (ProcessId, &str),
+        server: ProcessId,
+        subject: &str,
         blocked: &[Offer],
     ) {
         if self.call.is_none() && !blocked.is_empty() && cx.now() >= self.due {
@@ -52,10 +53,11 @@ impl ReceiverPoll {
         answer.ok()
     }
 
-    /// Answers the question, in the server. Returns `false` for any other call.
+    /// Answers the request, in the server. Returns `false` for any other call.
     pub(super) fn answer(
         cx: &mut ActorContext<'_>,
-        (call, from): (&[u8], ReplyTo),
+        call: &[u8],
+        from: ReplyTo,
         is_in: impl Fn(&str, Serial) -> bool,
     ) -> bool {
         let question = read_flat::<(u8, &str, Vec<Serial>)>(call);

@@ -1,20 +1,23 @@
-//! The processes of other nodes whose end a process of this node has been told.
+//! Remembers the remote processes that a local monitor has reported as down.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::interface::{Action, Notification, Signal};
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Target};
 
-/// The most processes that a node remembers. One more replaces the oldest.
+/// The maximum number of processes that a node remembers. One more replaces the oldest.
 const MAX_DOWNS: usize = 1 << 16;
-/// How long a process counts as down after its node was not connected. Groups give up a dead node sooner.
+/// How long a process counts as down after a lost connection. Groups remove a dead node's members
+/// sooner.
 const DISCONNECTED_TIME: Duration = Duration::from_secs(10);
 
-/// The processes of other nodes about which this node has delivered a [`Signal::Down`]; for drivers.
+/// The processes of other nodes about which this node has delivered a [`Signal::Down`]; for
+/// drivers.
 ///
-/// A monitor learns of an end before the groups do. With this record, [`Group::pick`](super::Group::pick)
-/// returns no process whose `Down` its caller has seen. A process that was only out of reach counts as down
-/// until its node is connected again, for at most ten seconds. A monitor of a name tells of no process.
+/// A monitor fires before the groups learn of the exit. This record closes that race, so
+/// [`Group::pick`](super::Group::pick) never returns a process whose `Down` the caller has seen. A
+/// process that was only unreachable counts as down until its node reconnects, for at most ten
+/// seconds. Monitors of names are ignored, because they identify no process.
 #[derive(Debug, Default)]
 pub struct Downs {
     /// Each process with the time until which it counts as down, or `None` if it has ended.
@@ -33,7 +36,8 @@ impl Downs {
         }
     }
 
-    /// Notes such an action. Call this before the action is performed.
+    /// Records an action. Call this before performing it, or a process could see a `Down` that is
+    /// not recorded yet.
     pub fn on_action(&mut self, now: Instant, action: &Action) {
         match action {
             Action::Signal {
@@ -44,22 +48,25 @@ impl Downs {
                 self.add(*process, is_disconnected.then(|| now + DISCONNECTED_TIME));
             }
             Action::Notify(Notification::NodeUp { instance, .. }) => {
-                let (node, birth) = (instance.node, instance.incarnation);
+                let node = instance.node;
+                let birth = instance.incarnation;
                 let later = self.until.range_mut(ProcessId { node, birth, serial: Serial(0) }..);
                 let of_run = later.take_while(|(it, _)| (it.node, it.birth) == (node, birth));
+                // Unreachable processes count as alive again. Those that have exited stay down.
                 of_run.for_each(|(_, until)| *until = until.and(Some(now)));
             }
             _ => {}
         }
     }
 
-    /// Whether a process of another node is down. `now` is seldom called.
+    /// Whether a remote process is down. Calls `now` only for a process that was unreachable.
     pub fn contains(&self, process: ProcessId, now: impl FnOnce() -> Instant) -> bool {
         self.until.get(&process).is_some_and(|until| until.is_none_or(|until| now() < until))
     }
 
     fn add(&mut self, process: ProcessId, until: Option<Instant>) {
         if let Some(known) = self.until.get_mut(&process) {
+            // An exit is final, in whichever order it and a lost connection are reported.
             *known = known.and(until);
             return;
         }
@@ -89,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_process_out_of_reach_is_down_for_a_while_and_the_oldest_end_is_forgotten() {
-        let (mut downs, later) = (Downs::default(), || Instant::ZERO + DISCONNECTED_TIME);
+        let mut downs = Downs::default();
+        let later = || Instant::ZERO + DISCONNECTED_TIME;
         downs.on_action(Instant::ZERO, &down(1, ExitReason::Normal));
         for serial in 1..=MAX_DOWNS as u64 {
             downs.on_action(Instant::ZERO, &down(serial, ExitReason::NoConnection));

@@ -30,35 +30,35 @@ pub enum ServiceError {
     /// This process has the cluster name, or holds the lease.
     #[error("{0:?} has this name; use that process, or try again when it has ended")]
     Taken(ProcessId),
-    /// The node has too many leases, places in groups, or requests that wait.
+    /// The node has too many leases, group memberships or pending requests.
     #[error("this node has too many leases, group members or waiting requests; end some first")]
     Full,
     /// The value of a member is too long, or does not serialize.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// The values of the members on this node are too long together.
+    /// The values of the local members would exceed their total size limit.
     #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
     ValuesFull,
     /// A request about a topic was refused.
     #[error(transparent)]
     Topic(#[from] TopicRefusal),
-    /// A call to a key has no answer.
+    /// A call to a keyed server has failed.
     #[error(transparent)]
     Keyed(#[from] KeyedError),
-    /// Too few voters answer, or they have just started.
+    /// There is no quorum: too few voters answer, or they have only just started.
     #[error(
         "too few voters can vote: more than half of them must be connected, and have run for the \
          length of a lease"
     )]
     Unavailable,
-    /// This node and that one have different options of leases. It is this node itself if its lease server
-    /// was started with other options.
+    /// The given node has different lease options. It is the local node if its lease server was
+    /// started with other options than this request's.
     #[error("the `LeaseOptions` differ between this request and {0:?}; give all nodes the same")]
     OtherOptions(NodeId),
     /// The machine was suspended, and the lease has not been renewed since.
     #[error("the machine was suspended; wait until the lease is renewed")]
     Suspended,
-    /// The process has ended, or holds its lease no more.
+    /// The process has ended, or no longer holds its lease.
     #[error("{0:?} has ended or holds its lease no more; do no more work in its name")]
     Ended(ProcessId),
 }

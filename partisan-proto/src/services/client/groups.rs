@@ -33,8 +33,8 @@ impl Group {
         Ok(Self { name: ProcessName::escape(name)?, channel: ChannelId::DEFAULT })
     }
 
-    /// Returns the same group, for [messages](crate::Endpoint::send_to_group) on another channel. It must not
-    /// be monotonic.
+    /// Returns the same group, for [messages](crate::Endpoint::send_to_group) on another channel.
+    /// It must not be monotonic.
     #[must_use]
     pub const fn on(mut self, channel: ChannelId) -> Self {
         self.channel = channel;
@@ -49,7 +49,7 @@ impl Group {
         })
     }
 
-    /// The name of the group: its text, [escaped](ProcessName::escape) if that is no valid name.
+    /// The name of the group: its text, [escaped](ProcessName::escape) if that is not a valid name.
     #[must_use]
     pub const fn name(&self) -> &ProcessName {
         &self.name
@@ -60,7 +60,8 @@ impl Group {
         of_group(GroupCall::Join(self.name.clone(), process), done)
     }
 
-    /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a member.
+    /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a
+    /// member.
     pub fn join_with(&self, process: ProcessId, value: &(impl Serialize + ?Sized)) -> Request<()> {
         let join = |value| Call::Member(MemberRequest::Join(self.name.clone(), process, value));
         Request::new(Value::new(value).map(join).map_err(Into::into), TIMEOUT, done)
@@ -76,7 +77,7 @@ impl Group {
         of_group(GroupCall::Processes(self.name.clone()), processes)
     }
 
-    /// As [`Group::processes`]. A process of this node then gets each change as a
+    /// Like [`Group::processes`]. A process of this node then gets each change as a
     /// [`GroupChange`](crate::processes::groups::GroupChange), until it ends.
     pub fn watch(&self, process: ProcessId) -> Request<Vec<ProcessId>> {
         of_group(GroupCall::Watch(self.name.clone(), process), processes)
@@ -108,8 +109,8 @@ impl Group {
         })
     }
 
-    /// Chooses the member whose turn comes after `last`: one of this node, if there is any. It passes over
-    /// members that are known to be [down](super::Downs).
+    /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
+    /// are known to be [down](super::Downs).
     pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
         of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {
             Reply::Member(MemberReply::Picked(next)) => Some(Ok(next)),
@@ -117,8 +118,8 @@ impl Group {
         })
     }
 
-    /// The differences of the group: first [`MemberChange::Joined`] for each present member, then each
-    /// change.
+    /// The group's presence updates: first a [`MemberChange::Joined`] for each current member, then
+    /// each change.
     pub fn changes(&self) -> Source<MemberChange> {
         let read = |payload: &[u8]| Some(Ok(MemberChange::read(payload)?.1));
         Source { origin: Origin::Changes(self.clone()), read }
@@ -140,21 +141,21 @@ impl Group {
 }
 
 impl GlobalName {
-    /// Checks a name.
+    /// Creates the handle for a cluster name.
     ///
     /// # Errors
-    /// It is no [`ProcessName`].
+    /// The text is not a valid [`ProcessName`].
     pub fn new(name: &str) -> Result<Self, NameError> {
         ProcessName::new(name).map(Self)
     }
 
-    /// Gives the name to a process of this node, until it ends. This fails with [`ServiceError::Taken`] if
-    /// this node knows another process with the name.
+    /// Registers a local process under the name, until it ends. Fails with [`ServiceError::Taken`]
+    /// if this node knows another holder.
     pub fn register(&self, process: ProcessId) -> Request<()> {
         Request::new(Ok(Call::BeforeRegister(self.0.clone(), process)), NAME_PATIENCE * 3, done)
     }
 
-    /// Takes the name from a process of this node.
+    /// Unregisters a local process.
     pub fn unregister(&self, process: ProcessId) -> Request<()> {
         of_group(GroupCall::Unregister(self.0.clone(), process), done)
     }
@@ -174,7 +175,7 @@ impl From<MemberRequest> for Request<MemberReply> {
     }
 }
 
-/// The member whose turn comes after `last`: one of the node `me`, if there is any.
+/// Picks the member after `last`, round-robin, and prefers those on the node `me`.
 pub(super) fn pick_among(
     members: &[ProcessId],
     me: NodeId,

@@ -1,4 +1,4 @@
-//! Calls to the servers of keys, by way of the router of the node.
+//! Calls to keyed servers, through the local router.
 
 use alloc::string::ToString;
 use core::fmt;
@@ -12,13 +12,14 @@ use crate::processes::behaviour::{Messages, Protocol, ServerRef};
 use crate::services::keyed::{KeyedError, KeyedProtocol, nested_request};
 use crate::types::{Duration, ProcessId};
 
-/// How much longer than a call its router may take.
+/// Added to a call's timeout, so that the router's more specific error arrives first.
 const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 
 /// The [keyed servers](crate::processes::keyed) of one kind, which have the protocol `P`: see
 /// [`Endpoint::start_keyed`](crate::Endpoint::start_keyed).
 ///
-/// A call fails with [`ServiceError::Keyed`], which says whether it [may have run](KeyedError::may_have_run).
+/// A call fails with [`ServiceError::Keyed`], which says whether it [may have
+/// run](KeyedError::may_have_run).
 pub struct Keyed<P> {
     router: ProcessId,
     protocol: PhantomData<fn() -> P>,
@@ -28,7 +29,8 @@ impl<P: Protocol> Keyed<P> {
     /// The timeout of [`Keyed::call`]: five seconds.
     pub const TIMEOUT: Duration = TIMEOUT;
 
-    /// Calls by way of this [`KeyRouter`](crate::processes::keyed::KeyRouter); for drivers.
+    /// Creates a handle that calls through this [`KeyRouter`](crate::processes::keyed::KeyRouter);
+    /// for drivers.
     #[must_use]
     pub const fn new(router: ProcessId) -> Self {
         Self { router, protocol: PhantomData }
@@ -45,13 +47,14 @@ impl<P: Protocol> Keyed<P> {
         self.call_with(key, call, TIMEOUT)
     }
 
-    /// As [`Keyed::call`], with another timeout. One above the length of a lease outlasts the crash of a
-    /// node.
+    /// Like [`Keyed::call`], with another timeout. A timeout longer than the lease lets the call
+    /// wait for a failover.
     pub fn call_with(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
         self.request(KeyedProtocol::<P>::write_call(key, timeout, call), timeout)
     }
 
-    /// As [`Keyed::call_with`], from the handler of a keyed server; for drivers. See [`nested_request`].
+    /// Like [`Keyed::call_with`], from the handler of a keyed server; for drivers. See
+    /// [`nested_request`].
     pub fn call_nested(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
         let call = KeyedProtocol::<P>::write_call(key, timeout, call);
         self.request(call.map(|call| nested_request(&call)), timeout)

@@ -15,18 +15,21 @@ use crate::types::{Duration, Instant, ProcessId, ProcessName};
 pub struct Leases {
     times: Times,
     number: u64,
-    /// How many bids this value and its clones have made.
+    /// How many acquisitions this handle and its clones have attempted. With `number`, it
+    /// identifies each attempt.
     bids: Arc<AtomicUsize>,
 }
 
-/// A lease that a process of this node has got. Dropping it does not give back the lease.
+/// A lease that a local process holds. Dropping this value does not release it.
 ///
-/// Call [`Endpoint::check_lease`](crate::Endpoint::check_lease) before each step that must not happen twice.
+/// Call [`Endpoint::check_lease`](crate::Endpoint::check_lease) before each step that must not
+/// happen twice.
 #[derive(Debug)]
 pub struct Lease {
     pub(super) bid: Bid,
     times: Times,
-    /// When the node asked for the votes that the lease rests on.
+    /// When the node requested the votes for the latest renewal. The lease's validity counts from
+    /// then.
     renewed: Instant,
 }
 
@@ -38,31 +41,32 @@ struct Times {
 }
 
 impl Leases {
-    /// Makes requests to a lease server with these options; for drivers. Each value of one node needs
-    /// another `number`.
+    /// Creates a handle for a lease server with these options; for drivers. `number` must be unique
+    /// among the handles of a node.
     #[must_use]
     pub fn new(options: &LeaseOptions, number: u64) -> Self {
         let times = Times { working: options.working_time(), kill: options.kill_after() };
         Self { times, number, bids: Arc::default() }
     }
 
-    /// Fails with [`ServiceError::OtherOptions`] unless the lease server has these options; for drivers.
+    /// Fails with [`ServiceError::OtherOptions`] unless the lease server has these options; for
+    /// drivers.
     pub const fn compare(options: LeaseOptions) -> Request<()> {
         Request::new(Ok(Call::Lease(LeaseCall::Compare(options))), TIMEOUT, done)
     }
 
-    /// Gets a lease for a process of this node. It is renewed until the process ends or gives it back. If it
-    /// cannot be renewed, the process is killed.
+    /// Acquires a lease for a local process. The node renews it until the process ends or releases
+    /// it, and kills the process if it cannot renew in time.
     ///
-    /// A request that fails or is given up leaves no lease behind. One that the process has got by another
-    /// request stays.
+    /// A request that fails or is canceled leaves no lease behind. It does not affect a lease that
+    /// the process has acquired through another request.
     pub fn hold(&self, name: &str, process: ProcessId) -> Request<Lease> {
         let number = (self.number, self.bids.fetch_add(1, Ordering::Relaxed));
         let bid = ProcessName::new(name).map(|name| Bid { name, process, number });
         self.times.hold(bid.map_err(Into::into))
     }
 
-    /// Gives back the lease of a process of this node.
+    /// Releases the lease of a local process.
     pub fn release(&self, name: &str, process: ProcessId) -> Request<()> {
         let call = ProcessName::new(name).map(|it| Call::Lease(LeaseCall::Release(it, process)));
         Request::new(call.map_err(Into::into), self.times.timeout(), done)
@@ -82,8 +86,7 @@ impl Lease {
         self.bid.process
     }
 
-    /// Gets a fencing number: one that is greater than those of all earlier holders of this lease, and than
-    /// those that this holder got before.
+    /// Gets a fencing token. It is greater than every earlier token of this lease, whoever held it.
     pub fn fence(&self) -> Request<u64> {
         let call = Call::Fence(self.bid.name.clone(), self.holder());
         Request::new(Ok(call), self.times.working, |_, reply| match reply {
@@ -92,31 +95,33 @@ impl Lease {
         })
     }
 
-    /// Gives back the lease.
+    /// Releases the lease.
     pub fn release(self) -> Request<()> {
         let call = LeaseCall::Release(self.bid.name, self.bid.process);
         Request::new(Ok(Call::Lease(call)), self.times.timeout(), done)
     }
 
-    /// Gets the lease as it is after its last renewal; for drivers. Send no withdrawal for this request.
+    /// Gets a copy of the lease that reflects its latest renewal; for drivers. Do not send this
+    /// request's withdrawal, which would release the lease.
     pub fn refresh(&self) -> Request<Self> {
         self.times.hold(Ok(self.bid.clone()))
     }
 
-    /// The pause between two [refreshes](Lease::refresh) of a holder that waits for a renewal; for drivers.
+    /// How often a holder that waits for a renewal should [refresh](Lease::refresh); for drivers.
     #[must_use]
     pub fn refresh_pause(&self) -> Duration {
         self.times.working / 32
     }
 
-    /// For how long a holder that lives may work without another renewal; for drivers. `trusted_from` is
+    /// How long the holder may still work without another renewal; for drivers. `trusted_from` is
     /// the result of [`Clocks::compare`](crate::processes::leases::Clocks::compare).
     #[must_use]
     pub fn remaining(&self, now: Instant, trusted_from: Instant) -> Duration {
         self.times.remaining(self.renewed, now, trusted_from)
     }
 
-    /// As [`Lease::remaining`], by the time at which the node kills the holder.
+    /// Like [`Lease::remaining`], but derives the latest renewal from the time at which the node
+    /// would kill the holder.
     pub(crate) fn remaining_by(
         &self,
         kill_at: Instant,
@@ -126,7 +131,7 @@ impl Lease {
         self.times.remaining(earlier(kill_at, self.times.kill), now, trusted_from)
     }
 
-    /// The name as the node keeps it.
+    /// The escaped name, under which the node tracks the lease.
     pub(crate) fn wire_name(&self) -> ProcessName {
         Namespace::LEASES.to_wire(&self.bid.name)
     }
@@ -150,6 +155,8 @@ impl Times {
     }
 
     fn remaining(self, renewed: Instant, now: Instant, trusted_from: Instant) -> Duration {
+        // The monotonic clock may stop during a suspend, so a renewal from before one proves
+        // nothing.
         if renewed >= trusted_from { (renewed + self.working).since(now) } else { Duration::ZERO }
     }
 }

@@ -1,16 +1,27 @@
-//! Typed requests to the servers of the library: groups, topics, leases and keyed servers.
+//! Typed, sans-IO clients for groups, topics, leases and keyed servers.
 //!
-//! A handle, such as a [`Group`], is a plain value that makes [`Request`]s. A request knows its call, its
-//! timeout and the meaning of each reply. A driver only carries it:
-//! [`Endpoint::request`](crate::Endpoint::request) does, and so do the handles of `partisan-tokio`.
+//! A handle, such as a [`Group`], is a plain value that creates [`Request`]s. A request is a small
+//! state machine that knows its calls, its timeout and the meaning of each reply. A driver only
+//! carries the bytes, so [`Endpoint::request`](crate::Endpoint::request) and the handles of
+//! `partisan-tokio` behave alike.
 //!
 //! | handle | requests | events |
 //! |---|---|---|
 //! | [`Group`] | join, leave, members and their values | [`changes`](Group::changes), [`messages`](Group::messages) |
 //! | [`GlobalName`] | register, look up | |
 //! | [`Topic`] | publish | [`events`](Topic::events) |
-//! | [`Leases`], [`Lease`] | hold, release, get a fencing number | |
+//! | [`Leases`], [`Lease`] | hold, release, get a fencing token | |
 //! | [`Keyed`] | call the server of a key | |
+//!
+//! # Protocol
+//!
+//! A request only calls a server on its own node, and has at most one call in flight.
+//!
+//! 1. The driver makes the call that [`Request::write`] returns.
+//! 2. It passes the result to [`Request::on_answer`], which returns the outcome or asks for another
+//!    call.
+//! 3. If the request fails or is canceled, the driver sends its [`Request::withdrawal`], if it has
+//!    one. So a lease that is granted after its caller has gone does not stay held.
 
 mod downs;
 mod error;

@@ -22,7 +22,8 @@ use crate::types::{
 /// The timeout of a request that its server answers at once.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request to a server of the library on the same node. Its outcome is a `T` or a [`ServiceError`].
+/// A request to a server of the library on the same node. Its outcome is a `T` or a
+/// [`ServiceError`].
 ///
 /// Give it to [`Endpoint::request`](crate::Endpoint::request). The methods are for other drivers.
 #[must_use = "a request does nothing until a driver makes it"]
@@ -33,7 +34,8 @@ pub struct Request<T> {
     pub(crate) trace: Option<TraceParent>,
 }
 
-/// Reads a reply that is no refusal. `None` if it does not belong to the call.
+/// Converts a reply that is not a refusal into the outcome. Returns `None` if the reply does not
+/// fit the call.
 pub(super) type Read<T> = fn(&Call, Reply) -> Option<Result<T, ServiceError>>;
 
 /// The node that makes a request, and whether a process is known there to be [down](super::Downs).
@@ -45,8 +47,9 @@ pub(super) enum Call {
     Member(MemberRequest),
     /// Gets all members, because the one that the server has picked is down.
     PickAmong(ProcessName, Option<ProcessId>),
-    /// Looks up a name before it is registered. Only this call waits for a server that learns the names of
-    /// its cluster, so a request that is given up meanwhile registers nothing later.
+    /// Looks up a name before registering it. A server that is still catching up defers this
+    /// harmless call instead of the registration, so a request that is canceled meanwhile registers
+    /// nothing later.
     BeforeRegister(ProcessName, ProcessId),
     Topic(TopicCall, ChannelId),
     Lease(LeaseCall),
@@ -90,7 +93,7 @@ impl<T> Request<T> {
         Ok((server, payload.map_err(ServiceError::Encode)?, self.timeout))
     }
 
-    /// Takes the answer to the last call. Returns the outcome, or `None` if another call follows.
+    /// Handles the answer to the last call. Returns the outcome, or `None` if another call follows.
     pub fn on_answer(
         &mut self,
         answer: Result<Bytes, CallError>,
@@ -103,13 +106,14 @@ impl<T> Request<T> {
         reply.map_or_else(|error| Some(Err(error)), |reply| self.on_reply(reply, asker))
     }
 
-    /// Whether [`Request::read_from`] may have the outcome.
+    /// Whether the request is for the group server, so that [`Request::read_from`] is worth trying.
     #[must_use]
     pub const fn is_about_groups(&self) -> bool {
         matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
     }
 
-    /// Returns the outcome of a request that only reads the group server. `None` if it needs a call.
+    /// Returns the outcome of a request that only reads the group server. `None` if it needs a
+    /// call.
     pub fn read_from(
         &mut self,
         server: &GroupServer,
@@ -138,7 +142,8 @@ impl<T> Request<T> {
         Some((LeaseServer::on(me).target().clone(), lease.bid.withdrawal()))
     }
 
-    /// The servers that the request needs, and that start without options.
+    /// The services that the driver must start for this request. Leases are not listed, because
+    /// they need options.
     pub(crate) const fn services(&self) -> &'static [Service] {
         match self.call {
             Ok(Call::Group(_) | Call::Member(_) | Call::BeforeRegister(..)) => &[Service::Groups],
@@ -147,8 +152,8 @@ impl<T> Request<T> {
         }
     }
 
-    /// Leaves out the lookup before a registration, for a driver that gives no request up. A later request
-    /// would overtake the second call.
+    /// Skips the lookup before a registration, for a driver that never cancels requests. With two
+    /// calls, a later request could overtake the registration.
     pub(crate) fn in_one_call(mut self) -> Self {
         if let Ok(Call::BeforeRegister(name, process)) = self.call {
             self.call = Ok(Call::Group(GroupCall::Register(name, process)));
@@ -168,6 +173,8 @@ impl<T> Request<T> {
     ) -> Option<Result<T, ServiceError>> {
         let call = self.call.as_mut().ok()?;
         let reply = match (&*call, reply) {
+            // A monitor has reported the member's exit before the group has. Pick again among the
+            // others.
             (
                 Call::Member(MemberRequest::Pick(group, last)),
                 Reply::Member(MemberReply::Picked(Some(picked))),
@@ -249,13 +256,16 @@ impl Call {
             Reply::Group(G::Full) | Reply::Member(M::Full) | Reply::Lease(L::Full) => {
                 ServiceError::Full
             }
-            // For a lookup, which names no process, this is the answer.
+            // `Taken` is an error only for a call on behalf of a process. For a lookup it is the
+            // answer.
             Reply::Group(G::Taken(other)) | Reply::Lease(L::Taken(other)) => {
                 self.process().map(|_| ServiceError::Taken(*other))?
             }
             Reply::Member(M::ValuesFull) => ServiceError::ValuesFull,
             Reply::Lease(L::OtherOptions(node)) => ServiceError::OtherOptions(*node),
             Reply::Lease(L::Unavailable) | Reply::Fence(None) => {
+                // The holder may have exited while the request waited for votes, which is the more
+                // useful error.
                 let ended = self.process().filter(|holder| is_down(*holder));
                 ended.map_or(ServiceError::Unavailable, ServiceError::Ended)
             }

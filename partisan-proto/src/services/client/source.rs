@@ -36,7 +36,8 @@ impl<E> Source<E> {
         }
     }
 
-    /// Reads a message to that process. `None` if it is no event of this source.
+    /// Decodes a message to the listening process. Returns `None` if it is not an event of this
+    /// source.
     pub(crate) fn read(&self, payload: &[u8]) -> Option<Result<E, ServiceError>> {
         (self.read)(payload)
     }

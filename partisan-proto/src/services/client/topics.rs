@@ -37,8 +37,9 @@ impl<T> Topic<T> {
         self
     }
 
-    /// Publishes a message. The outcome comes when it is sent, so a publisher that awaits it keeps pace
-    /// with the subscribers that chose [`WhenFull::Wait`]. After a timeout it may still be published.
+    /// Publishes a message. The request completes when the message is sent, so awaiting it gives
+    /// backpressure from subscribers with [`WhenFull::Wait`]. A message whose request times out may
+    /// still be published.
     pub fn publish(&self, message: &T) -> Request<()>
     where
         T: Serialize,
@@ -48,7 +49,8 @@ impl<T> Topic<T> {
         Request::new(call.map_err(Into::into), REQUEST_PATIENCE, done)
     }
 
-    /// The publications, and the losses among them. The process that listens to them is a subscriber.
+    /// The publications, and the losses among them. The process that listens to them is a
+    /// subscriber.
     pub fn events(&self, when_full: WhenFull) -> Source<TopicEvent<T>>
     where
         T: DeserializeOwned,

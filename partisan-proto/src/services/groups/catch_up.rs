@@ -1,43 +1,47 @@
-//! The time in which a server learns the names of its cluster: after its start, and after its node was alone.
+//! The initial synchronization of a server that has just started, or whose node was isolated.
 //!
-//! Requests about names wait for the end of it. Otherwise a newcomer would find every name free, and its
-//! process could take the name from one that has run for days.
+//! Requests about unknown cluster names wait until it ends. Otherwise a new node would find every
+//! name free, and one of its processes could take the name of a process that has run for days.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::discovery::MAX_RESPONDERS;
 use super::exchange::Task;
-use super::greetings::GREETERS;
 use super::{GroupCall, GroupNews, GroupReply, GroupServer, RecordState, ServerRun};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, Serial};
 
-/// How long a server waits for peers that do not answer. After that it acts as in a divided cluster.
+/// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
+/// would during a network partition.
 pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
-/// How long a server waits if a peer runs no group server. By then the servers behind that peer have
-/// answered its search.
-const GREETING_TIME: Duration = Duration::from_secs(1);
-/// The time between two looks at the peers, and between two questions to one.
+/// How long a server waits if a peer runs no group server. By then the servers behind that peer
+/// have answered its search.
+const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the server checks whether a request to a peer is due.
 const TICK: Duration = Duration::from_millis(20);
-const PAUSE: Duration = Duration::from_millis(200);
-/// The most requests that wait. Further ones get [`GroupReply::Full`].
+/// How long the server waits for an answer before it repeats a request.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum number of requests that wait. Further ones get [`GroupReply::Full`].
 pub const MAX_WAITING: usize = 1 << 16;
 
 /// The peers that a server has not compared with, and the requests that wait for that.
 #[derive(Debug)]
 pub(super) struct CatchUp {
-    /// The start, the first session, or the last part of a long answer.
+    /// When the timeout began. The first session restarts it, and so does each part of a long
+    /// answer.
     since: Instant,
     awaited: OrderedMap<NodeId, Peer>,
-    /// How many peers were asked about all nodes, and have answered or still may.
-    wholes: usize,
-    /// Whether the node has or had other members, so that it must hear of one.
+    /// How many peers were asked for all records, and have answered or still may.
+    full_requests: usize,
+    /// Whether the cluster has or had other members. If so, the server must hear from at least one.
     expects_peer: bool,
     has_had_peer: bool,
     has_compared: bool,
-    /// False until the first timer, which comes behind the signals about the present peers and members.
+    /// False until the first timer fires. That timer queues behind the signals about the initial
+    /// peers and members, so before it an empty `awaited` means nothing.
     has_begun: bool,
     waiting: Vec<(GroupCall, Caller<GroupReply>)>,
 }
@@ -45,12 +49,12 @@ pub(super) struct CatchUp {
 /// A peer that has not answered.
 #[derive(Debug)]
 struct Peer {
-    /// When its next question is due. `None` if it runs no server.
+    /// When the next request is due. `None` if the peer runs no server.
     due: Option<Instant>,
     is_asked: bool,
-    /// Whether it is asked about all nodes, or only about itself.
-    is_whole: bool,
-    /// The monitor on its server, from the second question on.
+    /// If true, the peer is asked for all records. If false, only for its own.
+    is_full_request: bool,
+    /// The monitor that detects a peer without a server. It is set with the first relayed request.
     monitor: Option<u64>,
 }
 
@@ -59,7 +63,7 @@ impl CatchUp {
         Self {
             since: now,
             awaited: OrderedMap::new(),
-            wholes: 0,
+            full_requests: 0,
             expects_peer: false,
             has_had_peer: false,
             has_compared: false,
@@ -72,19 +76,21 @@ impl CatchUp {
         self.expects_peer |= count > 1;
     }
 
-    /// The first question is due at the next tick.
+    /// Adds a peer, which gets its first request at the next tick.
     pub(super) fn on_node_up(&mut self, now: Instant, node: NodeId) {
         if !self.has_had_peer {
             self.on_progress(now);
         }
-        (self.expects_peer, self.has_had_peer) = (true, true);
-        let peer = Peer { due: Some(now), is_asked: false, is_whole: false, monitor: None };
+        self.expects_peer = true;
+        self.has_had_peer = true;
+        let peer = Peer { due: Some(now), is_asked: false, is_full_request: false, monitor: None };
         self.awaited.insert(node, peer);
     }
 
-    /// The session with a peer has ended.
+    /// Stops waiting for a peer whose session has ended.
     pub(super) fn forget(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        self.wholes -= usize::from(self.remove(cx, node).is_some_and(|peer| peer.is_whole));
+        self.full_requests -=
+            usize::from(self.remove(cx, node).is_some_and(|peer| peer.is_full_request));
     }
 
     fn remove(&mut self, cx: &mut ActorContext<'_>, node: NodeId) -> Option<Peer> {
@@ -93,11 +99,13 @@ impl CatchUp {
         Some(peer)
     }
 
-    /// A monitor has ended, so this peer runs no group server.
+    /// Handles a monitor that has fired, which means that the peer runs no group server.
     pub(super) fn on_down(&mut self, node: NodeId, monitor: u64) {
         if let Some(peer) = self.awaited.get_mut(&node).filter(|it| it.monitor == Some(monitor)) {
-            self.wholes -= usize::from(peer.is_whole);
-            (peer.due, peer.monitor, peer.is_whole) = (None, None, false);
+            self.full_requests -= usize::from(peer.is_full_request);
+            peer.due = None;
+            peer.monitor = None;
+            peer.is_full_request = false;
         }
     }
 
@@ -105,7 +113,7 @@ impl CatchUp {
         self.since = now;
     }
 
-    /// The server now knows what this node knows.
+    /// Records that this server has caught up with a peer.
     pub(super) fn on_compared(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         self.has_compared = true;
         self.remove(cx, node);
@@ -121,60 +129,74 @@ impl CatchUp {
     }
 
     fn is_over(&self, now: Instant) -> bool {
-        let needed = if self.awaited.values().any(|peer| peer.due.is_some()) {
+        let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             NAME_PATIENCE
         } else if !self.awaited.is_empty() {
-            GREETING_TIME
+            NO_SERVER_TIMEOUT
         } else if self.expects_peer && !self.has_compared {
             NAME_PATIENCE
         } else {
             Duration::ZERO
         };
-        self.has_begun && now.since(self.since) >= needed
+        self.has_begun && now.since(self.since) >= timeout
     }
 }
 
 impl GroupServer {
     pub(super) fn begin_catch_up(&mut self, cx: &mut ActorContext<'_>) {
         self.catch_up = Some(CatchUp::new(cx.now()));
-        self.set(cx, Duration::ZERO, Task::CatchUp);
+        self.schedule(cx, Duration::ZERO, Task::CatchUp);
     }
 
-    /// Asks the peers whose question is due: a few about all nodes, the others about themselves.
-    pub(super) fn ask_awaited(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(CatchUp { awaited, wholes, has_begun, .. }) = &mut self.catch_up else { return };
+    /// Sends the requests that are due. A few peers are asked for all records, the others only for
+    /// their own.
+    pub(super) fn poll_peers(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(CatchUp { awaited, full_requests, has_begun, .. }) = &mut self.catch_up else {
+            return;
+        };
         *has_begun = true;
-        let (from, now) = (cx.me().node, cx.now());
+        let from = cx.me().node;
+        let now = cx.now();
         for (node, peer) in
             awaited.iter_mut().filter(|(_, it)| it.due.is_some_and(|due| due <= now))
         {
-            // The first question waits for the lane of a new session, where a relay would flood the cluster. A
-            // peer that is no member may never get a lane.
-            let is_first = !peer.is_asked && self.greetings.is_member(*node);
-            if !is_first && peer.due.is_some_and(|due| !peer.is_asked && now.since(due) < PAUSE) {
+            // The lanes of a new session may not be open yet, and a relayed request would then
+            // flood the cluster. So the first request to a member is sent directly and waits for
+            // the lane. A peer that is not a member may never get a lane: it gets a relayed request
+            // after a delay.
+            let is_first = !peer.is_asked && self.discovery.is_member(*node);
+            if !is_first
+                && peer.due.is_some_and(|due| !peer.is_asked && now.since(due) < RETRY_INTERVAL)
+            {
                 continue;
             }
-            if !peer.is_whole && *wholes < GREETERS {
-                (peer.is_whole, *wholes) = (true, *wholes + 1);
+            if !peer.is_full_request && *full_requests < MAX_RESPONDERS {
+                peer.is_full_request = true;
+                *full_requests = *full_requests + 1;
             }
             let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
             let unknown = RecordState { node: *node, server, beat: 0, version: 0 };
-            let known = match peer.is_whole {
+            let known = match peer.is_full_request {
                 true => self.records.states().collect(),
                 false => vec![self.records.state(*node).unwrap_or(unknown)],
             };
-            let question =
-                GroupNews::Compare { from, known, all: peer.is_whole, mutual: peer.is_whole };
+            let request = GroupNews::Compare {
+                from,
+                known,
+                all: peer.is_full_request,
+                mutual: peer.is_full_request,
+            };
             let server = Self::on(*node);
-            (peer.due, peer.is_asked) = (Some(now + PAUSE), true);
+            peer.due = Some(now + RETRY_INTERVAL);
+            peer.is_asked = true;
             if is_first {
-                cx.send(server.target(), question.write());
+                cx.send(server.target(), request.write());
             } else {
                 peer.monitor.get_or_insert_with(|| cx.monitor(server.target().clone()));
-                Self::send(cx, *node, question.write());
+                Self::send(cx, *node, request.write());
             }
         }
-        self.set(cx, TICK, Task::CatchUp);
+        self.schedule(cx, TICK, Task::CatchUp);
     }
 
     /// Serves the requests that waited, as soon as the server knows the names of its cluster.

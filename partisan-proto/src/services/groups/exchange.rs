@@ -1,4 +1,4 @@
-//! How servers keep their records equal: broadcasts of changes, and comparisons.
+//! Replication of records: broadcasts of new changes, and periodic anti-entropy comparisons.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -6,7 +6,7 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
-use super::news::{MemberNews, NodeValues};
+use super::messages::{MemberMessage, NodeValues};
 use super::records::Outcome;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
 use crate::interface::{Broadcast, Spread};
@@ -15,113 +15,123 @@ use crate::processes::behaviour::ServerRef;
 use crate::types::{Duration, HandlerId, Instant, NodeId};
 use crate::wire::StableHasher;
 
-/// The time between two comparisons with a neighbor.
+/// The interval between comparisons with a neighbor.
 pub(super) const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long changes are collected before they are broadcast together.
-pub(super) const COLLECT: Duration = Duration::from_millis(10);
-/// The most broadcasts of values after one [`COLLECT`].
-const VALUE_BROADCASTS_MAX: usize = 16;
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
+/// The maximum number of broadcasts of values after one [`BATCH_DELAY`].
+const MAX_VALUE_BROADCASTS: usize = 16;
 
 /// What a timer is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
+    /// Run the periodic anti-entropy comparison.
     Compare,
-    Tell,
-    /// Broadcast a new beat, for servers that doubt this one.
-    ShowLife,
+    /// Broadcast the pending changes of this node.
+    BroadcastChanges,
+    /// Broadcast a heartbeat, for servers that suspect this one.
+    BroadcastHeartbeat,
+    /// Poll the peers during the initial synchronization.
     CatchUp,
+    /// Request the changes and values that broadcasts have missed.
     Repair,
+    /// Broadcast this node's whole record.
     Greet,
-    SeekAgain,
-    /// Offer a comparison to a new server, if this one is among so many that follow it.
-    Welcome(NodeId, usize),
-    /// Send a new beat to a new peer, whose record this server has.
-    Introduce(NodeId),
-    /// Offer a comparison to a new peer, if this server still lacks its record.
-    Meet(NodeId),
-    /// Send a new beat to one peer.
-    HandOn,
-    Reassure,
-    /// Ask the node for a sign of life, if its server has shown no more than this.
-    Ask(RecordState),
-    /// The same, although a beat of this server should have caused one.
-    Insist(RecordState),
-    /// Give up the node if its server has shown no more life than this.
-    Doubt(RecordState),
-    /// Tell a connected node that another server has given it up.
-    Warn(RecordState),
-    /// Believe the server that has given up a connected node.
-    Believe(RecordState),
-    /// Senders wait no longer for this node to answer.
-    Reach(NodeId),
+    /// Repeat a search that no server has answered.
+    RepeatSearch,
+    /// Invite a new server to compare, if this server is among the given number of its ring
+    /// successors.
+    AnswerSearch(NodeId, usize),
+    /// Send a new heartbeat to a new peer, whose record this server has.
+    SendHeartbeat(NodeId),
+    /// Invite a new peer to compare, if this server still lacks its record.
+    InviteUnknown(NodeId),
+    /// Send a heartbeat to one neighbor, because the overlay has replaced another.
+    RefreshNeighbor,
+    /// Refute the suspicion that a former peer must have about this node.
+    Refute,
+    /// Challenge a suspect whose heartbeat is still this one.
+    Challenge(RecordState),
+    /// Challenge that suspect even though this server's heartbeat should have prompted an answer.
+    LastChallenge(RecordState),
+    /// Declare a suspect dead if its heartbeat is still this one.
+    SuspicionTimeout(RecordState),
+    /// Tell a connected node that another server has declared it dead.
+    ForwardDeathNotice(RecordState),
+    /// Accept another server's declaration that a connected node is dead.
+    AcceptDeath(RecordState),
+    /// Stop holding back senders for this node's answer to a probe.
+    ProbeTimeout(NodeId),
 }
 
 impl GroupServer {
-    /// Sets a timer, unless one for the same task runs.
-    pub(super) fn set(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
-        if !self.is_set(task) {
+    /// Schedules a task, unless it is already scheduled.
+    pub(super) fn schedule(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
+        if !self.is_scheduled(task) {
             let number = cx.send_after(after, cx.me(), Bytes::new());
             self.timers.insert(number, task);
         }
     }
 
-    pub(super) fn is_set(&self, task: Task) -> bool {
+    pub(super) fn is_scheduled(&self, task: Task) -> bool {
         self.timers.values().any(|other| *other == task)
     }
 
     pub(super) fn on_timer(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
             Task::Compare => self.compare(cx),
-            Task::Tell => self.tell(cx, Spread::Usual),
-            Task::ShowLife => self.show_life(cx, Spread::Thorough),
-            Task::CatchUp => self.ask_awaited(cx),
+            Task::BroadcastChanges => self.broadcast_changes(cx, Spread::Usual),
+            Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Spread::Thorough),
+            Task::CatchUp => self.poll_peers(cx),
             Task::Repair => self.repair(cx, None),
             Task::Greet => self.greet(cx),
-            Task::SeekAgain => self.seek_again(cx),
-            Task::Welcome(node, greeters) => self.welcome(cx, node, greeters),
-            Task::Introduce(node) => self.introduce(cx, node),
-            Task::Meet(node) => self.meet(cx, node),
-            Task::HandOn => self.hand_on(cx),
-            Task::Reassure => self.reassure(cx),
-            Task::Ask(state) => self.ask_for_life(cx, state),
-            Task::Insist(state) => self.insist(cx, state),
-            Task::Doubt(state) => self.decide(cx, state),
-            Task::Warn(state) => self.warn(cx, state),
-            Task::Believe(state) => self.lose(cx, &state),
-            Task::Reach(node) => self.reach.on_timeout(node),
+            Task::RepeatSearch => self.repeat_search(cx),
+            Task::AnswerSearch(node, responders) => self.answer_search(cx, node, responders),
+            Task::SendHeartbeat(node) => self.send_heartbeat(cx, node),
+            Task::InviteUnknown(node) => self.invite_unknown(cx, node),
+            Task::RefreshNeighbor => self.refresh_neighbor(cx),
+            Task::Refute => self.refute(cx),
+            Task::Challenge(state) => self.challenge(cx, state),
+            Task::LastChallenge(state) => self.last_challenge(cx, state),
+            Task::SuspicionTimeout(state) => self.on_suspicion_timeout(cx, state),
+            Task::ForwardDeathNotice(state) => self.forward_death_notice(cx, state),
+            Task::AcceptDeath(state) => self.mark_dead(cx, &state),
+            Task::ProbeTimeout(node) => self.probes.on_timeout(node),
         }
     }
 
     pub(super) fn on_news(&mut self, cx: &mut ActorContext<'_>, news: GroupNews) {
         match news {
             GroupNews::Record(part) => self.on_record(cx, part),
-            GroupNews::Lost(state) => self.on_lost(cx, state),
+            GroupNews::Lost(state) => self.on_death_notice(cx, state),
+            // This combination of flags encodes an invitation, in a form that every release reads.
             GroupNews::Compare { from, known, all: false, mutual: true } => {
-                self.on_offer(cx, from, &known);
+                self.on_invitation(cx, from, &known);
             }
             GroupNews::Compare { from, known, all, mutual } => {
-                self.on_compare(cx, from, &known, (all, mutual));
+                self.on_compare(cx, from, &known, all, mutual);
             }
             GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
         }
     }
 
-    /// Broadcasts what servers of all releases read.
+    /// Broadcasts a message that servers of all releases can read.
     pub(super) fn broadcast(&self, cx: &mut ActorContext<'_>, news: &GroupNews, spread: Spread) {
         self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread);
     }
 
-    /// Broadcasts what servers since 0.1.3 read.
-    pub(super) fn broadcast_news(
+    /// Broadcasts a message that only servers since 0.1.3 receive.
+    pub(super) fn broadcast_extension(
         &self,
         cx: &mut ActorContext<'_>,
-        news: &MemberNews,
+        news: &MemberMessage,
         spread: Spread,
     ) {
         self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread);
     }
 
-    /// A node that is alone sends nothing. The cache would keep it, and later peers would get stale news.
+    /// Broadcasts unless the node is isolated. In that case the broadcast cache would keep the
+    /// message, and deliver it to later peers when it is stale.
     fn broadcast_to(
         &self,
         cx: &mut ActorContext<'_>,
@@ -139,56 +149,63 @@ impl GroupServer {
         cx.relay(Self::on(to).target(), payload);
     }
 
-    /// Counts a sign of life of this node, and returns its state.
-    pub(super) fn beat(&mut self, cx: &ActorContext<'_>) -> Option<RecordState> {
-        self.records.beat(cx.now(), cx.me().node);
+    /// Raises this node's heartbeat, and returns the new state of its record.
+    pub(super) fn raise_heartbeat(&mut self, cx: &ActorContext<'_>) -> Option<RecordState> {
+        self.records.raise_heartbeat(cx.now(), cx.me().node);
         self.records.state(cx.me().node)
     }
 
-    /// Broadcasts a new beat, with what is still to be told.
-    pub(super) fn show_life(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
-        self.beat(cx);
-        self.doubts.on_life_shown();
-        self.tell(cx, spread);
+    /// Broadcasts a new heartbeat, together with any pending changes.
+    pub(super) fn broadcast_heartbeat(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+        self.raise_heartbeat(cx);
+        self.suspicions.on_heartbeat_sent();
+        self.broadcast_changes(cx, spread);
     }
 
-    /// Lets the next broadcast begin at the start of the record and the values, as far as they fit into one
-    /// message each. Otherwise servers that lack them get them from their neighbors.
-    pub(super) fn retell(&mut self, me: NodeId) {
+    /// Makes the next broadcast repeat the whole record and all values, provided that each fits
+    /// into one message. Servers fetch larger ones from their neighbors.
+    pub(super) fn rewind_broadcasts(&mut self, me: NodeId) {
         if self.records.is_short(me) {
-            self.told = 0;
+            self.broadcast_version = 0;
             if self.values.are_short() {
-                self.values_told = 0;
+                self.broadcast_value_version = 0;
             }
         }
     }
 
-    /// Broadcasts the changes of this node that were not broadcast yet, or only that it lives. The values
-    /// follow their members. A greeting that is due will tell it all.
-    fn tell(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+    /// Broadcasts this node's pending changes, or only its heartbeat if there are none. Does
+    /// nothing while a greeting is scheduled, because that will include them.
+    fn broadcast_changes(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
         let me = cx.me().node;
-        let Some(part) = self.records.since(me, self.told).filter(|_| !self.is_set(Task::Greet))
+        let Some(part) = self
+            .records
+            .since(me, self.broadcast_version)
+            .filter(|_| !self.is_scheduled(Task::Greet))
         else {
             return;
         };
         let state = part.state;
-        self.told = state.version;
+        self.broadcast_version = state.version;
         self.broadcast(cx, &GroupNews::Record(part), spread);
+        // More changes remain. Values wait for them, so that no value overtakes the join of its
+        // member.
         if self.records.state(me) != Some(state) {
-            return self.set(cx, COLLECT, Task::Tell);
+            return self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }
-        for _ in 0..VALUE_BROADCASTS_MAX {
-            let Some(values) = self.values.news(&self.records, me, self.values_told) else {
+        for _ in 0..MAX_VALUE_BROADCASTS {
+            let Some(values) = self.values.since(&self.records, me, self.broadcast_value_version)
+            else {
                 return;
             };
-            self.values_told = values.last;
-            self.broadcast_news(cx, &MemberNews::NewValues(values), spread);
+            self.broadcast_value_version = values.last;
+            self.broadcast_extension(cx, &MemberMessage::NewValues(values), spread);
         }
-        self.set(cx, COLLECT, Task::Tell);
+        self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
     }
 
-    /// Takes a part of a record, and notes what is missing. Returns whether the part had changes to take.
-    pub(super) fn take(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
+    /// Applies a part of a record, and schedules a repair if anything is missing. Returns whether
+    /// the replica has advanced.
+    pub(super) fn apply(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) -> bool {
         let state = part.state;
         if state.node == cx.me().node {
             self.on_own_state(cx, &state);
@@ -196,11 +213,11 @@ impl GroupServer {
         }
         let version = |known: Option<RecordState>| known.map(|it| (it.server, it.version));
         let before = version(self.records.state(state.node));
-        let Outcome { changes, behind } = self.records.take(cx.now(), part);
-        self.follow(cx, changes);
+        let Outcome { changes, is_behind } = self.records.apply(cx.now(), part);
+        self.propagate(cx, changes);
         let has_grown = version(self.records.state(state.node)) != before;
-        if behind || has_grown {
-            self.note_gap(cx, state, behind);
+        if is_behind || has_grown {
+            self.note_gap(cx, state, is_behind);
         }
         has_grown
     }
@@ -208,44 +225,45 @@ impl GroupServer {
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
         let node = part.state.node;
         let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
-        self.take(cx, part);
+        self.apply(cx, part);
         self.repair_if_due(cx, node);
-        self.on_sign_of_life(cx, node);
+        self.on_heartbeat(cx, node);
         if is_new {
             self.on_new_server(cx, node);
         }
     }
 
-    /// Takes values. Returns whether this server has got further with them.
-    pub(super) fn take_values(&mut self, values: NodeValues) -> bool {
+    /// Applies the values of another node. Returns whether the replica has advanced.
+    pub(super) fn apply_values(&mut self, values: NodeValues) -> bool {
         let is_remote = Some(values.node) != self.node;
-        let changed = is_remote.then(|| self.values.take(&self.records, values)).flatten();
+        let changed = is_remote.then(|| self.values.apply(&self.records, values)).flatten();
         changed.iter().flatten().for_each(|member| self.followers.on_change(member, true, true));
         changed.is_some()
     }
 
-    /// Another node tells what it knows of this one. It may be from before a restart.
+    /// Handles another node's view of this node's record. A replica from before a restart may
+    /// outrank the current record, in which case the server raises its term.
     pub(super) fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
-        if self.records.outdo(state) {
-            self.retell(state.node);
-            self.set(cx, COLLECT, Task::ShowLife);
+        if self.records.supersede(state) {
+            self.rewind_broadcasts(state.node);
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
         }
     }
 
     /// Compares with the next connected server, or with one that is not connected if there is none.
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
-        self.set(cx, COMPARE_INTERVAL, Task::Compare);
-        self.beat(cx);
-        let left = self.records.tidy(cx.now(), me);
-        self.follow(cx, left);
+        self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
+        self.raise_heartbeat(cx);
+        let left = self.records.expire(cx.now(), me);
+        self.propagate(cx, left);
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
         let next = next_in_turn(me, self.compared, self.neighbors(cx.now()));
         let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
         self.compared = Some(next);
-        match self.records.passes_on(next) {
-            true => self.send_beats(cx, next, false),
-            false => self.ask(cx, next, true),
+        match self.records.can_gossip(next) {
+            true => self.send_heartbeats(cx, next, false),
+            false => self.request_all(cx, next, true),
         }
     }
 
@@ -259,45 +277,54 @@ impl GroupServer {
         self.connected_servers().filter(move |node| self.is_settled(now, *node))
     }
 
-    fn send_beats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
+    fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let roster = self.records.roster();
         let numbers = self.records.states().map(|state| (state.beat, state.version)).collect();
-        Self::send(cx, to, MemberNews::Beats { roster, numbers, is_answer }.write());
+        Self::send(cx, to, MemberMessage::Heartbeats { roster, numbers, is_answer }.write());
     }
 
-    /// Takes the short form of a comparison. If the two know different servers, it takes the long form.
-    pub(super) fn on_beats(
+    /// Handles the compact form of a comparison, which omits the node identifiers. Falls back to
+    /// the full form if the two servers know different sets of servers.
+    pub(super) fn on_heartbeats(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (from, is_answer): (NodeId, bool),
+        from: NodeId,
+        is_answer: bool,
         roster: u64,
         numbers: Vec<(u64, u64)>,
     ) {
         if roster != self.records.roster() {
-            return self.ask(cx, from, true);
+            return self.request_all(cx, from, true);
         }
         for (own, (beat, version)) in self.records.states().zip(numbers).collect::<Vec<_>>() {
             if beat > own.beat || version > own.version {
-                self.take(cx, RecordPart::empty(RecordState { beat, version, ..own }));
+                self.apply(cx, RecordPart::empty(RecordState { beat, version, ..own }));
             }
         }
         if !is_answer {
-            self.send_beats(cx, from, true);
+            self.send_heartbeats(cx, from, true);
         }
         self.repair(cx, Some(from));
     }
 
-    /// Asks a server for all that this one lacks.
-    pub(super) fn ask(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
-        let (from, known) = (cx.me().node, self.records.states().collect());
+    /// Asks a server for everything that this one lacks.
+    pub(super) fn request_all(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
+        let from = cx.me().node;
+        let known = self.records.states().collect();
         Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
     }
 
-    /// Asks a server for the news of some records. They must be sorted.
-    pub(super) fn ask_about(&self, cx: &mut ActorContext<'_>, node: NodeId, records: &[NodeId]) {
+    /// Asks a server for the missing changes of some records. `records` must be sorted.
+    pub(super) fn request_records(
+        &self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        records: &[NodeId],
+    ) {
         if self.catch_up.is_some() {
-            // An answer about some nodes would count as a whole comparison.
-            return self.ask(cx, node, false);
+            // The catch-up would mistake the answer to a partial request for a complete one, and
+            // end early.
+            return self.request_all(cx, node, false);
         }
         let known = records.iter().filter_map(|other| self.records.state(*other)).collect();
         let from = cx.me().node;
@@ -309,14 +336,15 @@ impl GroupServer {
         cx: &mut ActorContext<'_>,
         from: NodeId,
         known: &[RecordState],
-        (all, mutual): (bool, bool),
+        all: bool,
+        mutual: bool,
     ) {
         let me = cx.me().node;
         if let Some(own) = known.iter().find(|state| state.node == me) {
             self.on_own_state(cx, own);
         }
         let (parts, more) = self.records.newer(known, all);
-        // Even an empty answer: the sender may wait for it.
+        // Answer even if there is nothing new, because a server that is catching up waits for it.
         Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
         if let Some(catch_up) = &mut self.catch_up
             && all
@@ -324,15 +352,15 @@ impl GroupServer {
         {
             catch_up.on_compared(cx, from);
         }
-        self.tell_lost(cx, from, known);
+        self.send_death_notices(cx, from, known);
         if mutual && self.records.is_behind(known) {
-            self.ask(cx, from, false);
+            self.request_all(cx, from, false);
         }
     }
 
-    /// Tells another server which of the nodes that it knows were lost.
-    fn tell_lost(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
-        for lost in self.records.lost_among(known) {
+    /// Tells another server which of the nodes in its list are dead.
+    fn send_death_notices(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
+        for lost in self.records.dead_among(known) {
             Self::send(cx, to, GroupNews::Lost(lost).write());
         }
     }
@@ -344,32 +372,34 @@ impl GroupServer {
         parts: Vec<RecordPart>,
         more: bool,
     ) {
-        self.reach.on_heard(from);
-        // Otherwise the next answer would bring the same nodes again.
+        self.probes.on_heard(from);
+        // Unless the sender learns of these deaths, each of its answers would include the dead
+        // nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();
-        self.tell_lost(cx, from, &known);
-        let is_news = self.records.lacks_changes(&known);
+        self.send_death_notices(cx, from, &known);
+        let has_new_changes = self.records.lacks_changes(&known);
         for part in parts {
             let node = part.state.node;
-            if self.take(cx, part) {
+            if self.apply(cx, part) {
                 self.gaps.on_progress(cx.now(), node, more);
             }
         }
-        if is_news {
+        if has_new_changes {
             self.repair(cx, Some(from));
         }
         match &mut self.catch_up {
             Some(catch_up) if !more => catch_up.on_compared(cx, from),
-            Some(catch_up) if is_news && !self.records.lacks_changes(&known) => {
+            Some(catch_up) if has_new_changes && !self.records.lacks_changes(&known) => {
                 catch_up.on_progress(cx.now());
             }
-            // The answer to a repeated question. The first one has asked for more.
-            Some(_) if !is_news => return,
+            // A duplicate answer to a repeated request. The first answer has already triggered the
+            // next request.
+            Some(_) if !has_new_changes => return,
             _ => {}
         }
-        // A record that was refused would come again.
+        // Stop at a record that this server rejects, because the peer would send it again forever.
         if more && known.iter().all(|state| self.records.can_keep(state)) {
-            self.ask(cx, from, false);
+            self.request_all(cx, from, false);
         }
     }
 }
@@ -382,14 +412,14 @@ impl GroupNews {
 }
 
 impl RecordPart {
-    /// A part that tells only the state of a record.
+    /// A part without changes, which carries only the version and the heartbeat.
     pub(super) const fn empty(state: RecordState) -> Self {
         Self { state, after: state.version, anew: false, changes: vec![] }
     }
 }
 
-/// The node whose turn comes after `last`. Each server has an order of its own, so no node is asked by all at
-/// once, and a beat spreads as fast as by random choice.
+/// Picks the node after `last`, round-robin. Each server uses its own pseudorandom order, so that
+/// no node is asked by all at once, and heartbeats spread as fast as with random gossip.
 pub(super) fn next_in_turn(
     me: NodeId,
     last: Option<NodeId>,
@@ -399,7 +429,7 @@ pub(super) fn next_in_turn(
     nodes.min_by_key(|node| rank(me, *node).wrapping_sub(first))
 }
 
-/// A number that looks random for each pair of a server and another node.
+/// A deterministic pseudorandom number for a pair of nodes.
 pub(super) fn rank(me: NodeId, node: NodeId) -> u64 {
     let mut hasher = StableHasher::default();
     (me.as_u64(), node.as_u64()).hash(&mut hasher);

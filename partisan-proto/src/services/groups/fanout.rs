@@ -1,4 +1,4 @@
-//! One message on its way to all members of a group, at its sender.
+//! The sender's side of a message to all members of a group.
 
 use alloc::vec::Vec;
 
@@ -14,14 +14,16 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 ///
 /// 1. Ask the group server of this node [`Fanout::request`], and pass its reply to
 ///    [`Fanout::on_reply`].
-/// 2. Send each recipient its [`Fanout::copy`], relayed where necessary, and call [`Fanout::on_sent`].
-///    If there is no room, [`Fanout::on_full`] decides.
-/// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the deadline.
+/// 2. Send each recipient its [`Fanout::copy`], relayed where necessary, and call
+///    [`Fanout::on_sent`]. If there is no room, [`Fanout::on_full`] decides.
+/// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the
+///    deadline.
 #[derive(Clone, Debug)]
 pub struct Fanout {
     group: ProcessName,
     payload: Bytes,
-    /// The copy for the recipients that pass an offer on. `None` if the message waits for each member.
+    /// The encoded offer for the group servers of the members' nodes. `None` for a message with
+    /// backpressure.
     offer: Option<Bytes>,
     /// The nodes that were sent an offer and owe a receipt.
     awaited: Vec<NodeId>,
@@ -29,15 +31,17 @@ pub struct Fanout {
 }
 
 impl Fanout {
-    /// A message that waits for every member.
+    /// Starts a message with backpressure: it waits for room in each member's mailbox.
     #[must_use]
     pub fn send(group: &ProcessName, payload: Bytes) -> Self {
-        let (group, outcome) = (group.clone(), SendOutcome::default());
+        let group = group.clone();
+        let outcome = SendOutcome::default();
         Self { group, payload, offer: None, awaited: Vec::new(), outcome }
     }
 
-    /// A message that passes over members without room. Its receipts go to `reply_to`. They do not name
-    /// their offer, so that process must await no other.
+    /// Starts an *offer*: a message that skips members with a full mailbox. Each node sends a
+    /// receipt to `reply_to`. Receipts do not identify their offer, so that process must have only
+    /// one offer in flight.
     #[must_use]
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: Bytes) -> Self {
         let offer = Some(SendOutcome::offer(group, reply_to, &payload));
@@ -63,34 +67,37 @@ impl Fanout {
         self.offer.as_ref().filter(|_| !recipient.is_member).unwrap_or(&self.payload)
     }
 
-    /// A copy has found no room. Returns `true` if it must wait for room, and `false` if its recipient
-    /// is passed over.
+    /// Handles a full queue. Returns `true` if the copy must wait for room, and `false` if its
+    /// recipient is skipped.
     pub fn on_full(&mut self, recipient: &Recipient) -> bool {
-        let is_passed_over = self.offer.is_some() && recipient.is_member;
-        self.outcome.passed_over.extend(is_passed_over.then_some(recipient.process));
-        !is_passed_over
+        let is_skipped = self.offer.is_some() && recipient.is_member;
+        self.outcome.passed_over.extend(is_skipped.then_some(recipient.process));
+        !is_skipped
     }
 
-    /// The request to make after each [`RECHECK`](super::RECHECK) that a copy waits, if there is one.
+    /// The request that checks whether a blocking member has left. Make it once per
+    /// [`RECHECK`](super::RECHECK) while the copy waits. `None` if the recipient is not itself a
+    /// member.
     #[must_use]
     pub fn recheck(&self, recipient: &Recipient) -> Option<MemberRequest> {
         recipient.is_member.then(|| MemberRequest::IsMember(self.group.clone(), recipient.process))
     }
 
-    /// Whether the reply to [`Fanout::recheck`] says that the recipient has left. Drop its copy then.
+    /// Whether the reply to [`Fanout::recheck`] says that the recipient has left. Drop its copy
+    /// then.
     #[must_use]
     pub const fn has_left(reply: &MemberReply) -> bool {
         matches!(reply, MemberReply::Count(0))
     }
 
-    /// A copy is sent, or it has failed, or its deadline has passed.
+    /// Records the result for one recipient. `is_sent` is false after a failure or a timeout.
     pub fn on_sent(&mut self, recipient: &Recipient, is_sent: bool) {
         let needs_receipt = self.offer.is_some() && !recipient.is_member;
         self.outcome.on_sent(recipient, is_sent && !needs_receipt);
         self.awaited.extend((is_sent && needs_receipt).then_some(recipient.process.node));
     }
 
-    /// Takes a receipt. Returns `false` for any other message.
+    /// Handles a receipt. Returns `false` for any other message.
     pub fn on_message(&mut self, from: NodeId, payload: &[u8]) -> bool {
         let is_receipt = self.outcome.on_message(from, payload);
         self.awaited.retain(|node| !is_receipt || *node != from);

@@ -11,10 +11,10 @@ use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::marked::Mark;
 use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
 
-/// The greatest length of the value of a member, in bytes.
+/// The maximum length of the value of a member, in bytes.
 pub const MAX_VALUE: usize = 4 << 10;
 
-/// The greatest length of the values of all members on one node together, in bytes.
+/// The maximum length of the values of all members on one node together, in bytes.
 pub const MAX_VALUE_BYTES: usize = 64 << 20;
 
 /// The first byte of a [`MemberCall`]. No [`GroupCall`](super::GroupCall) begins with it.
@@ -55,14 +55,14 @@ impl From<MemberRequest> for MemberCall {
 pub enum MemberRequest {
     /// Add a process of this node with a value, or change its value if it is a member.
     Join(ProcessName, ProcessId, Value),
-    /// Send a process of this node a [`MemberChange`] for each present member, and then one for
+    /// Send a process of this node a [`MemberChange`] for each current member, and then one for
     /// each change. This ends with the process.
     Follow(ProcessName, ProcessId),
     /// Send no more changes to a process.
     Unfollow(ProcessName, ProcessId),
     /// Get the number of members.
     Count(ProcessName),
-    /// Get the member whose turn comes after this one: of this node, if it has any.
+    /// Get the member after this one, round-robin. Local members are preferred if there are any.
     Pick(ProcessName, Option<ProcessId>),
     /// Get the value of a member.
     Value(ProcessName, ProcessId),
@@ -70,17 +70,17 @@ pub enum MemberRequest {
     Values(ProcessName),
     /// Get the processes to which a message for all members goes. Each gets it unchanged.
     Recipients(ProcessName),
-    /// Get the processes to which a message goes that passes over members that do not read. See
+    /// Get the recipients of an offer: a message that skips members with a full mailbox. See
     /// [`SendOutcome`](super::SendOutcome).
     OfferRecipients(ProcessName),
-    /// Get the sizes of what the server keeps.
+    /// Get the numbers of groups, members and followers.
     Counts,
-    /// As `Recipients` or `OfferRecipients`, without the nodes that may be dead. The reply waits up to
-    /// 300 ms for a node whose session has ended. See [`Fanout`](super::Fanout).
+    /// Like `Recipients` or `OfferRecipients`, without the nodes that may be dead. The reply waits
+    /// up to 300 ms for a node whose session has ended. See [`Fanout`](super::Fanout).
     Reachable {
         /// The group.
         group: ProcessName,
-        /// Whether the message passes over members that do not read.
+        /// Whether the message skips members with a full mailbox.
         is_offer: bool,
     },
     /// Get the count 1 if the process is a member, and else 0.
@@ -88,7 +88,8 @@ pub enum MemberRequest {
 }
 
 impl MemberRequest {
-    /// The request of an application, with its group as servers keep it.
+    /// Escapes the group in an application's request, so that it cannot collide with a reserved
+    /// name.
     pub(super) fn into_wire(mut self) -> Self {
         match &mut self {
             Self::Join(group, ..)
@@ -130,7 +131,7 @@ pub enum MemberReply {
     Values(Vec<(ProcessId, Value)>),
     /// The processes to send to.
     Recipients(Vec<Recipient>),
-    /// The sizes of what the server keeps.
+    /// The numbers of groups, members and followers.
     Counts(GroupCounts),
     /// The reply to [`MemberRequest::Reachable`].
     Reachable {
@@ -145,7 +146,7 @@ pub enum MemberReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value(Bounded<u8, MAX_VALUE>);
 
-/// Why there is no [`Value`].
+/// Why a [`Value`] could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ValueError {
@@ -183,7 +184,7 @@ impl Value {
     }
 }
 
-/// A difference between a group and what its follower was told before.
+/// A presence update for the follower of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// The process is a member. The value of a member on another node may follow as `Changed`.

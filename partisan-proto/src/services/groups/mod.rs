@@ -1,9 +1,8 @@
-//! Process groups and names for the whole cluster (Erlang's `pg` and `global`).
+//! Cluster-wide process groups, presence and names, like Erlang's `pg` and `global`.
 //!
-//! A process joins a group on its own node, and every node knows the processes of every group. A
-//! cluster name is like a group that only one process can join. A [`GroupServer`] on each node keeps
-//! both. It is a server like any other, and runs on tokio and in the simulator. Start it under the
-//! name [`GROUP_SERVER`] on each node that uses groups.
+//! A process joins a group on its own node, and every node keeps an eventually consistent replica
+//! of every group. A *cluster name* is like a group that only one process can join. Start a
+//! [`GroupServer`] under the name [`GROUP_SERVER`] on each node that uses either.
 //!
 //! ```
 //! use partisan_proto::processes::behaviour::ServerProcess;
@@ -13,62 +12,96 @@
 //! # drop(actor);
 //! ```
 //!
-//! **What is promised.** Nodes that can reach each other know the same processes soon after the last
-//! change. A process leaves its groups when it ends. The processes of a node that dies leave them
-//! within about four seconds after a neighbor has noticed its end. Where no neighbor can tell, for
-//! example in another part of a divided cluster, they leave after three minutes. When two parts of a
-//! cluster meet again, each learns the processes of the other.
+//! # Protocol
 //!
-//! A cluster name can always be registered unless the node knows a process that has it. So two nodes
-//! can register it at the same time, and so can two parts of a divided cluster. As soon as one node
-//! learns of both, the process with the smaller identifier keeps the name. The other one gets an exit
-//! signal with [`ExitReason::ShutdownWith`](crate::ExitReason) and the text [`NAME_LOST`]; if it traps
-//! exits, it can hand over its state first. A supervisor ends its children and itself.
+//! **Roles.** The *server* of each node owns one *record*: the numbered log of the joins and leaves
+//! of its local processes. It also replicates the records of all other nodes. A *forwarder* is a
+//! helper process that fans a group's messages out to the members on its node. Some public names
+//! call it a *courier*.
 //!
-//! A server that has just started, or whose node was alone, first compares with the servers of all
-//! connected nodes. Requests about names that it does not know wait for that, so a newcomer does not take
-//! the name of a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer, or if the node
-//! is connected to none of its members, and for a second if a peer runs no group server.
+//! **States.** A [`RecordState`] summarizes a record: which run of the server wrote it, its
+//! version, and a heartbeat counter. A server tracks each other node as SWIM does:
 //!
-//! **Names.** An application may use any name. The library's own group and cluster names are apart from
-//! those of the application, also where they have the same text. [`ProcessName::escape`] gives the name
-//! for a text that is not a valid name.
+//! ```text
+//!          session ends              no higher heartbeat in time
+//! alive  --------------->  suspected  --------------------------->  dead
+//!   ^                          |                                      |
+//!   +--------------------------+--------------------------------------+
+//!                 higher heartbeat, or a newer server
+//! ```
 //!
-//! **Presence.** A member can carry a [`Value`], and change it. Nodes that can reach each other know
-//! the same values soon after the last change; they may skip values in between. A follower gets each
-//! difference as a [`MemberChange`]. These, the cheap reads, and messages for all members are
-//! [`MemberRequest`]s to [`GroupServer::members_on`].
+//! **Messages.**
 //!
-//! **Nodes of 0.1.1** share members and names with later ones. They know no values, and their members
-//! get one copy each of a message for the group. Nodes before 0.1.3 do not keep the library's names apart.
+//! | Message | Sent | Purpose |
+//! |---|---|---|
+//! | [`GroupNews::Record`] | by broadcast | Carries the owner's new changes and its heartbeat. |
+//! | [`GroupNews::Compare`] | to one server | Lists the sender's versions, to ask for what it lacks. |
+//! | [`GroupNews::Answer`] | in reply | Carries the missing changes. |
+//! | [`GroupNews::Lost`] | by broadcast | Declares a node dead, up to a given heartbeat. |
 //!
-//! **How it works.** Each server numbers its own changes: a process joined or left. It broadcasts
-//! them, and the others take them in their order. Every ten seconds a server compares what it knows
-//! with one neighbor, so that whatever a broadcast missed arrives too. It works with every membership
-//! manager, because broadcasts and relayed messages reach nodes that are not connected.
+//! Every ten seconds a server compares its replicas with one neighbor. This anti-entropy repairs
+//! whatever a broadcast has missed. Broadcasts and relays reach nodes without a direct connection,
+//! so the protocol works with every membership manager. A start, a join or a crash costs a few
+//! broadcasts.
 //!
-//! A start, a join or a crash costs a few broadcasts, and a server asks its neighbors for what it lacks.
-//! Servers before 0.1.3 broadcast for each session that begins or ends, and ask each owner.
+//! **Invariants, and why replicas converge.**
 //!
-//! Only the server of a node changes its record, so nothing has to be merged. A node whose session
-//! broke is given up unless it shows new life within seconds. The price: cluster names are always
-//! available, so two processes can have one for a while.
+//! - Each record has a single writer, and replicas apply its changes in order. So there are no
+//!   conflicts to merge, and duplicated or reordered messages do no harm.
+//! - Only the owner raises its heartbeat. So a live node can always refute its death, and gossip
+//!   with an older heartbeat cannot revive a dead one.
+//! - A restarted server raises its [term](ServerRun::term) above any record that would hide its
+//!   own, even if its clock went back.
+//!
+//! # Guarantees and limits
+//!
+//! **Groups.** Nodes that can reach each other agree soon after the last change. A process leaves
+//! its groups when it ends. The processes of a crashed node leave within about four seconds after a
+//! neighbor has detected the crash. If no neighbor can report it, for example across a network
+//! partition, they leave after three minutes. When a partition heals, each side learns the
+//! processes of the other.
+//!
+//! **Cluster names favor availability over consistency.** A registration succeeds unless the local
+//! node knows another holder. So two nodes can register a name concurrently, and so can both sides
+//! of a partition. Use a [lease](super::leases) if that must never happen. Once the conflict is
+//! known, the process with the smaller identifier keeps the name. The other one gets an exit signal
+//! with [`ExitReason::ShutdownWith`](crate::ExitReason) and the text [`NAME_LOST`]. If it traps
+//! exits, it can hand over its state first. A supervisor stops its children and then itself.
+//!
+//! A server that has just started, or whose node was isolated, first catches up with all connected
+//! nodes. Requests about unknown names wait meanwhile, so that a new node does not take the name of
+//! a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer or no member is
+//! connected, and for one second if a peer runs no group server.
+//!
+//! **No name is reserved.** The library's own groups and cluster names never collide with the
+//! application's, even if they have the same text. [`ProcessName::escape`] turns any text into a
+//! valid name.
+//!
+//! **Presence.** A member can carry a [`Value`] and update it. Nodes converge on the latest value,
+//! but may skip intermediate ones. A *follower* of a group receives each update as a
+//! [`MemberChange`]. Presence, cheap reads and group messages use a [`MemberRequest`] to
+//! [`GroupServer::members_on`].
+//!
+//! **Mixed clusters.** Nodes of 0.1.1 share members and names, but no values, and each of their
+//! members needs its own copy of a group message. Nodes before 0.1.3 do not keep the library's
+//! names apart. They also broadcast whenever a session begins or ends, and fetch missing changes
+//! from each owner.
 
 mod catch_up;
 mod declaration;
-mod doubts;
+mod discovery;
 mod exchange;
 mod fanout;
 mod followers;
-mod gaps;
-mod greetings;
 mod members;
-mod news;
-mod reach;
+mod messages;
+mod probes;
 mod reading;
 mod records;
+mod repair;
 mod sending;
 mod server;
+mod suspicion;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -105,23 +138,23 @@ pub const GROUP_SERVER: &str = "partisan-groups";
 /// The broadcast handler of the group servers. Every node has it.
 pub const GROUP_HANDLER: &str = "partisan-groups";
 
-/// The broadcast handler for what servers before 0.1.3 must not get. Their nodes lack it, and only pass its
-/// messages on.
+/// The broadcast handler for messages that servers before 0.1.3 cannot read. Their nodes lack this
+/// handler, so they forward its messages without delivering them.
 pub(crate) const NEWS_HANDLER: &str = "partisan-news";
 
-/// The group of the servers for topics. It is left out of the lists and the counts of groups.
+/// The group that all topic servers join. It is hidden from the lists and counts of groups.
 pub(super) const TOPIC_GROUP: &str = "partisan.topics";
 
 /// Keeps the application's groups apart from the library's.
 const GROUP_NAMES: Namespace = Namespace::reserving(|name| name == TOPIC_GROUP);
 /// Keeps the application's cluster names apart from the library's.
-const CLUSTER_NAMES: Namespace = Namespace::reserving(news::is_announcement);
+const CLUSTER_NAMES: Namespace = Namespace::reserving(messages::is_announcement);
 
-/// The greatest number of places in groups, and of cluster names, that the processes of one node may
-/// have together. They may also watch as many groups.
+/// The maximum number of group memberships and cluster names on one node, in total. The same limit
+/// applies separately to watches.
 pub const MAX_JOINED: usize = 1 << 20;
 
-/// What a process is told that has to end because another one has the same cluster name.
+/// The exit reason of the process that loses a conflict over a cluster name.
 pub const NAME_LOST: &str = "another process of the cluster has the same name";
 
 /// A request to the group server of a node.
@@ -151,7 +184,7 @@ pub enum GroupCall {
 }
 
 impl GroupCall {
-    /// The call of an application, with its name as servers keep it.
+    /// Escapes the name in an application's call, so that it cannot collide with a reserved name.
     fn into_wire(mut self) -> Self {
         match &mut self {
             Self::Join(group, _)
@@ -198,22 +231,22 @@ pub struct GroupChange {
     pub joined: bool,
 }
 
-/// What group servers tell each other.
+/// The replication messages between group servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupNews {
-    /// Something about the record of one node.
+    /// New changes of one node's record, or only its heartbeat.
     Record(RecordPart),
-    /// The server of a node cannot be reached.
+    /// Declares a node dead, unless its heartbeat is higher than this one.
     Lost(RecordState),
-    /// What the sender knows. The receiver answers with what the sender lacks.
+    /// An anti-entropy request. The receiver answers with the changes that the sender lacks.
     Compare {
         /// The node of the sender.
         from: NodeId,
-        /// What the sender knows.
+        /// The state of the sender's replicas, sorted by node.
         known: Vec<RecordState>,
-        /// Whether the sender wants to hear of all nodes, instead of those in `known`.
+        /// If true, the answer should cover all nodes. If false, only those in `known`.
         all: bool,
-        /// Whether the sender also wants to answer such a question.
+        /// Whether the receiver should send a request back if it is behind.
         mutual: bool,
     },
     /// The answer to a comparison.
@@ -227,14 +260,14 @@ pub enum GroupNews {
     },
 }
 
-/// How much is known of the record of one node: all changes that its server has made.
+/// How up to date a replica of one node's record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RecordState {
     /// The node.
     pub node: NodeId,
-    /// The server that made the record. The greater one replaces the other.
+    /// The server that wrote the record. A record of a greater run replaces that of a lesser one.
     pub server: ServerRun,
-    /// Grows while the server runs.
+    /// The heartbeat counter. Only the record's own server raises it.
     pub beat: u64,
     /// The number of the last known change.
     pub version: u64,
@@ -257,11 +290,12 @@ pub struct ServerRun {
 pub struct RecordPart {
     /// The record up to the last of these changes.
     pub state: RecordState,
-    /// The changes follow this one.
+    /// The version that a replica must have reached to apply these changes.
     pub after: u64,
-    /// Whether everything known of the node before is void.
+    /// Whether the receiver must discard its replica first, because this part starts a full
+    /// snapshot.
     pub anew: bool,
-    /// The changes with their numbers. Those that a later one has made void are missing.
+    /// The changes with their versions. Superseded changes are omitted.
     pub changes: Vec<(u64, RecordChange)>,
 }
 

@@ -1,14 +1,14 @@
-//! The questions that change nothing.
+//! Read-only queries.
 //!
-//! They need no [`ActorContext`](crate::processes::ActorContext), so a driver that keeps its server
-//! behind a lock answers them on the thread that asks. The time of each follows the length of its
-//! answer, and the logarithm of the number of members.
+//! They need no [`ActorContext`](crate::processes::ActorContext), so a driver that keeps the server
+//! behind a lock can answer them on the caller's thread. Each takes time linear in the size of its
+//! answer and logarithmic in the number of members.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::news::{GroupDigest, offers_name};
-use super::reach::Doubt;
+use super::messages::{GroupDigest, offers_name};
+use super::probes::Probe;
 use super::records::Records;
 use super::{
     GROUP_NAMES, GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient,
@@ -16,12 +16,13 @@ use super::{
 };
 use crate::types::{NodeId, ProcessId, ProcessName};
 
-/// How many members each group has on each node, and its couriers.
+/// How many members each group has on each node, and its forwarders.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     by_group: BTreeMap<ProcessName, (GroupDigest, BTreeMap<NodeId, usize>)>,
-    /// The announcements of couriers, so that a message for a group needs no names.
-    couriers: BTreeMap<(GroupDigest, NodeId), ProcessId>,
+    /// An index of the announced forwarders, so that sending to a group need not format their
+    /// names.
+    forwarders: BTreeMap<(GroupDigest, NodeId), ProcessId>,
     members: usize,
     local_members: usize,
 }
@@ -55,14 +56,14 @@ impl Sizes {
         }
     }
 
-    /// Notes that a process has taken or freed a cluster name, which may announce a courier.
+    /// Records that a process has taken or freed a cluster name, which may announce a forwarder.
     pub(super) fn on_name(&mut self, name: &ProcessName, process: ProcessId, joined: bool) {
-        let Some(digest) = GroupDigest::of_courier(process.node, name) else { return };
+        let Some(digest) = GroupDigest::of_forwarder(process.node, name) else { return };
         let key = (digest, process.node);
         if joined {
-            self.couriers.insert(key, process);
-        } else if self.couriers.get(&key) == Some(&process) {
-            self.couriers.remove(&key);
+            self.forwarders.insert(key, process);
+        } else if self.forwarders.get(&key) == Some(&process) {
+            self.forwarders.remove(&key);
         }
     }
 
@@ -83,13 +84,14 @@ impl Sizes {
 }
 
 impl GroupServer {
-    /// Answers a request that changes nothing. `None` for any other, and for one whose answer must wait.
+    /// Answers a read-only request. Returns `None` if the request would change something or has to
+    /// wait.
     #[must_use]
     pub fn read(&self, request: &MemberRequest) -> Option<MemberReply> {
         self.answer(&request.clone().into_wire())
     }
 
-    /// As [`GroupServer::read`], for a group as servers keep it.
+    /// Like [`GroupServer::read`], for a group name that is already escaped.
     pub(super) fn answer(&self, request: &MemberRequest) -> Option<MemberReply> {
         Some(match request {
             MemberRequest::Count(group) => MemberReply::Count(self.sizes.count(group)),
@@ -105,11 +107,11 @@ impl GroupServer {
                 MemberReply::Recipients(self.recipients(group, true))
             }
             MemberRequest::Reachable { group, is_offer } => {
-                let mut doubts = self.sizes.nodes(group).filter_map(|node| self.doubt_about(node));
-                doubts.all(|it| it == Doubt::Silent).then(|| self.reachable(group, *is_offer))?
+                let mut probes = self.sizes.nodes(group).filter_map(|node| self.probe_of(node));
+                probes.all(|it| it == Probe::Silent).then(|| self.reachable(group, *is_offer))?
             }
             MemberRequest::IsMember(group, process) => {
-                let joined = self.records.joined_by(Place::Group(group.clone()), *process);
+                let joined = self.records.joined_at(Place::Group(group.clone()), *process);
                 MemberReply::Count(joined.is_some().into())
             }
             MemberRequest::Counts => MemberReply::Counts(self.counts()),
@@ -119,7 +121,7 @@ impl GroupServer {
         })
     }
 
-    /// The sizes of what the server keeps.
+    /// The numbers of groups, members and followers.
     #[must_use]
     pub fn counts(&self) -> GroupCounts {
         GroupCounts {
@@ -147,7 +149,8 @@ impl GroupServer {
     }
 
     fn pick(&self, group: &ProcessName, last: Option<ProcessId>) -> Option<ProcessId> {
-        let (place, me) = (Place::Group(group.clone()), self.node?);
+        let place = Place::Group(group.clone());
+        let me = self.node?;
         let first_here = self.records.on_node(&place, me).next();
         let later = self.records.from(&place, last.unwrap_or(Records::FIRST));
         let next = later.take(2).find(|process| Some(*process) != last);
@@ -157,29 +160,30 @@ impl GroupServer {
         }
     }
 
-    /// The recipients on the nodes that are not doubted.
+    /// The recipients on the nodes that are not suspected.
     pub(super) fn reachable(&self, group: &ProcessName, is_offer: bool) -> MemberReply {
-        let (mut recipients, mut silent) = (self.recipients(group, is_offer), Vec::new());
+        let mut recipients = self.recipients(group, is_offer);
+        let mut silent = Vec::new();
         recipients.retain(|Recipient { process, .. }| {
-            let is_doubted = self.doubt_about(process.node).is_some();
-            silent.extend(is_doubted.then_some(process.node));
-            !is_doubted
+            let is_suspected = self.probe_of(process.node).is_some();
+            silent.extend(is_suspected.then_some(process.node));
+            !is_suspected
         });
         silent.dedup();
         MemberReply::Reachable { recipients, silent }
     }
 
-    /// For each node the process that passes a message on, or else each member.
+    /// One recipient per node if that node can fan the message out, and otherwise one per member.
     fn recipients(&self, group: &ProcessName, is_offer: bool) -> Vec<Recipient> {
-        let passer = |digest, node| match is_offer {
+        let fan_out_process = |digest, node| match is_offer {
             true => Some(self.records.announced(node, &offers_name(node))?.0),
-            false => self.sizes.couriers.get(&(digest, node)).copied(),
+            false => self.sizes.forwarders.get(&(digest, node)).copied(),
         };
         let Some((digest, nodes)) = self.sizes.by_group.get(group) else { return Vec::new() };
-        let (place, mut recipients) =
-            (Place::Group(group.clone()), Vec::with_capacity(nodes.len()));
+        let place = Place::Group(group.clone());
+        let mut recipients = Vec::with_capacity(nodes.len());
         for (&node, &members) in nodes {
-            match passer(*digest, node) {
+            match fan_out_process(*digest, node) {
                 Some(process) => {
                     recipients.push(Recipient { process, members, is_member: false });
                 }

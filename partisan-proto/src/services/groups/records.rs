@@ -1,33 +1,34 @@
-//! What a node knows of all groups: the record of each node, and the processes of each group.
+//! The replicated state: each node's record of joins and leaves, and an index of the members by
+//! group.
 
 use alloc::vec::Vec;
 use core::hash::Hasher;
 use core::ops::Bound::{Excluded, Unbounded};
 
-use super::news::is_passes_on_name;
+use super::messages::is_gossip_name;
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
 use crate::wire::StableHasher;
 
-/// How long a server may be silent. Its signs of life pass from neighbor to neighbor, which takes a
-/// minute in large clusters.
+/// How long a heartbeat may stand still before its node is declared dead. Heartbeats spread by
+/// gossip, which takes a minute in large clusters.
 const MAX_SILENCE: Duration = Duration::from_secs(180);
-/// How long records keep that a process left. A server that has missed that for as long has lost the
-/// record before.
-const KEEP_LEFT: Duration = Duration::from_secs(600);
-/// The most changes in one message.
+/// How long the tombstones of leaves and of dead nodes are kept. This exceeds [`MAX_SILENCE`], so a
+/// server that has missed a tombstone for this long has already dropped the whole record.
+const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
+/// The maximum number of changes in one message.
 pub(super) const MAX_CHANGES: usize = 1024;
-/// The most records that a server keeps, those of lost nodes included.
+/// The maximum number of records that a server keeps, those of dead nodes included.
 pub(super) const MAX_RECORDS: usize = 1 << 16;
-/// A greater term is damaged. Its server would have no numbers left to outdo it.
+/// A greater term counts as corrupt, because its server would have no room left to supersede it.
 const MAX_TERM: u64 = u64::MAX - (1 << 40);
 
 /// The records of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     by_node: OrderedMap<NodeId, Record>,
-    /// The processes in groups, with the number of the change by which each joined.
+    /// The current members, each with the version at which it joined.
     joined: OrderedMap<(Place, ProcessId), u64>,
 }
 
@@ -35,14 +36,15 @@ pub(super) struct Records {
 #[derive(Debug)]
 struct Record {
     state: RecordState,
-    /// The changes that count, and that a process left, by number.
+    /// The joins that are still in effect and the tombstones of leaves, by version.
     changes: OrderedMap<u64, (RecordChange, Instant)>,
-    /// The last change that was removed because of its age.
-    forgotten: u64,
-    /// When the beat last grew.
-    heard: Instant,
-    /// Whether the node was lost. Its beat is kept, so that old news do not bring it back.
-    lost: bool,
+    /// The version of the newest tombstone that has expired.
+    expired_version: u64,
+    /// When the heartbeat last grew.
+    heartbeat_at: Instant,
+    /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
+    /// revive it.
+    is_dead: bool,
 }
 
 /// A process joined or left.
@@ -53,25 +55,27 @@ pub(super) struct Change {
     pub(super) joined: bool,
 }
 
-/// What follows from news.
+/// The result of applying a part of a record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) changes: Vec<Change>,
-    /// Whether changes are missing that came before.
-    pub(super) behind: bool,
+    /// Whether the part could not be applied because earlier changes are missing.
+    pub(super) is_behind: bool,
 }
 
 impl Record {
     const fn new(state: RecordState, now: Instant) -> Self {
         let changes = OrderedMap::new();
-        Self { state, changes, forgotten: 0, heard: now, lost: false }
+        Self { state, changes, expired_version: 0, heartbeat_at: now, is_dead: false }
     }
 
-    /// The changes that follow after a version, at most as many as `room`.
+    /// The changes that a replica in the state `known` lacks, limited to `room` changes.
     fn part(&self, known: Option<&RecordState>, room: usize) -> RecordPart {
         let known = known.filter(|known| known.server == self.state.server);
         let version = known.map_or(0, |known| known.version);
-        let anew = version > 0 && version < self.forgotten;
+        // The replica may have missed a leave whose tombstone has expired, so it needs a full
+        // snapshot.
+        let anew = version > 0 && version < self.expired_version;
         let after = if anew { 0 } else { version };
         let later = after.checked_add(1).into_iter().flat_map(|next| self.changes.range(next..));
         let changes: Vec<_> =
@@ -103,24 +107,25 @@ impl Records {
             return false;
         }
         record.state.version += 1;
-        let (version, serial) = (record.state.version, process.serial);
+        let version = record.state.version;
+        let serial = process.serial;
         let change = RecordChange { place: place.clone(), process: serial, joined: *joined };
-        Self::enter(&mut self.joined, record, (version, change), now);
+        Self::apply_change(&mut self.joined, record, (version, change), now);
         true
     }
 
-    /// Lets a process of this node join a place, also if it is there already. Returns the number of
-    /// the change, which replaces the earlier one in the record.
+    /// Records a join even if the process is already a member. Returns the version of the new
+    /// change, which replaces the earlier one.
     pub(super) fn renew(&mut self, now: Instant, place: Place, process: ProcessId) -> u64 {
         let Some(record) = self.by_node.get_mut(&process.node) else { return 0 };
         record.state.version += 1;
         let change = RecordChange { place, process: process.serial, joined: true };
-        Self::enter(&mut self.joined, record, (record.state.version, change), now);
+        Self::apply_change(&mut self.joined, record, (record.state.version, change), now);
         record.state.version
     }
 
-    /// Enters a change into a record and its group.
-    fn enter(
+    /// Applies a change to a record and to the index. Returns it if the membership has changed.
+    fn apply_change(
         joined: &mut OrderedMap<(Place, ProcessId), u64>,
         record: &mut Record,
         (version, change): (u64, RecordChange),
@@ -134,9 +139,9 @@ impl Records {
             false => joined.remove(&key),
         };
         before.and_then(|before| record.changes.remove(&before));
-        let told = Change { place: change.place.clone(), process, joined: change.joined };
+        let applied = Change { place: change.place.clone(), process, joined: change.joined };
         record.changes.insert(version, (change, now));
-        (before.is_some() != told.joined).then_some(told)
+        (before.is_some() != applied.joined).then_some(applied)
     }
 
     /// Whether a state is within the bounds.
@@ -145,11 +150,12 @@ impl Records {
             && (self.by_node.len() < MAX_RECORDS || self.by_node.contains_key(&state.node))
     }
 
-    /// Takes a part of the record of another node.
-    pub(super) fn take(&mut self, now: Instant, part: RecordPart) -> Outcome {
+    /// Applies a part of another node's record.
+    pub(super) fn apply(&mut self, now: Instant, part: RecordPart) -> Outcome {
         let RecordPart { state, after, anew, changes } = part;
         let mut outcome = Outcome::default();
         let known = self.by_node.get(&state.node).map(|record| record.state.server);
+        // A message from before a restart may arrive after those of the new server.
         if known.is_some_and(|known| known > state.server) || !self.can_keep(&state) {
             return outcome;
         }
@@ -160,24 +166,29 @@ impl Records {
         }
         let Some(record) = self.by_node.get_mut(&state.node) else { return outcome };
         if state.beat > record.state.beat {
-            (record.state.beat, record.heard, record.lost) = (state.beat, now, false);
+            record.state.beat = state.beat;
+            record.heartbeat_at = now;
+            record.is_dead = false;
         }
-        if record.lost {
+        // Without a higher heartbeat, this part was still in flight when the node was declared
+        // dead.
+        if record.is_dead {
             return outcome;
         }
         if anew && state.version > record.state.version {
             outcome.changes.extend(self.clear(state.node));
         }
         let Some(record) = self.by_node.get_mut(&state.node) else { return outcome };
+        // This part has overtaken an earlier one, or that one was lost.
         if after > record.state.version {
-            outcome.behind = true;
+            outcome.is_behind = true;
             return outcome;
         }
         for (version, change) in changes {
             if version > record.state.version && version <= state.version {
                 record.state.version = version;
-                let told = Self::enter(&mut self.joined, record, (version, change), now);
-                outcome.changes.extend(told);
+                let applied = Self::apply_change(&mut self.joined, record, (version, change), now);
+                outcome.changes.extend(applied);
             }
         }
         record.state.version = record.state.version.max(state.version);
@@ -187,7 +198,8 @@ impl Records {
     /// Removes the processes of a node from all groups, and what is known of its record.
     fn clear(&mut self, node: NodeId) -> Vec<Change> {
         let Some(record) = self.by_node.get_mut(&node) else { return Vec::new() };
-        (record.state.version, record.forgotten) = (0, 0);
+        record.state.version = 0;
+        record.expired_version = 0;
         let changes = core::mem::take(&mut record.changes);
         let birth = record.state.server.birth;
         let joined = changes.into_values().map(|(change, _)| change).filter(|it| it.joined);
@@ -199,48 +211,54 @@ impl Records {
         left.collect()
     }
 
-    /// Gives up a node, unless its server has shown more life than this.
-    pub(super) fn lose(&mut self, now: Instant, lost: &RecordState) -> Vec<Change> {
+    /// Marks a node as dead, unless its heartbeat is higher than the one in `lost`. Returns the
+    /// resulting leaves.
+    pub(super) fn mark_dead(&mut self, now: Instant, lost: &RecordState) -> Vec<Change> {
         if !self.can_keep(lost) {
             return Vec::new();
         }
         let beginning = RecordState { version: 0, ..*lost };
+        // The notice may overtake the node's record, so even an unknown node gets a tombstone.
         let record = self.by_node.entry(lost.node);
         let record = record.or_insert_with(|| Record::new(beginning, now));
-        if record.lost || !shows_no_more_life(&record.state, lost) {
+        if record.is_dead || !is_no_fresher(&record.state, lost) {
             return Vec::new();
         }
         let left = self.clear(lost.node);
         if let Some(record) = self.by_node.get_mut(&lost.node) {
-            (record.state, record.lost) = (beginning, true);
+            record.state = beginning;
+            record.is_dead = true;
         }
         left
     }
 
-    /// The nodes among these that were lost, as far as the list shows no newer life of them.
-    pub(super) fn lost_among(&self, theirs: &[RecordState]) -> Vec<RecordState> {
+    /// The dead nodes in another server's list, except those for which it has a higher heartbeat.
+    pub(super) fn dead_among(&self, theirs: &[RecordState]) -> Vec<RecordState> {
         let lost = theirs.iter().filter_map(|known| {
-            let record = self.by_node.get(&known.node).filter(|record| record.lost)?;
-            shows_no_more_life(known, &record.state).then_some(record.state)
+            let record = self.by_node.get(&known.node).filter(|record| record.is_dead)?;
+            is_no_fresher(known, &record.state).then_some(record.state)
         });
         lost.collect()
     }
 
-    /// Removes what is too old, and gives up the nodes that were silent for too long.
-    pub(super) fn tidy(&mut self, now: Instant, me: NodeId) -> Vec<Change> {
+    /// Expires old tombstones, and marks the nodes as dead that have been silent for too long.
+    pub(super) fn expire(&mut self, now: Instant, me: NodeId) -> Vec<Change> {
         let silent = |record: &&Record| {
-            !record.lost && record.state.node != me && now.since(record.heard) > MAX_SILENCE
+            !record.is_dead
+                && record.state.node != me
+                && now.since(record.heartbeat_at) > MAX_SILENCE
         };
         let silent: Vec<_> =
             self.by_node.values().filter(silent).map(|record| record.state).collect();
-        let left = silent.iter().flat_map(|state| self.lose(now, state)).collect();
-        self.by_node.retain(|_, record| !record.lost || now.since(record.heard) <= KEEP_LEFT);
+        let left = silent.iter().flat_map(|state| self.mark_dead(now, state)).collect();
+        self.by_node
+            .retain(|_, record| !record.is_dead || now.since(record.heartbeat_at) <= TOMBSTONE_TTL);
         for record in self.by_node.values_mut() {
-            let forgotten = &mut record.forgotten;
+            let expired_version = &mut record.expired_version;
             record.changes.retain(|number, (change, at)| {
-                let keep = change.joined || now.since(*at) <= KEEP_LEFT;
+                let keep = change.joined || now.since(*at) <= TOMBSTONE_TTL;
                 if !keep {
-                    *forgotten = (*forgotten).max(*number);
+                    *expired_version = (*expired_version).max(*number);
                 }
                 keep
             });
@@ -248,21 +266,23 @@ impl Records {
         left
     }
 
-    /// The state of a record, unless the node was lost.
+    /// The state of a record, unless the node is dead.
     pub(super) fn state(&self, node: NodeId) -> Option<RecordState> {
-        self.by_node.get(&node).filter(|record| !record.lost).map(|record| record.state)
+        self.by_node.get(&node).filter(|record| !record.is_dead).map(|record| record.state)
     }
 
-    /// Whether the record of a node, lost or not, shows more life of its server than this state.
-    pub(super) fn shows_more_life(&self, state: &RecordState) -> bool {
-        self.by_node.get(&state.node).is_some_and(|it| !shows_no_more_life(&it.state, state))
+    /// Whether the replica has a higher heartbeat or a newer server than `state`, even if the node
+    /// is dead.
+    pub(super) fn has_fresher(&self, state: &RecordState) -> bool {
+        self.by_node.get(&state.node).is_some_and(|it| !is_no_fresher(&it.state, state))
     }
 
-    /// Whether the server of a node is known to pass on the values of others, as those since 0.1.3 do.
-    pub(super) fn passes_on(&self, node: NodeId) -> bool {
+    /// Whether a node's server has announced that it gossips the values of others, as all do since
+    /// 0.1.3.
+    pub(super) fn can_gossip(&self, node: NodeId) -> bool {
         let Some(record) = self.by_node.get(&node) else { return false };
         record.changes.get(&1).is_some_and(|(first, _)| {
-            first.process == record.state.server.serial && is_passes_on_name(&first.place)
+            first.process == record.state.server.serial && is_gossip_name(&first.place)
         })
     }
 
@@ -271,9 +291,9 @@ impl Records {
         self.by_node.get(&node).is_some_and(|record| record.changes.len() < MAX_CHANGES)
     }
 
-    /// Raises the term of this node's server above that of a state that would hide its record: one of an
-    /// earlier run, or a damaged one. Returns whether that was necessary.
-    pub(super) fn outdo(&mut self, other: &RecordState) -> bool {
+    /// Raises this server's term if `other` would hide its record. That state comes from an earlier
+    /// run, or is corrupt. Returns whether the term was raised.
+    pub(super) fn supersede(&mut self, other: &RecordState) -> bool {
         match self.by_node.get_mut(&other.node).map(|record| &mut record.state) {
             Some(own) if other.server.term <= MAX_TERM && is_newer(other, own) => {
                 own.server.term = other.server.term + 1;
@@ -283,17 +303,17 @@ impl Records {
         }
     }
 
-    /// Counts a sign of life of this node.
-    pub(super) fn beat(&mut self, now: Instant, me: NodeId) {
+    /// Raises this node's heartbeat.
+    pub(super) fn raise_heartbeat(&mut self, now: Instant, me: NodeId) {
         if let Some(record) = self.by_node.get_mut(&me) {
             record.state.beat += 1;
-            record.heard = now;
+            record.heartbeat_at = now;
         }
     }
 
-    /// How much is known of each node.
+    /// The state of each live node's record, sorted by node.
     pub(super) fn states(&self) -> impl Iterator<Item = RecordState> + Clone {
-        self.by_node.values().filter(|record| !record.lost).map(|record| record.state)
+        self.by_node.values().filter(|record| !record.is_dead).map(|record| record.state)
     }
 
     /// A hash of the servers in [`Records::states`], which is the same on every machine.
@@ -306,18 +326,19 @@ impl Records {
         hasher.finish()
     }
 
-    /// The other nodes that are not lost, in a ring that begins after this one.
-    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+    /// The live successors of a node on the ring of node identifiers.
+    pub(super) fn successors(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let ring =
             self.by_node.range((Excluded(node), Unbounded)).chain(self.by_node.range(..node));
-        ring.filter(|(_, record)| !record.lost).map(|(other, _)| *other)
+        ring.filter(|(_, record)| !record.is_dead).map(|(other, _)| *other)
     }
 
-    /// What another server lacks: of all nodes, or only of those that it lists, sorted by node.
-    /// Returns whether there is more than fits into one message.
+    /// The changes that another server lacks, and whether more remain than fit into one message.
+    /// `theirs` must be sorted by node. Unless `all` is set, only the nodes in it are covered.
     pub(super) fn newer(&self, theirs: &[RecordState], all: bool) -> (Vec<RecordPart>, bool) {
-        let (mut parts, mut room) = (Vec::new(), MAX_CHANGES);
-        for record in self.by_node.values().filter(|record| !record.lost) {
+        let mut parts = Vec::new();
+        let mut room = MAX_CHANGES;
+        for record in self.by_node.values().filter(|record| !record.is_dead) {
             let known = theirs.binary_search_by_key(&record.state.node, |known| known.node);
             let known = known.ok().map(|place| &theirs[place]);
             let newer = match known {
@@ -363,7 +384,7 @@ impl Records {
         self.from(place, Self::FIRST)
     }
 
-    /// As [`Records::at`], from this identifier on.
+    /// Like [`Records::at`], from this identifier on.
     pub(super) fn from(
         &self,
         place: &Place,
@@ -373,7 +394,7 @@ impl Records {
         entries.take_while(move |(other, _)| other == place).map(|(_, process)| *process)
     }
 
-    /// As [`Records::at`], of one node.
+    /// Like [`Records::at`], of one node.
     pub(super) fn on_node(
         &self,
         place: &Place,
@@ -384,14 +405,15 @@ impl Records {
     }
 
     /// The number of the change by which a process joined, if it is in the place.
-    pub(super) fn joined_by(&self, place: Place, process: ProcessId) -> Option<u64> {
+    pub(super) fn joined_at(&self, place: Place, process: ProcessId) -> Option<u64> {
         self.joined.get(&(place, process)).copied()
     }
 
-    /// The process of a node that has a name, and the number of the change by which it took it.
+    /// The process that holds an announcement on a node, and the version at which it registered
+    /// that name.
     pub(super) fn announced(&self, node: NodeId, name: &Place) -> Option<(ProcessId, u64)> {
         let process = self.on_node(name, node).next()?;
-        Some((process, self.joined_by(name.clone(), process)?))
+        Some((process, self.joined_at(name.clone(), process)?))
     }
 
     /// The processes of a group: first those of this node, then the others.
@@ -403,8 +425,8 @@ impl Records {
     }
 }
 
-/// Whether a state of a record shows no more life of the server than another one.
-fn shows_no_more_life(state: &RecordState, than: &RecordState) -> bool {
+/// Whether `state` has neither a newer server nor a higher heartbeat than `than`.
+fn is_no_fresher(state: &RecordState, than: &RecordState) -> bool {
     (state.server, state.beat) <= (than.server, than.beat)
 }
 

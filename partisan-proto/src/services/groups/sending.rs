@@ -1,12 +1,12 @@
-//! Messages for all members of a group: one copy for each node.
+//! Delivery of a message to all members of a group, with one copy per node on the wire.
 //!
-//! A message that waits for every member goes to the *courier* of the group on each node. That is
-//! a process, so the flow control of its mailbox holds up the senders of this group and no others.
-//! A node with a single member needs none. A message that passes over full mailboxes never waits,
-//! so it goes to the group server, which answers with a receipt.
+//! A message with backpressure goes to the group's *forwarder* on each node. The forwarder is a
+//! process with its own mailbox, so a slow member blocks only the senders of this group. A node
+//! with a single member needs no forwarder. An *offer* skips full mailboxes and never blocks, so
+//! the group server delivers it itself and answers with a receipt.
 //!
-//! The price: a courier is one more step, so a message that goes straight to a member may overtake
-//! an earlier one to its group.
+//! The forwarder adds a hop, so a direct message to a member may overtake an earlier message to its
+//! group.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::GROUP_NAMES;
-use super::news::MemberNews;
+use super::messages::MemberMessage;
 use crate::interface::Signal;
 use crate::processes::marked::Mark;
 use crate::processes::offer::ROOM_NUMBER;
@@ -27,12 +27,12 @@ use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
 
-/// The greatest number of groups that have a courier on one node. Couriers count as processes of
+/// The maximum number of groups that have a forwarder on one node. Forwarders count as processes of
 /// the node. The members of further groups get one copy each.
 pub const MAX_COURIERS: usize = 1 << 14;
 
 const RECEIPT_MARK: Mark = Mark::new(*b"gr");
-/// Marks the message by which a server tells its courier that a process joined or left.
+/// Marks the message by which a server tells its forwarder that a process joined or left.
 const MEMBER_MARK: Mark = Mark::new(*b"gj");
 
 /// A process that gets one copy of a message for a group.
@@ -66,11 +66,11 @@ impl SendOutcome {
     #[must_use]
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: &[u8]) -> Bytes {
         let group = GROUP_NAMES.to_wire(group);
-        MemberNews::Offer { group, reply_to, payload: payload.to_vec() }.write()
+        MemberMessage::Offer { group, reply_to, payload: payload.to_vec() }.write()
     }
 
-    /// Notes whether a recipient is known to have been sent its copy. That is `false` for an offer,
-    /// until its receipt comes.
+    /// Records whether a recipient's copy is known to be sent. For an offer pass `false`: its
+    /// receipt corrects the outcome later.
     pub fn on_sent(&mut self, recipient: &Recipient, is_sent: bool) {
         match is_sent {
             true => self.sent += recipient.members,
@@ -96,7 +96,8 @@ pub(super) fn offer_to_all(
     members: impl Iterator<Item = ProcessId>,
     message: &Offer,
 ) -> Bytes {
-    let (mut sent, mut passed_over) = (0_usize, Vec::new());
+    let mut sent = 0_usize;
+    let mut passed_over = Vec::new();
     for member in members {
         match cx.offer(Offer { to: member.serial, ..message.clone() }) {
             true => sent += 1,
@@ -106,95 +107,105 @@ pub(super) fn offer_to_all(
     RECEIPT_MARK.write(&(sent, passed_over))
 }
 
-/// The couriers of one server.
+/// The forwarders of one server.
 #[derive(Debug, Default)]
-pub(super) struct Couriers {
-    /// The courier of each group, and the monitor on it.
+pub(super) struct Forwarders {
+    /// The forwarder of each group, and the monitor on it.
     by_group: BTreeMap<ProcessName, (ProcessId, u64)>,
     by_monitor: BTreeMap<u64, (ProcessName, ProcessId)>,
     serials: BTreeSet<Serial>,
 }
 
-impl Couriers {
+impl Forwarders {
     pub(super) fn contains(&self, process: Serial) -> bool {
         self.serials.contains(&process)
     }
 
-    pub(super) fn is_running(&self, group: &ProcessName, courier: ProcessId) -> bool {
-        self.running(group) == Some(courier)
+    pub(super) fn is_running(&self, group: &ProcessName, forwarder: ProcessId) -> bool {
+        self.running(group) == Some(forwarder)
     }
 
     fn running(&self, group: &ProcessName) -> Option<ProcessId> {
-        let (courier, monitor) = self.by_group.get(group)?;
-        self.by_monitor.contains_key(monitor).then_some(*courier)
+        let (forwarder, monitor) = self.by_group.get(group)?;
+        self.by_monitor.contains_key(monitor).then_some(*forwarder)
     }
 
-    /// Tells the courier of a group that a process of this node joined or left. Starts it with the
-    /// second member, and ends it with the last. Returns the courier that has ended.
+    /// Tells a group's forwarder that a local process has joined or left. The forwarder starts when
+    /// the second member joins, and stops when the last one leaves. Returns it if it was stopped.
     pub(super) fn on_change(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (group, process, joined): (&ProcessName, ProcessId, bool),
+        group: &ProcessName,
+        process: ProcessId,
+        joined: bool,
         members: impl Iterator<Item = ProcessId> + Clone,
     ) -> Option<ProcessId> {
         let count = members.clone().take(2).count();
         if count == 0 {
-            let (courier, _) = self.by_group.remove(group)?;
-            cx.exit(courier, ExitReason::Kill);
-            return Some(courier);
+            let (forwarder, _) = self.by_group.remove(group)?;
+            cx.exit(forwarder, ExitReason::Kill);
+            return Some(forwarder);
         }
-        if let Some(courier) = self.running(group) {
-            cx.send(&courier.into(), MEMBER_MARK.write(&(process.serial, joined)));
+        if let Some(forwarder) = self.running(group) {
+            cx.send(&forwarder.into(), MEMBER_MARK.write(&(process.serial, joined)));
         } else if count > 1
             && self.by_group.len() < MAX_COURIERS
             && !self.by_group.contains_key(group)
         {
             let members = members.map(|member| member.serial).collect();
-            let actor = Courier::new(cx.me(), group.clone(), members);
-            let (courier, monitor) = cx.spawn_monitor(Box::new(actor));
-            self.by_group.insert(group.clone(), (courier, monitor));
-            self.by_monitor.insert(monitor, (group.clone(), courier));
-            self.serials.insert(courier.serial);
+            let actor = Forwarder::new(cx.me(), group.clone(), members);
+            let (forwarder, monitor) = cx.spawn_monitor(Box::new(actor));
+            self.by_group.insert(group.clone(), (forwarder, monitor));
+            self.by_monitor.insert(monitor, (group.clone(), forwarder));
+            self.serials.insert(forwarder.serial);
         }
         None
     }
 
-    /// Returns the courier that a monitor was about, with its group. The group keeps its entry, so
-    /// that a node at its limit of processes does not try again at each join.
+    /// Returns the group and the forwarder whose monitor has fired. The group keeps its entry, so
+    /// that a node at its process limit does not retry the spawn at each join.
     pub(super) fn on_down(&mut self, monitor: u64) -> Option<(ProcessName, ProcessId)> {
         self.by_monitor.remove(&monitor).inspect(|(_, it)| _ = self.serials.remove(&it.serial))
     }
 
     pub(super) fn end_all(&self, cx: &mut ActorContext<'_>) {
-        self.by_group.values().for_each(|(courier, _)| cx.exit(*courier, ExitReason::Kill));
+        self.by_group.values().for_each(|(forwarder, _)| cx.exit(*forwarder, ExitReason::Kill));
     }
 }
 
 /// Passes each message on to the members of one group on its node.
 #[derive(Debug)]
-pub(super) struct Courier {
+pub(super) struct Forwarder {
     server: ProcessId,
-    /// The monitor on the server, which cannot end its couriers when it is killed.
+    /// The monitor on the server. A killed server cannot stop its forwarders, so they stop
+    /// themselves.
     monitor: u64,
     group: ProcessName,
     members: BTreeSet<Serial>,
     /// The copies of the last message that found no room.
     blocked: Vec<Offer>,
     retry: Retry,
-    left: ReceiverPoll,
+    poll: ReceiverPoll,
 }
 
-impl Courier {
+impl Forwarder {
     pub(super) fn new(server: ProcessId, group: ProcessName, members: BTreeSet<Serial>) -> Self {
-        let (blocked, retry, left) = Default::default();
-        Self { server, monitor: 0, group, members, blocked, retry, left }
+        Self {
+            server,
+            monitor: 0,
+            group,
+            members,
+            blocked: Vec::new(),
+            retry: Retry::default(),
+            poll: ReceiverPoll::default(),
+        }
     }
 }
 
-impl Actor for Courier {
+impl Actor for Forwarder {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.monitor = cx.monitor(self.server);
-        let started = MemberNews::CourierStarted(self.group.clone(), cx.me().serial);
+        let started = MemberMessage::ForwarderStarted(self.group.clone(), cx.me().serial);
         cx.send(&self.server.into(), started.write());
     }
 
@@ -218,13 +229,15 @@ impl Actor for Courier {
             }
             Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
                 self.blocked.retain(|copy| !cx.offer(copy.clone()));
+                // A blocking member may have left, with the server's notice stuck behind the
+                // backlog.
                 if number != ROOM_NUMBER && self.retry.is_slow() {
-                    self.left.ask(cx, (self.server, self.group.as_str()), &self.blocked);
+                    self.poll.ask(cx, self.server, self.group.as_str(), &self.blocked);
                 }
             }
             Input::Signal(Signal::Down { .. }) => return cx.end(ExitReason::Shutdown),
             Input::Signal(signal) => {
-                let left = self.left.on_signal(&signal).unwrap_or_default();
+                let left = self.poll.on_signal(&signal).unwrap_or_default();
                 left.iter().for_each(|member| _ = self.members.remove(member));
                 self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
             }

@@ -1,4 +1,4 @@
-//! The server of a node for process groups.
+//! The group server: its state, the requests of local processes, and the dispatch of its inputs.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -6,16 +6,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::catch_up::CatchUp;
-use super::doubts::Doubts;
-use super::exchange::{COLLECT, COMPARE_INTERVAL, Task};
+use super::discovery::Discovery;
+use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::followers::Followers;
-use super::gaps::Gaps;
-use super::greetings::Greetings;
-use super::news::{GroupDigest, MemberNews, NodeValues, courier_name, offers_name, passes_on_name};
-use super::reach::Reach;
+use super::messages::{
+    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
+};
+use super::probes::Probes;
 use super::reading::Sizes;
 use super::records::{Change, Records};
-use super::sending::{Couriers, offer_to_all};
+use super::repair::Gaps;
+use super::sending::{Forwarders, offer_to_all};
+use super::suspicion::Suspicions;
 use super::values::{Member, Values};
 use super::{
     GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply,
@@ -45,7 +47,8 @@ pub struct GroupServer {
     pub(super) sizes: Sizes,
     pub(super) values: Values,
     pub(super) followers: Followers,
-    couriers: Couriers,
+    forwarders: Forwarders,
+    /// Whether the server has announced that it accepts offers. It does so at the first join.
     has_announced: bool,
     /// The processes of this node that are in a group or watch one.
     local: OrderedMap<Serial, Local>,
@@ -55,17 +58,19 @@ pub struct GroupServer {
     pub(super) watchers: OrderedSet<(ProcessName, Serial)>,
     /// The peers, each with the beginning of its session.
     pub(super) connected: OrderedMap<NodeId, Instant>,
-    /// The last change of this node that was broadcast, and the number of the last such value.
-    pub(super) told: u64,
-    pub(super) values_told: u64,
+    /// The version of the last local change that was broadcast.
+    pub(super) broadcast_version: u64,
+    /// The version of the last local value that was broadcast.
+    pub(super) broadcast_value_version: u64,
     pub(super) timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
     pub(super) compared: Option<NodeId>,
     pub(super) catch_up: Option<CatchUp>,
-    pub(super) reach: Reach,
-    pub(super) greetings: Greetings,
-    pub(super) doubts: Doubts,
-    pub(super) do_neighbors_change: bool,
+    pub(super) probes: Probes,
+    pub(super) discovery: Discovery,
+    pub(super) suspicions: Suspicions,
+    /// Whether the membership manager routinely replaces healthy neighbors.
+    pub(super) has_neighbor_churn: bool,
     pub(super) gaps: Gaps,
 }
 
@@ -91,7 +96,7 @@ impl GroupServer {
         ServerRef::new(Self::on(node).target().clone())
     }
 
-    /// Serves a call whose name is as servers keep it.
+    /// Serves a call whose name is already escaped.
     pub(super) fn serve(&mut self, cx: &mut ActorContext<'_>, call: GroupCall) -> GroupReply {
         let me = cx.me();
         match call {
@@ -140,7 +145,7 @@ impl GroupServer {
         }
     }
 
-    /// Serves a request whose group is as servers keep it.
+    /// Serves a request whose group is already escaped.
     pub(super) fn on_member_request(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -150,11 +155,11 @@ impl GroupServer {
         match (self.answer(&request), request) {
             (Some(reply), _) => caller.reply(cx, &reply),
             (None, MemberRequest::Reachable { group, is_offer }) => {
-                self.await_reach(cx, (group, is_offer), caller);
+                self.await_probes(cx, group, is_offer, caller);
             }
             (None, request) => {
                 let reply = self.serve_members(cx, request);
-                self.followers.tell(cx, &self.records, &self.values);
+                self.followers.flush(cx, &self.records, &self.values);
                 caller.reply(cx, &reply);
             }
         }
@@ -194,71 +199,75 @@ impl GroupServer {
                 }
                 MemberReply::Done
             }
-            question => self.answer(&question).unwrap_or(MemberReply::Done),
+            request => self.answer(&request).unwrap_or(MemberReply::Done),
         }
     }
 
-    fn on_member_news(
+    fn on_member_message(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (from, channel): (NodeId, ChannelId),
-        news: MemberNews,
+        from: NodeId,
+        channel: ChannelId,
+        news: MemberMessage,
     ) {
         let me = cx.me();
         match news {
-            MemberNews::AskValues(asked) => {
+            MemberMessage::AskValues(asked) => {
                 if let Some(answer) = self.values.answer(&self.records, me.node, asked, &mut 0) {
                     Self::send(cx, from, answer.without_numbers().write());
                 }
             }
-            MemberNews::Values { asked, last, values } => {
+            MemberMessage::Values { asked, last, values } => {
                 let values = values.into_iter().map(|value| (0, value)).collect();
                 self.on_values(cx, from, vec![NodeValues { node: from, asked, last, values }]);
             }
-            MemberNews::AskValuesOf(all) => {
+            MemberMessage::AskValuesOf(all) => {
                 let answers = self.values.answers(&self.records, all);
                 if !answers.is_empty() {
-                    Self::send(cx, from, MemberNews::ValuesOf(answers).write());
+                    Self::send(cx, from, MemberMessage::ValuesOf(answers).write());
                 }
             }
-            MemberNews::ValuesOf(all) => self.on_values(cx, from, all),
-            MemberNews::NewValues(values) => self.on_new_values(cx.now(), values),
-            MemberNews::Beats { roster, numbers, is_answer } => {
-                self.on_beats(cx, (from, is_answer), roster, numbers);
+            MemberMessage::ValuesOf(all) => self.on_values(cx, from, all),
+            MemberMessage::NewValues(values) => self.on_new_values(cx.now(), values),
+            MemberMessage::Heartbeats { roster, numbers, is_answer } => {
+                self.on_heartbeats(cx, from, is_answer, roster, numbers);
             }
-            MemberNews::Doubt(state) => self.on_doubt(cx, &state),
-            MemberNews::Seek { state, greeters } => self.on_seek(cx, &state, greeters),
-            MemberNews::Offer { group, reply_to, payload } => {
+            MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
+            MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
+            MemberMessage::Offer { group, reply_to, payload } => {
                 let message = Offer::new(me.serial, from, channel, payload.into());
                 let group = Place::Group(group);
                 let receipt = offer_to_all(cx, self.records.on_node(&group, me.node), &message);
                 cx.relay(&reply_to.into(), receipt);
             }
-            MemberNews::CourierStarted(group, serial) => {
-                let courier = ProcessId { serial, ..me };
-                if from == me.node && self.couriers.is_running(&group, courier) {
-                    // A request may have named the process before its start.
+            MemberMessage::ForwarderStarted(group, serial) => {
+                let forwarder = ProcessId { serial, ..me };
+                // The last member may have left, and the forwarder been stopped, while this was in
+                // flight.
+                if from == me.node && self.forwarders.is_running(&group, forwarder) {
+                    // A join may have named this identifier before the forwarder was spawned under
+                    // it.
                     let joined = self.local.get(&serial).map(|local| local.joined.clone());
-                    joined.into_iter().flatten().for_each(|place| self.leave(cx, place, courier));
-                    self.announce_courier(cx, &group, courier, true);
+                    joined.into_iter().flatten().for_each(|place| self.leave(cx, place, forwarder));
+                    self.announce_forwarder(cx, &group, forwarder, true);
                 }
             }
         }
     }
 
-    fn announce_courier(
+    fn announce_forwarder(
         &mut self,
         cx: &mut ActorContext<'_>,
         group: &ProcessName,
         process: ProcessId,
         joined: bool,
     ) {
-        let place = courier_name(process.node, GroupDigest::of(group));
+        let place = forwarder_name(process.node, GroupDigest::of(group));
         self.change(cx, Change { place, process, joined });
     }
 
-    /// Passes changes of the records on to all that depends on them.
-    pub(super) fn follow(&mut self, cx: &mut ActorContext<'_>, changes: Vec<Change>) {
+    /// Propagates changes of the records to values, counts, followers, watchers and forwarders.
+    pub(super) fn propagate(&mut self, cx: &mut ActorContext<'_>, changes: Vec<Change>) {
         for change in changes {
             self.values.on_change(&change);
             let Change { place, process, joined } = change;
@@ -267,7 +276,7 @@ impl GroupServer {
                 Place::Name(name) => {
                     self.sizes.on_name(name, process, joined);
                     if joined {
-                        self.settle(cx, &place);
+                        self.resolve_conflict(cx, &place);
                     }
                 }
             }
@@ -281,14 +290,15 @@ impl GroupServer {
         process: ProcessId,
         joined: bool,
     ) {
-        let (me, place) = (cx.me().node, Place::Group(group.clone()));
+        let me = cx.me().node;
+        let place = Place::Group(group.clone());
         self.sizes.on_change(me, group, process.node, joined);
         self.followers.on_change(&(group.clone(), process), !joined, joined);
         self.notify(cx, group, process, joined);
         if process.node == me {
             let members = self.records.on_node(&place, me);
-            if let Some(ended) = self.couriers.on_change(cx, (group, process, joined), members) {
-                self.announce_courier(cx, group, ended, false);
+            if let Some(ended) = self.forwarders.on_change(cx, group, process, joined, members) {
+                self.announce_forwarder(cx, group, ended, false);
             }
         }
     }
@@ -312,9 +322,9 @@ impl GroupServer {
         }
     }
 
-    /// Lets only the process with the smallest identifier keep a name. Each server decides for the
-    /// processes of its own node.
-    fn settle(&mut self, cx: &mut ActorContext<'_>, name: &Place) {
+    /// Resolves a conflict over a cluster name: the process with the smallest identifier keeps it.
+    /// Each server evicts only its own processes.
+    fn resolve_conflict(&mut self, cx: &mut ActorContext<'_>, name: &Place) {
         let me = cx.me();
         let losers = self.records.at(name).skip(1).filter(|process| process.node == me.node);
         for process in losers.collect::<Vec<_>>() {
@@ -325,7 +335,7 @@ impl GroupServer {
         }
     }
 
-    /// Returns what is kept of a process of this node, and monitors it from the first time on.
+    /// Returns the entry of a local process. The first use creates it and monitors the process.
     fn local(&mut self, cx: &mut ActorContext<'_>, process: ProcessId) -> &mut Local {
         let monitors = &mut self.monitors;
         self.local.entry(process.serial).or_insert_with(|| {
@@ -349,14 +359,14 @@ impl GroupServer {
 
     fn change(&mut self, cx: &mut ActorContext<'_>, change: Change) {
         if self.records.change(cx.now(), &change) {
-            self.follow(cx, vec![change]);
-            self.set(cx, COLLECT, Task::Tell);
+            self.propagate(cx, vec![change]);
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }
     }
 
     fn join(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) -> GroupReply {
-        // A courier that is a member would pass each message on for ever.
-        if self.couriers.contains(process.serial) {
+        // A forwarder that joined its own group would forward each message to itself forever.
+        if self.forwarders.contains(process.serial) {
             return GroupReply::Done;
         }
         let has_joined = |local: &Local| local.joined.contains(&place);
@@ -386,10 +396,10 @@ impl GroupServer {
         if self.join(cx, Place::Group(member.0.clone()), member.1) == GroupReply::Full {
             return MemberReply::Full;
         }
-        if self.values.get(&member) != Some(&value) && !self.couriers.contains(member.1.serial) {
+        if self.values.get(&member) != Some(&value) && !self.forwarders.contains(member.1.serial) {
             self.followers.on_change(&member, true, true);
-            self.values.set(&mut self.records, (cx.now(), cx.me()), member, value);
-            self.set(cx, COLLECT, Task::Tell);
+            self.values.set(&mut self.records, cx.now(), cx.me(), member, value);
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }
         MemberReply::Done
     }
@@ -445,11 +455,11 @@ impl GroupServer {
         }
     }
 
-    /// Does what is left after each input.
-    fn finish(&mut self, cx: &mut ActorContext<'_>) {
+    /// Runs after each input, and resumes whatever that input may have unblocked.
+    fn after_input(&mut self, cx: &mut ActorContext<'_>) {
         self.end_catch_up(cx);
-        self.answer_reached(cx);
-        self.followers.tell(cx, &self.records, &self.values);
+        self.resume_senders(cx);
+        self.followers.flush(cx, &self.records, &self.values);
     }
 }
 
@@ -468,7 +478,7 @@ impl GenServer for GroupServer {
         let own = RecordState { node, server, beat: 1, version: 0 };
         self.node = Some(node);
         self.records.begin(cx.now(), own);
-        let first = Change { place: passes_on_name(node), process: cx.me(), joined: true };
+        let first = Change { place: gossip_name(node), process: cx.me(), joined: true };
         self.records.change(cx.now(), &first);
         for name in [GROUP_HANDLER, NEWS_HANDLER] {
             cx.subscribe(HandlerId::of_library(name));
@@ -476,7 +486,7 @@ impl GenServer for GroupServer {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
         self.begin_catch_up(cx);
-        self.set(cx, COMPARE_INTERVAL, Task::Compare);
+        self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
         Init::Run(Next::Wait)
     }
 
@@ -487,23 +497,24 @@ impl GenServer for GroupServer {
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         let call = call.into_wire();
-        let waits = match &call {
+        let must_wait = match &call {
+            // During the catch-up, a name that looks free may have a holder on another node.
             GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
                 self.catch_up.is_some()
                     && self.records.at(&Place::Name(name.clone())).next().is_none()
             }
-            // It must not overtake a registration that waits.
+            // An unregistration must not overtake a deferred registration of the same name.
             GroupCall::Unregister(..) => true,
             _ => false,
         };
-        match self.catch_up.as_mut().filter(|_| waits) {
+        match self.catch_up.as_mut().filter(|_| must_wait) {
             Some(catch_up) => match catch_up.keep(call, caller) {
                 true => CallResult::later(),
                 false => CallResult::reply(GroupReply::Full),
             },
             None => {
                 let reply = self.serve(cx, call);
-                self.followers.tell(cx, &self.records, &self.values);
+                self.followers.flush(cx, &self.records, &self.values);
                 CallResult::reply(reply)
             }
         }
@@ -519,7 +530,7 @@ impl GenServer for GroupServer {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;
         }
-        ReceiverPoll::answer(cx, (call, from), |group, process| {
+        ReceiverPoll::answer(cx, call, from, |group, process| {
             let joined = self.local.get(&process).map(|local| &local.joined);
             let group = ProcessName::new(group).ok().map(Place::Group);
             joined.zip(group).is_some_and(|(joined, group)| joined.contains(&group))
@@ -528,7 +539,7 @@ impl GenServer for GroupServer {
 
     fn handle_cast(&mut self, news: GroupNews, cx: &mut ActorContext<'_>) -> Next<Self> {
         self.on_news(cx, news);
-        self.finish(cx);
+        self.after_input(cx);
         Next::Wait
     }
 
@@ -543,9 +554,10 @@ impl GenServer for GroupServer {
         overview.groups = Some(groups);
     }
 
-    /// Says that the processes of this node are in no group any more.
+    /// Declares this node dead, so that the others remove its members without waiting for a
+    /// timeout.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
-        self.couriers.end_all(cx);
+        self.forwarders.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
             self.broadcast(cx, &GroupNews::Lost(state), Spread::Usual);
         }
@@ -562,30 +574,30 @@ impl GenServer for GroupServer {
             Info::Signal(Signal::Down { number, target, .. }) => {
                 self.catch_up.iter_mut().for_each(|it| it.on_down(target.node(), number));
                 self.on_process_end(cx, number);
-                if let Some((group, courier)) = self.couriers.on_down(number) {
-                    self.announce_courier(cx, &group, courier, false);
+                if let Some((group, forwarder)) = self.forwarders.on_down(number) {
+                    self.announce_forwarder(cx, &group, forwarder, false);
                 }
             }
             Info::Signal(Signal::Members { version, members, .. }) => {
                 self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
-                self.greetings.members = members;
+                self.discovery.members = members;
                 cx.await_members(Some(version));
             }
             Info::Signal(Signal::Reach(ReachNews::NeighborsChange)) => {
-                self.do_neighbors_change = true
+                self.has_neighbor_churn = true
             }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, reason }) => {
                 self.on_node_down(cx, instance.node, reason);
             }
             Info::Message { from, channel, payload } => {
-                if let Some(news) = MemberNews::read(&payload) {
-                    self.on_member_news(cx, (from, channel), news);
+                if let Some(news) = MemberMessage::read(&payload) {
+                    self.on_member_message(cx, from, channel, news);
                 }
             }
             Info::Signal(_) => {}
         }
-        self.finish(cx);
+        self.after_input(cx);
         Next::Wait
     }
 }

@@ -1,24 +1,25 @@
-//! The values of members.
+//! Replication of presence values.
 //!
-//! A record cannot carry values, since nodes of 0.1.1 pass it on. So it only shows that a node has new ones:
-//! its server takes the name [`values_name`] anew, and the number of that change is the number of the value.
-//! The server broadcasts the values behind the changes. A server that sees a greater number than it has got
-//! asks for them: see `gaps.rs`. A value is removed together with its member and only so, so a removed value
-//! cannot return.
+//! A record cannot carry values, because nodes of 0.1.1 must be able to replicate it. It only
+//! signals that there are new ones: for each value the server registers [`values_name`] again, and
+//! the version of that change becomes the value's number. The values follow in a broadcast of their
+//! own. A server whose replica shows a higher number than it has received requests the rest: see
+//! [`repair`](super::repair). A value is only ever removed together with its member, so a late
+//! message cannot bring it back.
 //!
-//! Servers of 0.1.2 broadcast no values and tell no numbers. Each other server asks them directly, and they
-//! ask each owner.
+//! Servers of 0.1.2 neither broadcast nor number their values. Other servers fetch values directly
+//! from them, and they fetch directly from each owner.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::news::{MemberValue, NodeValues, ValuesAsked, values_name};
+use super::messages::{MemberValue, NodeValues, ValuesRequest, values_name};
 use super::records::{Change, Records};
 use super::{MAX_VALUE_BYTES, Place, Value};
 use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
-/// An answer ends with the value that takes it beyond this length, in bytes.
-const ANSWER_BYTES: usize = 32 << 10;
+/// A soft limit on the size of an answer, in bytes. The last value may exceed it.
+const MAX_ANSWER_BYTES: usize = 32 << 10;
 
 /// A process in a group.
 pub(super) type Member = (ProcessName, ProcessId);
@@ -26,12 +27,13 @@ pub(super) type Member = (ProcessName, ProcessId);
 /// The values of the members of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    /// Each value with its number, which is zero if its server did not tell it.
+    /// Each value with its number. The number is zero for a value from a server of 0.1.2.
     by_member: BTreeMap<Member, (Value, u64)>,
     /// The members by their node and the number of their value.
     by_number: BTreeMap<(NodeId, u64), Member>,
-    /// This node, once it has had a value, and the length of its values.
+    /// This node. It is set with the first local value.
     own: Option<NodeId>,
+    /// The total size of the local values.
     own_bytes: usize,
     /// The number up to which the values of each other node are known.
     known: BTreeMap<NodeId, u64>,
@@ -48,7 +50,7 @@ impl Values {
         of_group.map(|((_, process), (value, _))| (*process, value.clone())).collect()
     }
 
-    /// Whether a member of this node may have this value.
+    /// Whether setting a local member's value would stay within [`MAX_VALUE_BYTES`].
     pub(super) fn has_room(&self, member: &Member, value: &Value) -> bool {
         self.own_bytes - self.get(member).map_or(0, Value::len) + value.len() <= MAX_VALUE_BYTES
     }
@@ -57,7 +59,8 @@ impl Values {
     pub(super) fn set(
         &mut self,
         records: &mut Records,
-        (now, server): (Instant, ProcessId),
+        now: Instant,
+        server: ProcessId,
         member: Member,
         value: Value,
     ) {
@@ -69,7 +72,7 @@ impl Values {
 
     /// Whether the values of this node fit into about one message.
     pub(super) const fn are_short(&self) -> bool {
-        self.own_bytes <= ANSWER_BYTES
+        self.own_bytes <= MAX_ANSWER_BYTES
     }
 
     fn insert(&mut self, member: Member, value: Value, number: u64) {
@@ -101,49 +104,52 @@ impl Values {
         }
     }
 
-    /// The question for the values of another node, if its record shows newer ones.
-    pub(super) fn question(&self, records: &Records, node: NodeId) -> Option<ValuesAsked> {
-        question(records, node, self.known.get(&node).copied().unwrap_or(0))
+    /// The request for the values of another node, if its record shows newer ones.
+    pub(super) fn request(&self, records: &Records, node: NodeId) -> Option<ValuesRequest> {
+        request(records, node, self.known.get(&node).copied().unwrap_or(0))
     }
 
     /// The values of this node after a number, for a broadcast.
-    pub(super) fn news(&self, records: &Records, me: NodeId, after: u64) -> Option<NodeValues> {
-        let asked = self.own.and_then(|_| question(records, me, after))?;
-        let news = self.answer(records, me, asked, &mut 0)?;
-        // A server that has all values may not know that it has them up to a later change.
-        Some(NodeValues { last: news.last.min(newest(records, me)?), ..news })
+    pub(super) fn since(&self, records: &Records, me: NodeId, after: u64) -> Option<NodeValues> {
+        let asked = self.own.and_then(|_| request(records, me, after))?;
+        let update = self.answer(records, me, asked, &mut 0)?;
+        // The next broadcast continues from `last`. End at the newest value and not at a later
+        // change, or a receiver that has all values could see a gap.
+        Some(NodeValues { last: update.last.min(newest(records, me)?), ..update })
     }
 
-    /// The answers to questions about several nodes, as far as they fit into one message.
+    /// The answers to requests about several nodes, as far as they fit into one message.
     pub(super) fn answers(
         &self,
         records: &Records,
-        all: Vec<(NodeId, ValuesAsked)>,
+        all: Vec<(NodeId, ValuesRequest)>,
     ) -> Vec<NodeValues> {
         let mut bytes = 0;
-        let numbered = all.into_iter().filter(|(node, _)| records.passes_on(*node));
+        let numbered = all.into_iter().filter(|(node, _)| records.can_gossip(*node));
         let answers =
             numbered.filter_map(|(node, asked)| self.answer(records, node, asked, &mut bytes));
         answers.filter(|answer| answer.last > answer.asked.after).collect()
     }
 
-    /// The answer to a question about one node, in a message that has `bytes` so far. It ends before the first
-    /// member that the other server does not know yet; that server asks again when it does.
+    /// Answers a request for one node's values, and adds the answer's size to `bytes`. The answer
+    /// stops before the first member that the requester does not know yet. It asks again when it
+    /// does.
     pub(super) fn answer(
         &self,
         records: &Records,
         node: NodeId,
-        asked: ValuesAsked,
+        asked: ValuesRequest,
         bytes: &mut usize,
     ) -> Option<NodeValues> {
         let state = records.state(node).filter(|state| state.server == asked.server)?;
         let is_own = self.own == Some(node);
         let mut last = if is_own { state.version } else { *self.known.get(&node)? };
-        let (first, mut values) = ((node, asked.after.saturating_add(1)), Vec::new());
+        let first = (node, asked.after.saturating_add(1));
+        let mut values = Vec::new();
         for ((_, number), member) in self.by_number.range(first..=(node, u64::MAX)) {
             let (group, process) = member.clone();
-            let joined = records.joined_by(Place::Group(group.clone()), process)?;
-            if joined > asked.known || *bytes >= ANSWER_BYTES {
+            let joined = records.joined_at(Place::Group(group.clone()), process)?;
+            if joined > asked.known || *bytes >= MAX_ANSWER_BYTES {
                 last = number - 1;
                 break;
             }
@@ -154,14 +160,15 @@ impl Values {
         Some(NodeValues { node, asked, last, values })
     }
 
-    /// Takes values of another node. Returns the members whose values have changed, or `None` if these are not
-    /// the next values.
-    pub(super) fn take(&mut self, records: &Records, news: NodeValues) -> Option<Vec<Member>> {
-        let NodeValues { node, asked, last, values } = news;
-        let next = self.question(records, node)?;
-        // A damaged number must not hide later values.
+    /// Applies another node's values. Returns the members whose values have changed, or `None` if
+    /// the update is stale or out of order.
+    pub(super) fn apply(&mut self, records: &Records, update: NodeValues) -> Option<Vec<Member>> {
+        let NodeValues { node, asked, last, values } = update;
+        let next = self.request(records, node)?;
+        // A corrupt number must not hide later values.
         let last = last.min(next.known);
-        // A value without a number may be older than one that is here, unless it answers the present question.
+        // An unnumbered value could overwrite a newer one, so accept it only in answer to the
+        // current request.
         let has_numbers = values.iter().all(|(number, _)| *number > 0);
         let follows = asked.after == next.after || (has_numbers && asked.after < next.after);
         if asked.server != next.server || asked.known > next.known || !follows || last <= next.after
@@ -173,8 +180,9 @@ impl Values {
         for (number, MemberValue { group, process: serial, joined, value }) in values {
             let process = ProcessId { node, birth: asked.server.birth, serial };
             let is_next = number == 0 || (next.after < number && number <= last);
-            // The member may have left since, and joined again.
-            if is_next && records.joined_by(Place::Group(group.clone()), process) == Some(joined) {
+            // If the member has left and rejoined meanwhile, this value belongs to its earlier
+            // membership.
+            if is_next && records.joined_at(Place::Group(group.clone()), process) == Some(joined) {
                 let member = (group, process);
                 changed.extend((self.get(&member) != Some(&value)).then(|| member.clone()));
                 self.insert(member, value, number);
@@ -189,8 +197,8 @@ fn newest(records: &Records, node: NodeId) -> Option<u64> {
     records.announced(node, &values_name(node)).map(|(_, number)| number)
 }
 
-/// The question for the values of a node after a number, if its record shows any.
-fn question(records: &Records, node: NodeId, after: u64) -> Option<ValuesAsked> {
+/// The request for the values of a node after a number, if its record shows any.
+fn request(records: &Records, node: NodeId, after: u64) -> Option<ValuesRequest> {
     let state = records.state(node).filter(|_| newest(records, node) > Some(after))?;
-    Some(ValuesAsked { server: state.server, known: state.version, after })
+    Some(ValuesRequest { server: state.server, known: state.version, after })
 }

@@ -1,34 +1,36 @@
-//! The nodes that may publish without this node hearing of it.
+//! Tracks the unreachable nodes, which may publish without this node noticing.
 //!
-//! A node that is cut off goes on publishing. If the same run comes back, its server says so. If
-//! that run ends first, the next one knows nothing of it. So a server remembers the nodes that are
-//! out of touch, and tells of a gap when one comes back as another run. The gap then follows the
-//! last loss, and a subscriber that reads the present state after it has missed nothing.
+//! A partitioned node keeps publishing. If the same incarnation returns, its server says that it
+//! has published. But if it restarts first, the new incarnation knows nothing of that. So a server
+//! remembers the unreachable nodes, and reports a gap when one returns as another incarnation. The
+//! gap then comes after the last lost publication, so a subscriber that reloads its state on a gap
+//! misses nothing.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::types::{Incarnation, NodeId, ProcessId};
 
-/// The most absent nodes that a server remembers. Beyond that it forgets them, and tells of a gap.
+/// The maximum number of absent nodes that a server remembers. Beyond that it forgets them, and
+/// reports a gap.
 pub(super) const MAX_ABSENT: usize = 1 << 16;
 
-/// The nodes that are out of touch.
+/// The nodes that are unreachable.
 #[derive(Debug, Default)]
 pub(super) struct Absent {
     nodes: BTreeMap<NodeId, Absence>,
     members: BTreeSet<NodeId>,
 }
 
-/// How a node got out of touch.
+/// Why a node counts as absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Absence {
-    /// It was a member in this run when the server learned of it, and was not in touch.
+    /// This incarnation was a member, but was already unreachable when the server learned of it.
     Unreached(Incarnation),
     /// Its server was lost without a goodbye.
     Lost,
-    /// This server of this run has said goodbye.
+    /// This server, in this incarnation of its node, has shut down gracefully.
     Stopped(ProcessId, Incarnation),
-    /// Its session ended in this run, which had no server until then.
+    /// The session with this incarnation has ended. It ran no topic server, but may start one.
     WithoutTopics(Incarnation),
 }
 
@@ -37,12 +39,12 @@ pub(super) enum Absence {
 pub(super) enum Loss {
     None,
     Gap,
-    /// A gap, unless the present run of the node [follows](super::restarts) this one.
+    /// A gap, unless the node's current incarnation [directly follows](super::restarts) this one.
     UnlessItFollows(Incarnation),
 }
 
 impl Absent {
-    /// Notes that a node is out of touch. Returns whether there is a gap: too many are.
+    /// Records an absent node. Returns `true` if the table has overflowed, which requires a gap.
     pub(super) fn add(&mut self, node: NodeId, absence: Absence) -> bool {
         if matches!(absence, Absence::WithoutTopics(_))
             && (self.nodes.contains_key(&node) || !self.members.contains(&node))
@@ -57,27 +59,28 @@ impl Absent {
         is_full
     }
 
-    /// Whether this server has said goodbye, so that all news of it are old.
+    /// Whether this server has said goodbye, so that any further message from it is stale.
     pub(super) fn has_stopped(&self, server: ProcessId) -> bool {
         matches!(self.nodes.get(&server.node), Some(Absence::Stopped(it, _)) if *it == server)
     }
 
-    /// These are the members now. Returns whether there is a gap: a lost node is none any more, so it
-    /// may never come back.
+    /// Updates the membership. Returns `true` if a lost node has left it. That node may never
+    /// return, so its gap is due now.
     pub(super) fn on_members(
         &mut self,
         members: &BTreeMap<NodeId, Incarnation>,
-        is_in_touch: impl Fn(NodeId) -> bool,
+        is_reachable: impl Fn(NodeId) -> bool,
     ) -> bool {
         let before = core::mem::replace(&mut self.members, members.keys().copied().collect());
         for (node, run) in members {
-            if !before.contains(node) && !is_in_touch(*node) {
+            if !before.contains(node) && !is_reachable(*node) {
                 self.nodes.entry(*node).or_insert(Absence::Unreached(*run));
             }
         }
         let mut has_gap = false;
         for node in before.difference(&self.members) {
-            // Under a partial view a node that stops is no member until it is back.
+            // Under a partial view a stopped node leaves the membership. Keep its entry for when it
+            // returns.
             if !matches!(self.nodes.get(node), Some(Absence::Stopped(..))) {
                 has_gap |= self.nodes.remove(node) == Some(Absence::Lost);
             }
@@ -85,8 +88,9 @@ impl Absent {
         has_gap
     }
 
-    /// This server has met the server of a node in this run, or has learned that it has none.
-    pub(super) fn on_back(
+    /// Handles contact with the incarnation `run` of a node. `server` is its topic server, if it
+    /// has one.
+    pub(super) fn on_returned(
         &mut self,
         node: NodeId,
         run: Incarnation,
@@ -94,7 +98,7 @@ impl Absent {
     ) -> Loss {
         let loss = match (self.nodes.get(&node).copied(), server) {
             (None, _) | (Some(Absence::WithoutTopics(_)), None) => return Loss::None,
-            // The node has not ended yet.
+            // The server has said goodbye, but its node is still shutting down.
             (Some(Absence::Stopped(_, last)), None) if last == run => return Loss::None,
             // Only the server has restarted, and its node does not know how often.
             (Some(Absence::Stopped(old, _)), Some(new)) if old.birth == new.birth => Loss::Gap,

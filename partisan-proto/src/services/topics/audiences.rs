@@ -1,12 +1,15 @@
-//! The couriers of each topic, and the numbers of what this node has sent to them.
+//! The publisher's routing table: the forwarders of each topic, and the sequence numbers sent to
+//! them.
 //!
-//! The publications for one courier that take one way are a *feed*. Each has the next number of its
-//! feed, so the courier notices a loss when a later one arrives. For the last ones no later one
-//! comes: a feed that has paused for a tick sends a *tally* behind them, until the courier confirms
-//! it. The price is two short messages for each pause.
+//! The publications that take one path to one forwarder form a *feed*. They are numbered
+//! consecutively, so the forwarder detects a loss when a later one arrives. That cannot reveal a
+//! loss at the tail. So a feed that has been idle for a tick sends a *watermark* with its next
+//! number, and repeats it until the forwarder confirms. This costs two short messages each time a
+//! feed goes idle.
 //!
-//! Each tick begins a *sweep* over the active topics, which goes on in steps. So many topics that pause
-//! together do not fill the queues with their tallies. The price: 100,000 topics take some seconds.
+//! Each tick starts a *sweep* that looks for idle feeds. It proceeds in steps, so that many topics
+//! that go idle together do not fill the send queues with watermarks. A sweep of 100,000 topics
+//! takes some seconds.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -14,7 +17,7 @@ use core::hash::Hasher;
 
 use bytes::Bytes;
 
-use super::news::{Batch, Choices, CourierNews, Run, Stamp, Way};
+use super::messages::{Batch, FeedPath, ForwarderMessage, Policies, Run, Stamp};
 use super::table::Table;
 use super::{CopyWay, Draft, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
@@ -22,47 +25,50 @@ use crate::processes::ActorContext;
 use crate::types::{ChannelId, NodeId, ProcessId, Serial};
 use crate::wire::{Destination, StableHasher};
 
-/// The server asks for a confirmation after it has sent this many bytes on a feed, and sends as many
-/// again while it waits. Its output never waits for a full mailbox, so this is its flow control.
+/// The flow control window of a feed that the server sends, in bytes. The server requests a
+/// confirmation after one window, and may send a second while it waits. It needs this because the
+/// runtime applies no backpressure to a service.
 const WINDOW: usize = 1 << 20;
-/// What a publication counts in the window beside its bytes.
+/// The fixed cost of a publication in the window, in bytes.
 const OVERHEAD: usize = 256;
-/// A step of a sweep ends with the topic that takes it beyond this many couriers.
+/// A soft limit on the forwarders that one step of a sweep visits. A topic is never split.
 pub(super) const SWEEP_STEP: usize = 1 << 10;
 
-/// The couriers of all topics of the cluster.
+/// The forwarders of all topics of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Audiences {
     pub(super) run: Run,
     by_topic: Table<Audience>,
-    /// The topics of each server, and a hash of their couriers.
+    /// The topics of each server, and a hash of their forwarders.
     by_server: BTreeMap<ProcessId, (BTreeSet<TopicName>, u64)>,
-    /// The topics that may have unconfirmed publications: those for the next sweep, and those that the
-    /// present one has not reached.
+    /// The topics that may have unconfirmed publications, and wait for the next sweep.
     active: BTreeSet<TopicName>,
+    /// The topics that the current sweep has not reached yet.
     unswept: BTreeSet<TopicName>,
-    /// The topics for which the driver has stamps whose publications it has not sent yet. A tally would
-    /// overtake them. They are few, so the end of a publication need not search all topics.
+    /// The topics with a publication that the driver has numbered but not sent yet. A watermark
+    /// would overtake it and report it as lost. This small set saves a lookup among all topics
+    /// after each publication.
     sending: BTreeSet<TopicName>,
+    /// The identifier of the newest feed.
     feeds: u64,
     /// The number of publications of this node.
     pub(super) published: u64,
 }
 
-/// The couriers of one topic.
+/// The forwarders of one topic.
 #[derive(Debug, Default)]
 struct Audience {
-    couriers: Vec<Receiver>,
-    /// Keeps the publications of the topic on one lane.
+    forwarders: Vec<Receiver>,
+    /// The ordering key, which keeps the topic's publications on one lane.
     key: u64,
     is_active: bool,
 }
 
-/// One courier.
+/// A forwarder, as its publishers see it.
 #[derive(Debug)]
 pub(super) struct Receiver {
     pub(super) server: ProcessId,
-    courier: Serial,
+    forwarder: Serial,
     /// [`WhenFull::Wait`] if one of its subscribers chose that.
     pub(super) when_full: WhenFull,
     feeds: Vec<Feed>,
@@ -72,12 +78,13 @@ pub(super) struct Receiver {
 struct Feed {
     /// The stamp of the next publication.
     next: Stamp,
+    /// The forwarder has accounted for all sequence numbers below this one.
     confirmed: u64,
     /// The next number at the last sweep.
     at_sweep: u64,
     /// The bytes that the server has sent since it last asked for a confirmation.
     bytes: usize,
-    /// The number that it asked about.
+    /// The sequence number whose confirmation reopens the window.
     awaited: u64,
     /// The longest publication that the server has sent since all were confirmed, in bytes.
     longest: usize,
@@ -96,30 +103,30 @@ impl Audiences {
         self.by_topic.get(topic).is_some()
     }
 
-    /// Notes the courier that a server has for a topic, or that it has none any more.
-    pub(super) fn set(&mut self, server: ProcessId, topic: TopicName, courier: Option<Serial>) {
+    /// Records the forwarder that a server has for a topic, or that it has none any more.
+    pub(super) fn set(&mut self, server: ProcessId, topic: TopicName, forwarder: Option<Serial>) {
         let removed = self.remove(server, &topic);
         let (topics, digest) = self.by_server.entry(server).or_default();
         topics.remove(&topic);
         *digest ^= removed;
-        if let Some(courier) = courier.filter(|_| topics.len() < MAX_TOPICS) {
+        if let Some(forwarder) = forwarder.filter(|_| topics.len() < MAX_TOPICS) {
             topics.insert(topic.clone());
             let audience = self.by_topic.get_or_default(topic.clone());
             let mut hasher = StableHasher::default();
             hasher.write(topic.as_str().as_bytes());
             audience.key = hasher.finish();
             let receiver =
-                Receiver { server, courier, when_full: WhenFull::Miss, feeds: Vec::new() };
+                Receiver { server, forwarder, when_full: WhenFull::Miss, feeds: Vec::new() };
             *digest ^= receiver.digest(audience.key);
-            audience.couriers.reserve_exact(1);
-            audience.couriers.push(receiver);
+            audience.forwarders.reserve_exact(1);
+            audience.forwarders.push(receiver);
         }
     }
 
-    /// Notes what the subscribers of a server's courier chose.
-    pub(super) fn choose(&mut self, server: ProcessId, topic: &TopicName, when_full: WhenFull) {
-        if let Some(Audience { couriers, key, .. }) = self.by_topic.get_mut(topic)
-            && let Some(receiver) = couriers.iter_mut().find(|it| it.server == server)
+    /// Sets the overflow policy of a server's forwarder.
+    pub(super) fn set_policy(&mut self, server: ProcessId, topic: &TopicName, when_full: WhenFull) {
+        if let Some(Audience { forwarders, key, .. }) = self.by_topic.get_mut(topic)
+            && let Some(receiver) = forwarders.iter_mut().find(|it| it.server == server)
             && let Some((_, digest)) = self.by_server.get_mut(&server)
         {
             *digest ^= receiver.digest(*key);
@@ -128,30 +135,32 @@ impl Audiences {
         }
     }
 
-    /// Notes the next interests of a server.
-    pub(super) fn take(&mut self, server: ProcessId, batch: Batch, choices: Choices) {
-        batch.changes.into_iter().for_each(|(topic, courier)| self.set(server, topic, courier));
-        choices.into_iter().for_each(|(topic, when_full)| self.choose(server, &topic, when_full));
+    /// Applies the next batch of a server's interests.
+    pub(super) fn apply(&mut self, server: ProcessId, batch: Batch, policies: Policies) {
+        batch.changes.into_iter().for_each(|(topic, forwarder)| self.set(server, topic, forwarder));
+        policies
+            .into_iter()
+            .for_each(|(topic, when_full)| self.set_policy(server, &topic, when_full));
     }
 
-    /// A hash of the couriers of a server. Zero if it has none.
+    /// A hash of the forwarders of a server. Zero if it has none.
     pub(super) fn digest(&self, server: ProcessId) -> u64 {
         self.by_server.get(&server).map_or(0, |(_, digest)| *digest)
     }
 
-    /// Removes all couriers of a server.
+    /// Removes all forwarders of a server.
     pub(super) fn forget(&mut self, server: ProcessId) {
         for topic in self.by_server.remove(&server).unwrap_or_default().0 {
             self.remove(server, &topic);
         }
     }
 
-    /// Returns the part of the removed courier in the hash of its server.
+    /// Removes a server's forwarder for a topic. Returns its contribution to the server's digest.
     fn remove(&mut self, server: ProcessId, topic: &TopicName) -> u64 {
-        let Some(Audience { couriers, key, .. }) = self.by_topic.get_mut(topic) else { return 0 };
-        let place = couriers.iter().position(|receiver| receiver.server == server);
-        let digest = place.map_or(0, |place| couriers.remove(place).digest(*key));
-        if couriers.is_empty() {
+        let Some(Audience { forwarders, key, .. }) = self.by_topic.get_mut(topic) else { return 0 };
+        let index = forwarders.iter().position(|receiver| receiver.server == server);
+        let digest = index.map_or(0, |index| forwarders.remove(index).digest(*key));
+        if forwarders.is_empty() {
             self.by_topic.remove(topic);
             self.active.remove(topic);
             self.unswept.remove(topic);
@@ -160,34 +169,36 @@ impl Audiences {
     }
 
     pub(super) fn receivers(&self, topic: &TopicName) -> &[Receiver] {
-        self.by_topic.get(topic).map_or(&[], |audience| &audience.couriers)
+        self.by_topic.get(topic).map_or(&[], |audience| &audience.forwarders)
     }
 
-    /// Numbers a publication. `each` gets every courier with the place of its feed, whose stamp is that
-    /// of this publication. Returns the lane.
+    /// Calls `each` with every forwarder of a topic and the index of its feed on this path,
+    /// creating missing feeds. `each` takes the feed's next stamp. Returns the lane for the
+    /// publication.
     #[inline]
     fn stamp(
         &mut self,
-        (topic, place): (&TopicName, &mut usize),
-        way: Way,
+        topic: &TopicName,
+        index: &mut usize,
+        path: FeedPath,
         mut each: impl FnMut(&mut Receiver, usize, Lane),
     ) -> Lane {
         self.published += 1;
-        let Some(audience) = self.by_topic.find(topic, place) else { return Lane::default() };
+        let Some(audience) = self.by_topic.find(topic, index) else { return Lane::default() };
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
         }
-        let lane = Lane { channel: way.channel, key: Some(audience.key) };
-        for receiver in &mut audience.couriers {
-            let place = receiver.feeds.iter().position(|feed| feed.next.way == way);
-            let place = place.unwrap_or_else(|| {
+        let lane = Lane { channel: path.channel, key: Some(audience.key) };
+        for receiver in &mut audience.forwarders {
+            let index = receiver.feeds.iter().position(|feed| feed.next.path == path);
+            let index = index.unwrap_or_else(|| {
                 self.feeds += 1;
-                let next = Stamp { run: self.run, way, feed: self.feeds, number: 0 };
+                let next = Stamp { run: self.run, path, feed: self.feeds, number: 0 };
                 receiver.feeds.reserve_exact(1);
                 receiver.feeds.push(Feed::new(next));
                 receiver.feeds.len() - 1
             });
-            each(receiver, place, lane);
+            each(receiver, index, lane);
         }
         lane
     }
@@ -198,12 +209,12 @@ impl Audiences {
         &mut self,
         topic: &TopicName,
         channel: ChannelId,
-        Draft { copies, place, .. }: &mut Draft,
+        Draft { copies, index, .. }: &mut Draft,
     ) -> Lane {
         self.sending.insert(topic.clone());
-        let way = Way { channel, is_direct: true };
-        self.stamp((topic, place), way, |to, feed, _| {
-            copies.push((to.process(), to.feeds[feed].take()))
+        let path = FeedPath { channel, is_direct: true };
+        self.stamp(topic, index, path, |to, feed, _| {
+            copies.push((to.process(), to.feeds[feed].next_stamp()))
         })
     }
 
@@ -212,8 +223,9 @@ impl Audiences {
         self.sending.remove(topic);
     }
 
-    /// Sends a publication from the server, to each courier on the way that `way_to` returns. That also
-    /// tells whether the copy waits for a session on demand, and so must never be relayed.
+    /// Sends a publication from the server. For each forwarder, `way_to` returns how to send the
+    /// copy, and whether its node can be dialed on demand. A direct copy for such a node is never
+    /// relayed.
     pub(super) fn publish(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -221,40 +233,55 @@ impl Audiences {
         mut way_to: impl FnMut(&Receiver) -> (CopyWay, bool),
     ) {
         let Publication { topic, channel, event } = publication;
-        let way = Way { channel: *channel, is_direct: false };
-        self.stamp((topic, &mut 0), way, |to, feed, lane| {
-            let ((way, dials), courier, feed) = (way_to(to), to.process(), &mut to.feeds[feed]);
-            let stamp = feed.take();
-            // The second window may wait in the output until the session ends. It must not be relayed then.
+        let path = FeedPath { channel: *channel, is_direct: false };
+        self.stamp(topic, &mut 0, path, |to, feed, lane| {
+            let (way, can_dial) = way_to(to);
+            let forwarder = to.process();
+            let feed = &mut to.feeds[feed];
+            // A skipped copy uses up its number too, so that the subscribers learn of the loss.
+            let stamp = feed.next_stamp();
+            // The second window may still be queued when the session ends. Relaying it then would
+            // flood the cluster with copies for a node that is probably dead.
             let relay = match way {
-                CopyWay::Direct => !dials && feed.confirmed >= feed.awaited,
+                CopyWay::Direct => !can_dial && feed.confirmed >= feed.awaited,
                 CopyWay::Relayed => true,
                 CopyWay::Later | CopyWay::PassedOver => return,
             };
-            send(cx, (courier, lane, relay), record::write(stamp, event));
+            send(cx, forwarder, lane, relay, record::write(stamp, event));
             feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
             feed.longest = feed.longest.max(event.len());
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
-                (feed.bytes, feed.awaited) = (0, feed.next.number);
-                send(cx, (courier, lane, !dials), CourierNews::Tally(feed.next).write());
+                feed.bytes = 0;
+                feed.awaited = feed.next.number;
+                send(
+                    cx,
+                    forwarder,
+                    lane,
+                    !can_dial,
+                    ForwarderMessage::Watermark(feed.next).write(),
+                );
             }
         });
     }
 
-    /// A feed has reached this stamp at the courier on a node.
+    /// Handles a forwarder's confirmation that a feed has reached `stamp`.
     pub(super) fn on_confirmed(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (node, topic): (NodeId, &TopicName),
+        node: NodeId,
+        topic: &TopicName,
         stamp: Stamp,
     ) {
-        let couriers = self.by_topic.get_mut(topic).into_iter().flat_map(|it| &mut it.couriers);
-        for receiver in couriers.filter(|receiver| receiver.server.node == node) {
-            let courier = receiver.process();
-            let is_meant = |it: &&mut Feed| (it.next.run, it.next.way) == (stamp.run, stamp.way);
-            let Some(feed) = receiver.feeds.iter_mut().find(is_meant) else { continue };
+        let forwarders = self.by_topic.get_mut(topic).into_iter().flat_map(|it| &mut it.forwarders);
+        for receiver in forwarders.filter(|receiver| receiver.server.node == node) {
+            let forwarder = receiver.process();
+            let is_same_path =
+                |it: &&mut Feed| (it.next.run, it.next.path) == (stamp.run, stamp.path);
+            let Some(feed) = receiver.feeds.iter_mut().find(is_same_path) else { continue };
+            // A corrupt stamp has put the forwarder ahead of the feed. It would drop all that
+            // follows as late.
             if (stamp.feed, stamp.number) > (feed.next.feed, feed.next.number) {
-                cx.relay(&courier.into(), CourierNews::NeverSent(stamp).write());
+                cx.relay(&forwarder.into(), ForwarderMessage::NeverSent(stamp).write());
             } else if stamp.feed == feed.next.feed {
                 feed.confirmed = feed.confirmed.max(stamp.number);
                 feed.longest *= usize::from(feed.is_unconfirmed());
@@ -270,35 +297,44 @@ impl Audiences {
         self.unswept.append(&mut self.active);
     }
 
-    /// Takes a step of the sweep: sends the tallies of feeds that have paused since the last one, or whose
-    /// window is full. Those for a server that is out of reach wait for a later sweep.
+    /// Runs one step of the sweep. Sends a watermark on each feed that has been idle since the last
+    /// sweep, or whose window is full. Feeds to an unreachable server wait for a later sweep.
     pub(super) fn sweep(
         &mut self,
         cx: &mut ActorContext<'_>,
         mut way_to: impl FnMut(ProcessId) -> CopyWay,
     ) {
-        let mut couriers = 0;
-        while couriers < SWEEP_STEP
+        let mut forwarders = 0;
+        while forwarders < SWEEP_STEP
             && let Some(topic) = self.unswept.pop_first()
         {
             let Some(audience) = self.by_topic.get_mut(&topic) else { continue };
-            couriers += audience.couriers.len();
+            forwarders += audience.forwarders.len();
             audience.is_active = false;
             let is_sending = self.sending.contains(&topic);
-            for receiver in &mut audience.couriers {
-                let (server, courier) = (receiver.server, receiver.process());
+            for receiver in &mut audience.forwarders {
+                let server = receiver.server;
+                let forwarder = receiver.process();
                 for feed in receiver.feeds.iter_mut().filter(|feed| feed.is_unconfirmed()) {
-                    let Stamp { way, number, .. } = feed.next;
+                    let Stamp { path, number, .. } = feed.next;
                     audience.is_active = true;
-                    let has_paused = core::mem::replace(&mut feed.at_sweep, number) == number;
-                    let is_due = has_paused || feed.is_full();
+                    let is_idle = core::mem::replace(&mut feed.at_sweep, number) == number;
+                    let is_due = is_idle || feed.is_full();
+                    // A watermark must not overtake a copy that the driver has numbered but not
+                    // sent.
                     if is_due
-                        && !(way.is_direct && is_sending)
-                        && let way_there @ (CopyWay::Direct | CopyWay::Relayed) = way_to(server)
+                        && !(path.is_direct && is_sending)
+                        && let way @ (CopyWay::Direct | CopyWay::Relayed) = way_to(server)
                     {
-                        let relay = way_there == CopyWay::Relayed;
-                        let lane = Lane { channel: way.channel, key: Some(audience.key) };
-                        send(cx, (courier, lane, relay), CourierNews::Tally(feed.next).write());
+                        let relay = way == CopyWay::Relayed;
+                        let lane = Lane { channel: path.channel, key: Some(audience.key) };
+                        send(
+                            cx,
+                            forwarder,
+                            lane,
+                            relay,
+                            ForwarderMessage::Watermark(feed.next).write(),
+                        );
                     }
                 }
             }
@@ -306,33 +342,37 @@ impl Audiences {
         }
     }
 
-    /// The tallies that couriers have not confirmed, by their server.
+    /// The watermarks that forwarders have not confirmed, by their server.
     pub(super) fn unconfirmed(&self) -> BTreeMap<ProcessId, Vec<(Serial, Stamp)>> {
-        let mut tallies = BTreeMap::<_, Vec<_>>::new();
+        let mut watermarks = BTreeMap::<_, Vec<_>>::new();
         let audiences =
             self.active.union(&self.unswept).filter_map(|topic| self.by_topic.get(topic));
-        for Receiver { server, courier, feeds, .. } in audiences.flat_map(|it| &it.couriers) {
+        for Receiver { server, forwarder, feeds, .. } in audiences.flat_map(|it| &it.forwarders) {
             let feeds = feeds.iter().filter(|feed| feed.is_unconfirmed());
-            tallies.entry(*server).or_default().extend(feeds.map(|feed| (*courier, feed.next)));
+            watermarks
+                .entry(*server)
+                .or_default()
+                .extend(feeds.map(|feed| (*forwarder, feed.next)));
         }
-        tallies
+        watermarks
     }
 }
 
 impl Receiver {
     pub(super) const fn process(&self) -> ProcessId {
-        ProcessId { serial: self.courier, ..self.server }
+        ProcessId { serial: self.forwarder, ..self.server }
     }
 
-    /// If the server's window for this courier is full: the length of the longest publication in it.
+    /// The size of the largest unconfirmed publication, if the window for this forwarder is full.
     pub(super) fn full_window(&self) -> Option<usize> {
         self.feeds.iter().filter(|feed| feed.is_full()).map(|feed| feed.longest).max()
     }
 
-    /// `key` is that of the topic.
+    /// This forwarder's contribution to its server's digest. `key` is the topic's ordering key.
     fn digest(&self, key: u64) -> u64 {
-        let (mut hasher, waits) = (StableHasher::default(), self.when_full == WhenFull::Wait);
-        [key, self.courier.0, waits.into()].into_iter().for_each(|part| hasher.write_u64(part));
+        let mut hasher = StableHasher::default();
+        let waits = self.when_full == WhenFull::Wait;
+        [key, self.forwarder.0, waits.into()].into_iter().for_each(|part| hasher.write_u64(part));
         hasher.finish()
     }
 }
@@ -346,7 +386,7 @@ impl Feed {
         self.bytes >= WINDOW && self.confirmed < self.awaited
     }
 
-    const fn take(&mut self) -> Stamp {
+    const fn next_stamp(&mut self) -> Stamp {
         let stamp = self.next;
         self.next.number += 1;
         stamp
@@ -357,11 +397,8 @@ impl Feed {
     }
 }
 
-fn send(
-    cx: &mut ActorContext<'_>,
-    (courier, lane, relay): (ProcessId, Lane, bool),
-    payload: Bytes,
-) {
-    let (Lane { channel, key }, destination) = (lane, Destination::of(&courier.into()));
-    cx.send_with(Send { to: courier.node, channel, key, destination, relay, payload });
+fn send(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, relay: bool, payload: Bytes) {
+    let Lane { channel, key } = lane;
+    let destination = Destination::of(&forwarder.into());
+    cx.send_with(Send { to: forwarder.node, channel, key, destination, relay, payload });
 }

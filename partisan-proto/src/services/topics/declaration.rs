@@ -1,6 +1,6 @@
 //! What the process runtime must know about topics.
 
-use super::news::is_server_message;
+use super::messages::is_server_message;
 use super::{TOPIC_SERVER, meaning};
 use crate::processes::declaration::{Declaration, ServerName};
 

@@ -1,8 +1,9 @@
-//! Publications by [sessions on demand](crate::config::OnDemandConfig).
+//! Publishing over [sessions on demand](crate::config::OnDemandConfig).
 //!
-//! A server whose node opens such sessions tells its address with its first interests. Publications and
-//! tallies between two such nodes wait for a session and are never relayed, so they keep their order and
-//! their flow control. After a session has failed they are relayed, until a call has opened a new one.
+//! If a node opens such sessions, its server sends its address along with its first interests.
+//! Between two such nodes, publications and watermarks wait for a session instead of being relayed,
+//! which preserves their order and backpressure. After a session fails they are relayed, until a
+//! probing call has opened a new one.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,12 +16,12 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{Pending, ServerRef};
 use crate::types::{Duration, Incarnation, Instance, Instant, Member, NodeSpec, ProcessId};
 
-/// The time between two calls to a server whose node could not be dialed, and their timeout.
-const PAUSE: Duration = Duration::from_secs(10);
+/// The interval between calls to a server whose node could not be dialed, and their timeout.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Where the node of a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct NodeAddress {
     pub(super) incarnation: Incarnation,
     pub(super) spec: Arc<NodeSpec>,
 }
@@ -28,11 +29,11 @@ pub(super) struct Place {
 /// Whether publications for one node wait for a session on demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Dial {
-    /// One of the two nodes opens none.
+    /// At least one of the two nodes opens no sessions on demand.
     #[default]
     Never,
     Possible,
-    /// The last one has failed. A call may try again from this time on.
+    /// The last session has failed. A probing call may retry from this time on.
     Failed(Instant),
 }
 
@@ -40,9 +41,9 @@ pub(super) enum Dial {
 #[derive(Debug, Default)]
 pub(super) struct Dialing {
     pub(super) is_enabled: bool,
-    /// The place of this node, if it opens such sessions.
-    pub(super) place: Option<Place>,
-    /// The addresses that the node does not have yet.
+    /// The address of this node, if it opens sessions on demand.
+    pub(super) address: Option<NodeAddress>,
+    /// The addresses that have not been passed to the local node yet.
     learned: Vec<(Instance, Arc<NodeSpec>)>,
     calls: Vec<(ProcessId, Pending<TopicReply>)>,
 }
@@ -50,14 +51,19 @@ pub(super) struct Dialing {
 impl Dialing {
     pub(super) fn on_members(&mut self, me: ProcessId, members: &[Member]) {
         let own = members.iter().find(|member| self.is_enabled && member.spec.id() == me.node);
-        self.place =
-            own.map(|it| Place { incarnation: it.incarnation, spec: Arc::clone(&it.spec) });
+        self.address =
+            own.map(|it| NodeAddress { incarnation: it.incarnation, spec: Arc::clone(&it.spec) });
     }
 
-    /// Another server has told its place.
-    pub(super) fn on_place(&mut self, server: ProcessId, dial: &mut Dial, place: Option<Place>) {
-        let place = place.filter(|place| self.is_enabled && place.spec.id() == server.node);
-        if let (Some(Place { incarnation, spec }), Dial::Never) = (place, *dial) {
+    /// Records the address that another server has sent.
+    pub(super) fn on_address(
+        &mut self,
+        server: ProcessId,
+        dial: &mut Dial,
+        address: Option<NodeAddress>,
+    ) {
+        let address = address.filter(|address| self.is_enabled && address.spec.id() == server.node);
+        if let (Some(NodeAddress { incarnation, spec }), Dial::Never) = (address, *dial) {
             *dial = Dial::Possible;
             self.learned.push((Instance { node: server.node, incarnation }, spec));
         }
@@ -71,24 +77,22 @@ impl Dialing {
     }
 
     /// Calls a server whose node could not be dialed, if that is due.
-    pub(super) fn try_again(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        server: ProcessId,
-        dial: &mut Dial,
-    ) {
+    pub(super) fn redial(&mut self, cx: &mut ActorContext<'_>, server: ProcessId, dial: &mut Dial) {
         if matches!(*dial, Dial::Failed(due) if due <= cx.now()) {
-            *dial = Dial::Failed(cx.now() + PAUSE);
-            let call =
-                ServerRef::<TopicServer>::new(server).call(cx, &TopicCall::Identify, Some(PAUSE));
+            *dial = Dial::Failed(cx.now() + REDIAL_INTERVAL);
+            let call = ServerRef::<TopicServer>::new(server).call(
+                cx,
+                &TopicCall::Identify,
+                Some(REDIAL_INTERVAL),
+            );
             self.calls.extend(call.ok().map(|call| (server, call)));
         }
     }
 
-    /// Takes the answer to any call. Returns the server that can be dialed again.
+    /// Handles the answer to any call. Returns the server that can be dialed again.
     pub(super) fn on_answer(&mut self, signal: &Signal) -> Option<ProcessId> {
-        let place = self.calls.iter().position(|(_, call)| call.answer(signal).is_some())?;
-        let (server, call) = self.calls.swap_remove(place);
+        let index = self.calls.iter().position(|(_, call)| call.answer(signal).is_some())?;
+        let (server, call) = self.calls.swap_remove(index);
         call.answer(signal)?.is_ok().then_some(server)
     }
 }

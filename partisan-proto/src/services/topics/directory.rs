@@ -1,13 +1,15 @@
-//! How a server learns which other servers there are.
+//! How a topic server discovers the others.
 //!
-//! It asks each connected node, since a subscription must wait for exactly those that have topics. A
-//! node without a server, of whatever release, answers that there is no such process. For all other
-//! nodes, and for their ends, the servers join a group. The news of a join can come seconds after the
-//! first message of the new server, so that server is a *visitor* until the group lists it.
+//! It asks each connected node directly, because a subscription must wait for exactly those that
+//! run a server. A node without one answers that there is no such process, whatever its release.
+//! All servers also join a process group, which reports the starts and deaths of those that are not
+//! directly connected. The group may lag seconds behind a new server's first message, so that
+//! server is *provisional* until the group lists it.
 //!
-//! Neither way may let a process of the application hold up subscriptions. On a node before 0.1.3 any
-//! process can join the group, so a connected node is asked which is its server. On any node a process
-//! can take the server's name, so subscriptions wait only [`NODE_PATIENCE`] for the answer.
+//! An application process must not be able to block subscriptions by looking like a server. On a
+//! node before 0.1.3 any process can join the group, so a connected node is always asked to
+//! identify its server. On any node a process can take the server's name, so subscriptions wait
+//! only [`NODE_PATIENCE`] for that answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -25,28 +27,30 @@ use crate::types::{
 };
 
 /// How long a server waits for an answer before it asks again.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a visitor counts as listed. A group server that lacks a record compares twice in this time.
-const VISIT: Duration = Duration::from_secs(25);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a provisional server counts as listed. This covers two anti-entropy rounds of the group
+/// server.
+const PROVISIONAL_TTL: Duration = Duration::from_secs(25);
 
 /// The connected nodes, and the group of servers.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     connected: BTreeMap<NodeId, Incarnation>,
     /// The connected nodes that must say whether they have a server.
-    unidentified: BTreeMap<NodeId, Question>,
+    unidentified: BTreeMap<NodeId, Check>,
     /// The members of the group of all topic servers.
     listed: BTreeSet<ProcessId>,
-    /// The visitors, each with the end of its visit.
-    visitors: BTreeMap<ProcessId, Instant>,
-    /// The monitor on the group server. It is set from the request to join until that server ends or refuses.
+    /// The provisional servers, each with the time at which it expires.
+    provisional: BTreeMap<ProcessId, Instant>,
+    /// The monitor on the group server. It is set from the request to join until that server ends
+    /// or refuses.
     monitor: Option<u64>,
     /// The calls that join and watch the group.
     calls: Vec<Pending<GroupReply>>,
 }
 
 #[derive(Debug)]
-struct Question {
+struct Check {
     /// The name of the server, or the identifier of a known one.
     server: ServerRef<TopicServer>,
     since: Instant,
@@ -58,7 +62,7 @@ struct Question {
 pub(super) enum Found {
     /// A connected node has this server, or none.
     OnNode(NodeId, Option<ProcessId>),
-    /// These servers have joined the group, and those have left it.
+    /// The servers that have joined the group, followed by those that have left it.
     Listed(Vec<ProcessId>, Vec<ProcessId>),
 }
 
@@ -68,35 +72,36 @@ impl Directory {
     }
 
     /// The connected nodes whose lanes are open, in ascending order.
-    pub(super) fn near(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn direct_peers(&self) -> impl Iterator<Item = NodeId> {
         self.connected.keys().copied().filter(|node| self.opening_since(*node).is_none())
     }
 
-    /// The run of a connected node.
-    pub(super) fn run_of(&self, node: NodeId) -> Option<Incarnation> {
+    /// The incarnation of a connected node.
+    pub(super) fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
         self.connected.get(&node).copied()
     }
 
     pub(super) fn is_listed(&self, server: ProcessId) -> bool {
-        self.listed.contains(&server) || self.visitors.contains_key(&server)
+        self.listed.contains(&server) || self.provisional.contains_key(&server)
     }
 
-    pub(super) fn add_visitor(&mut self, now: Instant, server: ProcessId) {
-        self.visitors.entry(server).or_insert(now + VISIT);
+    pub(super) fn add_provisional(&mut self, now: Instant, server: ProcessId) {
+        self.provisional.entry(server).or_insert(now + PROVISIONAL_TTL);
     }
 
-    pub(super) fn has_visitors(&self) -> bool {
-        !self.visitors.is_empty()
+    pub(super) fn has_provisional(&self) -> bool {
+        !self.provisional.is_empty()
     }
 
-    pub(super) fn remove_visitor(&mut self, server: ProcessId) {
-        self.visitors.remove(&server);
+    pub(super) fn remove_provisional(&mut self, server: ProcessId) {
+        self.provisional.remove(&server);
     }
 
-    /// Returns the visitors that the group has not listed in time. A connected one stays with its session.
-    pub(super) fn end_visits(&mut self, now: Instant) -> Vec<ProcessId> {
+    /// Returns the provisional servers that the group has not listed in time. Connected ones are
+    /// exempt, because the end of their session will report their death.
+    pub(super) fn expire_provisional(&mut self, now: Instant) -> Vec<ProcessId> {
         let mut gone = Vec::new();
-        self.visitors.retain(|server, end| {
+        self.provisional.retain(|server, end| {
             let is_known =
                 self.listed.contains(server) || self.connected.contains_key(&server.node);
             if *end <= now && !is_known {
@@ -119,18 +124,18 @@ impl Directory {
     /// Whether requests wait for a node to say if it has a server.
     pub(super) fn is_awaited(&self, now: Instant) -> bool {
         let mut unknown = self.unidentified.values().filter(|it| it.server.process().is_none());
-        unknown.any(|question| now.since(question.since) < NODE_PATIENCE)
+        unknown.any(|check| now.since(check.since) < NODE_PATIENCE)
     }
 
-    /// Since when a connected node has not answered the first call. Its lanes may not be open, and some
-    /// sessions never open one. A message for it may then be relayed over every link.
+    /// When a connected node was asked to identify its server, if it has not answered yet. Until
+    /// then its lanes may not be open, and a relay might flood a message for it.
     pub(super) fn opening_since(&self, node: NodeId) -> Option<Instant> {
-        let question = self.unidentified.get(&node).filter(|it| it.server.process().is_none());
-        question.map(|question| question.since)
+        let check = self.unidentified.get(&node).filter(|it| it.server.process().is_none());
+        check.map(|check| check.since)
     }
 
     /// Whether a node is connected, and its lanes are open.
-    pub(super) fn is_near(&self, node: NodeId) -> bool {
+    pub(super) fn is_direct(&self, node: NodeId) -> bool {
         self.is_connected(node) && self.opening_since(node).is_none()
     }
 
@@ -149,12 +154,12 @@ impl Directory {
         self.unidentified.remove(&node);
     }
 
-    /// Notes that a server must be asked whether it runs, if its node is connected. Refer to a known
-    /// server by its identifier. A call to a name may wait behind the publications for that node.
-    pub(super) fn doubt(&mut self, now: Instant, server: ServerRef<TopicServer>) {
+    /// Queues a check that a server is running, if its node is connected. Pass a known server by
+    /// identifier, because a call to a name may queue behind the publications for that node.
+    pub(super) fn start_check(&mut self, now: Instant, server: ServerRef<TopicServer>) {
         let node = server.target().node();
         if self.is_connected(node) {
-            self.unidentified.entry(node).or_insert(Question { server, since: now, call: None });
+            self.unidentified.entry(node).or_insert(Check { server, since: now, call: None });
         }
     }
 
@@ -163,18 +168,19 @@ impl Directory {
         if self.unidentified.get(&node).is_some_and(|asked| asked.server.process().is_some()) {
             self.unidentified.remove(&node);
         }
-        self.doubt(cx.now(), TopicServer::on(node));
+        self.start_check(cx.now(), TopicServer::on(node));
         self.ask(cx);
     }
 
-    /// Notes the goodbye of a node's server. The answer to an earlier question may be older than that.
+    /// Restarts a pending check, because the answer in flight may predate the server's goodbye.
     pub(super) fn on_goodbye(&mut self, node: NodeId) {
-        self.unidentified.entry(node).and_modify(|question| {
-            (question.server, question.call) = (TopicServer::on(node), None);
+        self.unidentified.entry(node).and_modify(|check| {
+            check.server = TopicServer::on(node);
+            check.call = None;
         });
     }
 
-    /// Notes a message of a server, which answers the question whether it runs.
+    /// Ends the check of a server, because a message from it proves that it is running.
     pub(super) fn on_heard(&mut self, server: ProcessId) {
         let asked = self.unidentified.get(&server.node);
         if asked.is_some_and(|asked| asked.server.process() == Some(server)) {
@@ -184,8 +190,8 @@ impl Directory {
 
     /// Asks the unidentified nodes that have no open call.
     pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>) {
-        for question in self.unidentified.values_mut().filter(|it| it.call.is_none()) {
-            question.call = question.server.call(cx, &TopicCall::Identify, Some(PATIENCE)).ok();
+        for check in self.unidentified.values_mut().filter(|it| it.call.is_none()) {
+            check.call = check.server.call(cx, &TopicCall::Identify, Some(IDENTIFY_TIMEOUT)).ok();
         }
     }
 
@@ -193,7 +199,8 @@ impl Directory {
     pub(super) fn join(&mut self, cx: &mut ActorContext<'_>) {
         let Ok(group) = ProcessName::new(TOPIC_GROUP) else { return };
         if !self.has_joined() {
-            let (me, server) = (cx.me(), GroupServer::on(cx.me().node));
+            let me = cx.me();
+            let server = GroupServer::on(cx.me().node);
             self.monitor = Some(cx.monitor(server.target().clone()));
             let calls = [GroupCall::Join(group.clone(), me), GroupCall::Watch(group, me)];
             let ask = |call| call_as_library(cx, &server, call, None).ok();
@@ -201,7 +208,7 @@ impl Directory {
         }
     }
 
-    /// Takes a message of the same node, which may be from its group server.
+    /// Handles a message of the same node, which may be from its group server.
     pub(super) fn on_message(&mut self, payload: &[u8]) -> Option<Found> {
         let GroupChange { group, process, joined } = read_flat(payload).ok()?;
         match joined {
@@ -229,24 +236,27 @@ impl Directory {
                     return Some(Found::Listed(servers, left));
                 }
                 Ok(GroupReply::Done) => {}
+                // The group server has refused. Without the monitor, the next tick joins again.
                 _ => cx.demonitor(self.monitor.take()?),
             }
             return None;
         }
-        let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, question)| {
-            let answer = question.call?.answer(signal)?;
-            Some((*node, &mut question.call, answer))
+        let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, check)| {
+            let answer = check.call?.answer(signal)?;
+            Some((*node, &mut check.call, answer))
         })?;
         let found = match answer {
             Ok(TopicReply::Server(server)) if server.node == node => {
                 Some(Found::OnNode(node, Some(server)))
             }
+            // The group lists no server there, so an application process may hold the name. Stop
+            // asking.
             Err(AnswerError::Call(CallError::Timeout))
                 if self.listed.iter().all(|server| server.node != node) =>
             {
                 None
             }
-            Err(AnswerError::Call(error)) if may_pass(&error) => {
+            Err(AnswerError::Call(error)) if is_transient(&error) => {
                 *call = None;
                 return None;
             }
@@ -260,7 +270,7 @@ impl Directory {
 }
 
 /// Whether the same call may succeed a moment later.
-pub(super) const fn may_pass(error: &CallError) -> bool {
+pub(super) const fn is_transient(error: &CallError) -> bool {
     matches!(
         error,
         CallError::Timeout

@@ -6,16 +6,16 @@ use core::mem;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::news::Stamp;
-use super::progress::LOOK;
+use super::messages::Stamp;
+use super::progress::POLL_INTERVAL;
 use super::{TopicName, TopicRefusal, record};
 use crate::interface::Lane;
 use crate::types::{CommandError, Duration, Instant, ProcessId};
 
 /// The capacity, in bytes, that a draft keeps for its next publication.
-const KEEP: usize = 4 << 10;
+const MAX_RETAINED_BYTES: usize = 4 << 10;
 
-/// A publication that passes no mailbox on its own node; for drivers. See
+/// A publication that the driver sends itself, bypassing the server's mailbox. See
 /// [`TopicServer::begin_publication`](super::TopicServer::begin_publication).
 ///
 /// The message is serialized once, and the stamp of each copy is written in front of it. A draft
@@ -25,8 +25,8 @@ pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
     pub(super) copies: Vec<(ProcessId, Stamp)>,
-    /// Where the server has found the topic of the last publication.
-    pub(super) place: usize,
+    /// The table index of the last publication's topic, which saves the next lookup.
+    pub(super) index: usize,
 }
 
 impl Draft {
@@ -51,24 +51,24 @@ impl Draft {
         self.copies.is_empty()
     }
 
-    /// Calls `try_send` with each courier and its copy. Returns the copies for which it returned
-    /// `false`. The driver may join copies for one courier into one message, by appending each to the
-    /// one before it.
+    /// Calls `try_send` with each forwarder and its copy. Returns the copies for which it returned
+    /// `false`. The driver may join copies for one forwarder into one message, by appending each to
+    /// the one before it.
     #[inline]
     pub fn send(
         &mut self,
         mut try_send: impl FnMut(ProcessId, &[u8]) -> bool,
     ) -> Vec<(ProcessId, Bytes)> {
         let mut unsent = Vec::new();
-        for (courier, stamp) in self.copies.drain(..) {
+        for (forwarder, stamp) in self.copies.drain(..) {
             if let Some((head, event)) = self.bytes.split_first_chunk_mut() {
                 *head = record::head(stamp, event.len());
             }
-            if !try_send(courier, &self.bytes) {
-                unsent.push((courier, Bytes::copy_from_slice(&self.bytes)));
+            if !try_send(forwarder, &self.bytes) {
+                unsent.push((forwarder, Bytes::copy_from_slice(&self.bytes)));
             }
         }
-        if self.bytes.capacity() > KEEP {
+        if self.bytes.capacity() > MAX_RETAINED_BYTES {
             self.bytes = Vec::new();
         }
         unsent
@@ -80,7 +80,7 @@ impl Draft {
 #[derive(Clone, Copy, Debug)]
 pub struct WaitingCopy<'a> {
     pub(super) topic: &'a TopicName,
-    pub(super) courier: ProcessId,
+    pub(super) forwarder: ProcessId,
     pub(super) lane: Lane,
     pub(super) since: Instant,
 }
@@ -88,21 +88,21 @@ pub struct WaitingCopy<'a> {
 impl<'a> WaitingCopy<'a> {
     /// A copy that begins to wait now.
     #[must_use]
-    pub const fn new(now: Instant, topic: &'a TopicName, courier: ProcessId, lane: Lane) -> Self {
-        Self { topic, courier, lane, since: now }
+    pub const fn new(now: Instant, topic: &'a TopicName, forwarder: ProcessId, lane: Lane) -> Self {
+        Self { topic, forwarder, lane, since: now }
     }
 }
 
-/// What becomes of the copy of a publication for one node; for drivers.
+/// What a driver must do with one node's copy of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyWay {
     /// Send it without a relay, as soon as there is room.
     Direct,
-    /// Send it by way of other nodes, as soon as there is room.
+    /// Send it through other nodes, as soon as there is room.
     Relayed,
     /// Do not send it yet.
     Later,
-    /// Drop it. The subscribers are told.
+    /// Drop it. The subscribers will learn of the loss.
     PassedOver,
 }
 
@@ -112,14 +112,14 @@ impl CopyWay {
     pub const fn pause(self) -> Duration {
         match self {
             Self::Later => Duration::from_millis(5),
-            Self::Direct | Self::Relayed | Self::PassedOver => LOOK,
+            Self::Direct | Self::Relayed | Self::PassedOver => POLL_INTERVAL,
         }
     }
 
-    /// The next way of a copy that has failed on this one.
+    /// Decides what to do with a copy whose send has failed.
     ///
     /// # Errors
-    /// The same error, if the publisher must get it: no such copy can ever be sent.
+    /// Returns `error` if no retry can succeed. Pass it to the publisher.
     pub fn after(self, error: CommandError) -> Result<Self, CommandError> {
         use CommandError::{Disconnected, NotYetConnected, UnknownNode, Unreachable};
         match (self, &error) {

@@ -1,37 +1,37 @@
-//! The topics that have a subscriber on this node, as numbered changes for the other servers.
+//! This node's *interests*: a versioned log of the topics that have a local subscriber.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::news::{Batch, Choices};
+use super::messages::{Batch, Policies};
 use super::{TopicName, WhenFull};
 use crate::types::Serial;
 
-/// A batch ends with the change that takes it beyond this length, in bytes.
-const BATCH_BYTES: usize = 32 << 10;
+/// A soft limit on the size of a batch, in bytes. The last change may exceed it.
+const MAX_BATCH_BYTES: usize = 32 << 10;
 
-/// The changes that count: one for each topic, one for the choice of its subscribers, and one for each
-/// end that a server may not know yet. Servers take them in order, so a subscription and its end never
-/// overtake each other.
+/// The compacted log. It holds one entry per topic, one for the topic's latest overflow policy, and
+/// a tombstone for each removal that some server may not know yet. Servers apply it in order, so a
+/// subscription and its removal cannot be reordered.
 #[derive(Debug, Default)]
 pub(super) struct Interests {
     pub(super) version: u64,
     changes: BTreeMap<u64, (TopicName, Change)>,
-    /// The numbers of the ends, in ascending order.
-    ends: VecDeque<u64>,
+    /// The versions of the tombstones, in ascending order.
+    tombstones: VecDeque<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Change {
     Added(Serial),
-    Chosen(WhenFull),
+    Policy(WhenFull),
     Ended,
 }
 
-/// The changes that follow `after`, up to `last`. Each has its number, so they serve every server that
-/// knows some of them.
+/// The changes with versions above `after`, up to `last`. Each carries its version, so one
+/// broadcast suits receivers at different versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Changes {
     after: u64,
@@ -41,27 +41,29 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// False if they leave a gap to a change, or end before it.
-    pub(super) const fn follow(&self, known: u64) -> bool {
+    /// Whether a replica at version `known` can apply these changes.
+    pub(super) const fn can_apply_to(&self, known: u64) -> bool {
         self.after <= known && known <= self.last
     }
 
-    /// Those that follow a change.
-    pub(super) fn after(self, known: u64) -> Option<(Batch, Choices)> {
-        let (is_next, Self { last, has_more, numbered, .. }) = (self.follow(known), self);
-        let (mut changes, mut choices) = (Vec::new(), Vec::new());
+    /// The changes above version `known`, or `None` if they do not continue from there.
+    pub(super) fn after(self, known: u64) -> Option<(Batch, Policies)> {
+        let is_next = self.can_apply_to(known);
+        let Self { last, has_more, numbered, .. } = self;
+        let mut changes = Vec::new();
+        let mut policies = Vec::new();
         for (_, topic, change) in numbered.into_iter().filter(|(number, ..)| *number > known) {
             match change {
-                Change::Added(courier) => changes.push((topic, Some(courier))),
+                Change::Added(forwarder) => changes.push((topic, Some(forwarder))),
                 Change::Ended => changes.push((topic, None)),
-                Change::Chosen(when_full) => choices.push((topic, when_full)),
+                Change::Policy(when_full) => policies.push((topic, when_full)),
             }
         }
         let batch = Batch { after: known, last, has_more, changes };
-        is_next.then_some((batch, choices))
+        is_next.then_some((batch, policies))
     }
 
-    /// About their length in a message.
+    /// The approximate encoded size, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.numbered.iter().map(|(_, topic, _)| bytes_of(topic)).sum()
     }
@@ -73,18 +75,18 @@ fn bytes_of(topic: &TopicName) -> usize {
 
 impl Interests {
     /// Adds a topic. Returns the number of the change.
-    pub(super) fn add(&mut self, topic: TopicName, courier: Serial) -> u64 {
-        self.push(topic, Change::Added(courier))
+    pub(super) fn add(&mut self, topic: TopicName, forwarder: Serial) -> u64 {
+        self.push(topic, Change::Added(forwarder))
     }
 
-    /// Notes what the subscribers of a topic chose. Returns the number of the change.
-    pub(super) fn choose(&mut self, topic: TopicName, when_full: WhenFull) -> u64 {
-        self.push(topic, Change::Chosen(when_full))
+    /// Sets the overflow policy of a topic. Returns the version of the change.
+    pub(super) fn set_policy(&mut self, topic: TopicName, when_full: WhenFull) -> u64 {
+        self.push(topic, Change::Policy(when_full))
     }
 
-    /// Forgets a choice that a later change makes void.
-    pub(super) fn forget_choice(&mut self, chosen: Option<u64>) {
-        chosen.and_then(|number| self.changes.remove(&number));
+    /// Drops a policy change that a later change supersedes.
+    pub(super) fn forget_policy(&mut self, policy_version: Option<u64>) {
+        policy_version.and_then(|number| self.changes.remove(&number));
     }
 
     fn push(&mut self, topic: TopicName, change: Change) -> u64 {
@@ -93,30 +95,32 @@ impl Interests {
         self.version
     }
 
-    /// Ends the topic that this change has added.
+    /// Replaces the topic that was added at this version with a tombstone.
     pub(super) fn remove(&mut self, added: u64) {
         if let Some((topic, _)) = self.changes.remove(&added) {
-            let end = self.push(topic, Change::Ended);
-            self.ends.push_back(end);
+            let tombstone = self.push(topic, Change::Ended);
+            self.tombstones.push_back(tombstone);
         }
     }
 
-    /// Forgets the ends up to a change that all servers know. Returns whether there were any.
-    pub(super) fn forget_ends(&mut self, known: u64) -> bool {
-        let before = self.ends.len();
-        while let Some(end) = self.ends.front().filter(|end| **end <= known) {
-            self.changes.remove(end);
-            self.ends.pop_front();
+    /// Drops the tombstones up to `known`, a version that all servers have. Returns whether there
+    /// were any.
+    pub(super) fn prune_tombstones(&mut self, known: u64) -> bool {
+        let before = self.tombstones.len();
+        while let Some(tombstone) = self.tombstones.front().filter(|tombstone| **tombstone <= known)
+        {
+            self.changes.remove(tombstone);
+            self.tombstones.pop_front();
         }
-        self.ends.len() < before
+        self.tombstones.len() < before
     }
 
-    /// The newest end that must be forgotten to keep at most `max` of them.
-    pub(super) fn excess_end(&self, max: usize) -> Option<u64> {
-        self.ends.get(self.ends.len().checked_sub(max + 1)?).copied()
+    /// The newest tombstone that must be dropped to keep at most `max` of them.
+    pub(super) fn excess_tombstone(&self, max: usize) -> Option<u64> {
+        self.tombstones.get(self.tombstones.len().checked_sub(max + 1)?).copied()
     }
 
-    /// The topics that were added after one change, up to another.
+    /// The topics that were added at versions above `after`, up to `last`.
     pub(super) fn added(&self, after: u64, last: u64) -> impl Iterator<Item = &TopicName> {
         let added = self.between(after, last).filter(|(_, it)| matches!(it, Change::Added(_)));
         added.map(|(topic, _)| topic)
@@ -127,8 +131,9 @@ impl Interests {
         let mut next = Changes { after, last: self.version, has_more: false, numbered: Vec::new() };
         let mut bytes = 0;
         for (number, (topic, change)) in self.after(after) {
-            if bytes >= BATCH_BYTES {
-                (next.last, next.has_more) = (number - 1, true);
+            if bytes >= MAX_BATCH_BYTES {
+                next.last = number - 1;
+                next.has_more = true;
                 break;
             }
             bytes += bytes_of(topic);
@@ -137,7 +142,7 @@ impl Interests {
         next
     }
 
-    pub(super) fn batch(&self, after: u64) -> Option<(Batch, Choices)> {
+    pub(super) fn batch(&self, after: u64) -> Option<(Batch, Policies)> {
         self.changes(after).after(after)
     }
 

@@ -1,8 +1,8 @@
-//! Topics: publish and subscribe across the cluster.
+//! Topics: cluster-wide pub/sub.
 //!
 //! A topic is any short text. It exists while it has a subscriber. A [`TopicServer`] on each node
-//! knows which nodes have subscribers of each topic. Start it under the name [`TOPIC_SERVER`], beside
-//! a [group server](super::groups), on each node that publishes or subscribes.
+//! knows which nodes have subscribers of each topic. Start it under the name [`TOPIC_SERVER`],
+//! beside a [group server](super::groups), on each node that publishes or subscribes.
 //!
 //! ```
 //! use partisan_proto::ChannelId;
@@ -16,61 +16,92 @@
 //! }
 //! ```
 //!
-//! # What is promised
+//! # Protocol
 //!
-//! - A publication goes once to each node that has a subscriber. Other nodes carry it only where
-//!   the two have no session, and cannot open one [on demand](crate::config::OnDemandConfig).
-//! - The publications of one publisher to one topic on one channel arrive in their order, and at most once.
-//! - A subscription is answered when every node with topics has confirmed it or is gone, and at once
-//!   if its node has the topic already. Later publications of these nodes arrive. The answer waits
-//!   at most [`NODE_PATIENCE`] for a node. One that has published and confirms later causes a gap.
-//! - Outside a full mesh a new server searches for the others, so its first requests wait 0.2 s.
-//! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`] without
-//!   progress they pass it over, unless a subscriber there chose [`WhenFull::Wait`].
-//! - Other nodes relay publications to a node only while its server answers.
-//! - A subscriber misses nothing untold. It gets [`TopicEvent::Missed`] where the number is known,
-//!   and [`TopicEvent::Gap`] where it is not. A node that is cut off leaves a gap when it is given up,
-//!   and another one when it is back or is no member any more. Until then it may publish unnoticed.
-//!   A node that has stopped in order leaves a gap when it is back, unless its stored state shows that
-//!   it did not run in between.
-//! - A subscriber with a full mailbox misses publications and holds up no other process, unless it
+//! **Roles.** The *server* of each node manages subscriptions. For each topic with a local
+//! subscriber it spawns a *forwarder*, a process that fans publications out to the subscribers on
+//! its node. Publishers send directly to the forwarders. A publication is therefore a plain
+//! message, and a full forwarder applies backpressure to one topic only. The cost is one process
+//! per topic and node.
+//!
+//! Some public names call a forwarder a *courier*.
+//!
+//! ```text
+//! subscriber's node                       publisher's node
+//! server     --- interests ------------>  server
+//!            <-- confirmation ----------               the subscription returns
+//! forwarder  <-- publication 0, 1, 2 ---  publisher
+//!            <-- watermark 3 -----------  server       when the publisher goes idle
+//!            --- confirmation --------->
+//! ```
+//!
+//! **State.** A server's *interests* are a versioned log of its topics and their forwarders. Each
+//! pair of servers has a *link*, which tracks how much of each log the other side has confirmed. A
+//! link is reset with a higher *epoch* whenever one side has lost its state. The publications from
+//! one node to one forwarder on one path form a *feed*, and carry consecutive sequence numbers.
+//!
+//! **Messages.**
+//!
+//! | Message | Purpose |
+//! |---|---|
+//! | sync | Carries new interests on one link, and confirms those of the other side. |
+//! | round, report | Replace many syncs with one broadcast, whose answers are aggregated. |
+//! | watermark | Tells a forwarder how many publications a feed has sent. |
+//! | goodbye | Carries the final watermarks in a graceful shutdown. |
+//!
+//! **Invariant: no loss is silent.** Publications are never retransmitted, but each kind of loss is
+//! detected:
+//!
+//! - A loss within a feed shows as a jump in the sequence numbers, and a loss at its tail shows in
+//!   the watermark. The forwarder drops late arrivals, which preserves order.
+//! - A node that learns of a subscription late says whether it has ever published. If so, the
+//!   subscribers get a gap.
+//! - A node that disappears without a goodbye causes a gap in every topic, even those that it never
+//!   published to. A subscriber cannot tell a crash from a partition, and a partitioned node can
+//!   publish to any topic. Announcing each topic first would block publishers for the whole
+//!   partition.
+//!
+//! **Cost.** A new topic costs about three frames per node under every overlay, and up to ten more
+//! if the overlay has changed since the last broadcast. A publication costs about as much as a
+//! plain message: a driver can bypass the server's mailbox with a [`Draft`] and batch the
+//! publications for one connection, and a forwarder delivers a batch without copying it.
+//!
+//! # Guarantees and limits
+//!
+//! - A publication is sent once to each node that has a subscriber. Other nodes relay it only if
+//!   the two have no session and cannot open one [on demand](crate::config::OnDemandConfig), and
+//!   only while the receiver's server responds.
+//! - Delivery is at most once, and FIFO for one publisher, topic and channel.
+//! - A subscription returns when every node with a topic server has confirmed it or is gone, so
+//!   later publications of those nodes arrive. It returns at once if the local node already has the
+//!   topic. It waits at most [`NODE_PATIENCE`] for a node. A node that has published and confirms
+//!   later causes a gap.
+//! - Outside a full mesh a new server first searches for the others, which delays its first
+//!   requests by 0.2 s.
+//! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`]
+//!   without progress they skip it, unless a subscriber there chose [`WhenFull::Wait`].
+//! - A subscriber with a full mailbox misses publications and blocks no other process, unless it
 //!   chose [`WhenFull::Wait`].
+//! - A subscriber gets [`TopicEvent::Missed`] if the number of lost publications is known, and
+//!   [`TopicEvent::Gap`] if not. A partitioned node causes one gap when it is declared dead. It may
+//!   keep publishing, so it causes another when it returns or leaves the membership.
+//! - A node that shut down gracefully causes a gap when it returns, unless its stored state proves
+//!   that it did not run in between.
 //!
-//! Nodes before 0.1.2 have no topics. Each gets one call at the start of a session, and relays publications
-//! like any message. A node of 0.1.2 does not tell what its subscribers chose, so publishers wait for it
-//! while it is connected.
-//!
-//! # How it works
-//!
-//! Each topic has a *courier* on each node with a subscriber: a process that passes publications on
-//! to the subscribers there. Servers tell each other their couriers, and a publisher sends straight
-//! to them. So a publication is a plain message, and the flow control of a courier's mailbox holds
-//! up the publishers of one topic and no others. The price is one process for each topic and node.
-//!
-//! A driver can publish without the server's mailbox, by a [`Draft`], and can join the publications that
-//! wait for one connection into one message. A courier takes all messages that wait for it in one step,
-//! and passes each publication on without copying it. Those of one message can enter a mailbox together.
-//! So a publication costs about as much as a plain message.
-//!
-//! A node that is lost leaves a gap in every topic, also in those to which it has never published. A
-//! subscriber cannot tell a crash from a cut, and a node that is cut off can publish to any topic. To
-//! announce each new topic first would not help: its publisher would have to wait for the cut to end.
-//!
-//! Each pair of servers keeps its own numbers, since a confirmation concerns a pair. Connected servers
-//! send each other their changes. To many others a server broadcasts them, and the confirmations come
-//! back together. So a new topic costs about three frames for each node, under every overlay. If the
-//! overlay has changed since the last broadcast, a second round and a heartbeat may add ten.
+//! **Mixed clusters.** Nodes before 0.1.2 have no topics. They get one call at the start of each
+//! session, and relay publications like any message. Nodes of 0.1.2 do not report their
+//! subscribers' [`WhenFull`], so publishers wait for them as long as they are connected.
 
 mod absent;
+mod aggregation;
 mod audiences;
-mod courier;
 mod declaration;
 mod dialing;
 mod directory;
 mod draft;
-mod gathering;
+mod forwarder;
 mod interests;
-mod news;
+mod messages;
 mod peer;
 mod progress;
 pub(crate) mod record;
@@ -110,28 +141,28 @@ use crate::types::{ChannelId, Duration, NotWritten, ProcessId, append, read_whol
 /// The name under which each node runs its [`TopicServer`].
 pub const TOPIC_SERVER: &str = "partisan-topics";
 
-/// The greatest length of the name of a topic, in bytes of UTF-8.
+/// The maximum length of the name of a topic, in bytes of UTF-8.
 pub const MAX_TOPIC_NAME: usize = 255;
 
-/// The greatest number of topics in a cluster. A node that knows as many refuses a new one.
+/// The maximum number of topics in a cluster. A node that knows as many refuses a new one.
 pub const MAX_TOPICS: usize = 100_000;
 
-/// The greatest number of subscriptions on one node.
+/// The maximum number of subscriptions on one node.
 pub const MAX_SUBSCRIPTIONS: usize = 1 << 20;
 
-/// The greatest length of a serialized message, in bytes.
+/// The maximum length of a serialized message, in bytes.
 pub const MAX_PUBLICATION: usize = 1 << 20;
 
-/// When this many requests wait in one server, it takes further ones only for topics that have few, and
-/// at most as many again.
+/// The soft limit on pending requests in one server. Beyond it, the server accepts requests only
+/// for topics with a short backlog, up to twice this number.
 pub const MAX_WAITING: usize = 1 << 16;
 
-/// When the publications that wait in one server have this many bytes, it takes only the first one of
-/// each further topic, and at most as many bytes again.
+/// The soft limit on the bytes of queued publications in one server. Beyond it, the server accepts
+/// a publication only for a topic with an empty queue, up to twice this size.
 pub const MAX_WAITING_BYTES: usize = 64 << 20;
 
 /// The timeout of the library's own [`TopicCall`]s. A subscription waits while a subscriber with
-/// [`WhenFull::Wait`] holds up its topic on the same node.
+/// [`WhenFull::Wait`] blocks its topic on the same node.
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
 const EVENT_MARK: Mark = Mark::new(*b"te");
@@ -210,12 +241,12 @@ pub enum TopicEvent<T> {
     /// The subscriber has missed this many publications: its mailbox was full, or they were lost on
     /// their way.
     Missed(u64),
-    /// The subscriber may have missed publications, and their number is not known: a node with topics
-    /// has crashed, is out of touch, or is back and may have run unnoticed.
+    /// The subscriber may have missed an unknown number of publications. A node that uses topics
+    /// has crashed, is unreachable, or has returned and may have published meanwhile.
     Gap,
     /// A publication that does not decode as `T`.
     Unreadable,
-    /// The subscription has ended, because the server or the courier of its topic has.
+    /// The subscription has ended, because the topic server or the topic's forwarder has stopped.
     Ended,
 }
 
@@ -227,7 +258,7 @@ impl<T: DeserializeOwned> TopicEvent<T> {
         Some((topic, Self::decode(event)))
     }
 
-    /// As [`TopicEvent::read`], without the name. That is faster.
+    /// Like [`TopicEvent::read`], without the name. That is faster.
     #[inline]
     #[must_use]
     pub fn read_unnamed(payload: &[u8]) -> Option<Self> {
@@ -237,7 +268,8 @@ impl<T: DeserializeOwned> TopicEvent<T> {
     #[inline]
     fn decode(event: &[u8]) -> Self {
         match event {
-            // Without the level of the variant, since `T` may need all that a value can have.
+            // Decode `T` on its own, so that the enum around it does not count toward the nesting
+            // limit.
             [MESSAGE, message @ ..] => read_whole(message).map_or(Self::Unreadable, Self::Message),
             _ => read_whole(event).unwrap_or(Self::Unreadable),
         }
@@ -256,9 +288,9 @@ pub enum WhenFull {
     /// The subscriber misses it, and gets [`TopicEvent::Missed`] later.
     #[default]
     Miss,
-    /// It waits, and so do the other subscribers of the topic on this node. When the mailbox of the
-    /// courier is full too, the publishers of the topic wait. They also wait while this node makes no
-    /// progress.
+    /// Backpressure: the publication waits, which also delays the topic's other subscribers on this
+    /// node. Once the forwarder's mailbox is full too, the publishers wait. They never skip this
+    /// node for being stalled.
     Wait,
 }
 
@@ -277,15 +309,15 @@ pub enum TopicCall {
     Publish(Publication),
     /// Answer when [`TopicServer::begin_publication`] would succeed.
     AwaitReady,
-    /// Get the sizes of what the server keeps.
+    /// Get the numbers of topics and subscribers.
     Counts,
 }
 
 impl TopicCall {
     /// The request that publishes a message. The answer comes when the message is sent, so a
     /// publisher that awaits it keeps pace with the subscribers that chose [`WhenFull::Wait`]. The
-    /// channel must exist, and must not be monotonic. A publication that waits in the server is sent
-    /// also if its caller gives up.
+    /// channel must exist, and must not be monotonic. A publication that waits in the server is
+    /// sent even if its call times out.
     ///
     /// # Errors
     /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
@@ -317,7 +349,7 @@ pub enum TopicReply {
     Done,
     /// The request was refused, and has changed nothing.
     Refused(TopicRefusal),
-    /// The sizes of what the server keeps.
+    /// The numbers of topics and subscribers.
     Counts(TopicCounts),
 }
 
@@ -355,10 +387,10 @@ pub enum TopicRefusal {
     /// The node has [`MAX_SUBSCRIPTIONS`] subscriptions.
     #[error("this node has {MAX_SUBSCRIPTIONS} subscriptions; end some first")]
     TooManySubscriptions,
-    /// [`MAX_WAITING`] requests, or publications of [`MAX_WAITING_BYTES`], wait.
+    /// The server's backlog has reached [`MAX_WAITING`] or [`MAX_WAITING_BYTES`].
     #[error("too many requests about topics wait; await their answers, and try again")]
     Busy,
-    /// The node has no room for the courier of the topic, or has ended it.
+    /// The node has no room for the forwarder of the topic, or has ended it.
     #[error("the node is stopping or has too many processes; raise processes.max_processes")]
     NoCourier,
 }

@@ -1,165 +1,187 @@
-//! The link between two servers, on which each tells the other its interests.
+//! The link between two servers, over which each replicates its interests to the other.
 //!
-//! One batch is under way at a time, and is repeated until it is confirmed. Changes that come
-//! meanwhile form the next batch, so a busy server sends few messages. An empty batch asks for a sign
-//! of life.
+//! The protocol is stop-and-wait: one batch is in flight, and is retransmitted until it is
+//! confirmed. Changes that occur meanwhile form the next batch, so a busy server sends few
+//! messages. An empty batch serves as a liveness probe.
 //!
-//! A damaged message can make the two servers disagree. The one that notices it begins the link anew.
+//! A corrupt message can make the two servers disagree. The one that notices resets the link.
 
 use super::interests::Interests;
-use super::news::{Batch, Choices, FIRST_LINK, Link};
+use super::messages::{Batch, FIRST_EPOCH, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
-use super::rounds::Attendance;
+use super::rounds::RoundState;
 use crate::types::{Duration, Instant, ProcessId};
 
-/// The first and the longest pause before a message is repeated.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_millis(3_200);
-/// Outdated messages may come late. If this many come in a row and for this long, the other server is
-/// right, and what this one knows is damaged.
-const OUTDATED_MAX: (u32, Duration) = (4, Duration::from_secs(2));
+/// The bounds of the exponential backoff between retransmissions.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_millis(3_200);
+/// An outdated message is usually just late. But if this many arrive in a row, for at least
+/// [`OUTDATED_TIMEOUT`], the local state of the link must be corrupt.
+const MAX_OUTDATED: u32 = 4;
+const OUTDATED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Another server.
+/// The state of the link to another topic server.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// This server's number for the link, and the other's or zero.
-    pub(super) numbers: (u64, u64),
-    /// Whether it has left two messages unanswered, and has not been heard since.
+    /// This server's epoch for the link.
+    pub(super) epoch: u64,
+    /// The peer's epoch for the link, or zero while that is unknown.
+    pub(super) peer_epoch: u64,
+    /// Whether the peer has left two messages unanswered, and has sent nothing since.
     pub(super) is_silent: bool,
-    /// The change of this server's interests up to which it knows them.
+    /// The version of this server's interests that the peer has confirmed.
     pub(super) confirmed: Option<u64>,
-    /// The change of its interests up to which this server knows them.
+    /// The version of the peer's interests that this server has.
     pub(super) known: Option<u64>,
-    /// Whether this server has known all of its interests at some time.
+    /// Whether this server has received the peer's complete interests at least once.
     pub(super) is_known: bool,
-    /// When the unanswered message is repeated, and the pause before that.
-    repeat: Option<(Instant, Duration)>,
-    /// Since when it lacks interests and has confirmed none.
-    lacks_since: Option<Instant>,
+    /// The time of the next retransmission, and the current backoff.
+    retransmission: Option<(Instant, Duration)>,
+    /// Since when the peer has been behind without confirming anything.
+    behind_since: Option<Instant>,
     /// The outdated messages in a row, and the time of the first.
     outdated: Option<(u32, Instant)>,
-    /// Whether the link must begin anew.
-    pub(super) is_damaged: bool,
+    /// Whether the two servers disagree, so that the next tick must reset the link.
+    pub(super) is_corrupt: bool,
     pub(super) progress: Progress,
-    pub(super) attendance: Attendance,
+    pub(super) round_state: RoundState,
 }
 
-/// What follows from a message of the other server.
+/// What the server must do after a sync from the peer.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
-    /// It has begun the link anew, so its earlier interests are void.
-    pub(super) is_anew: bool,
-    /// Its next interests.
+pub(super) struct SyncOutcome {
+    /// Whether the peer has reset the link, which voids its earlier interests.
+    pub(super) is_reset: bool,
+    /// The peer's next interests, if they continue those that are known.
     pub(super) batch: Option<Batch>,
-    /// It has learned the interests after the first of these changes, up to the second.
+    /// The peer's confirmed version before and after this sync, if it has advanced.
     pub(super) learned: Option<(u64, u64)>,
     pub(super) needs_answer: bool,
 }
 
 impl Peer {
-    pub(super) fn new(number: u64) -> Self {
-        Self { numbers: (number, 0), ..Self::default() }
+    pub(super) fn new(epoch: u64) -> Self {
+        Self { epoch, ..Self::default() }
     }
 
-    /// Begins the link anew. That is no progress, so nothing waits longer for the server.
-    pub(super) fn renew(&mut self, number: u64) {
-        let (lacks_since, progress) = (self.lacks_since, core::mem::take(&mut self.progress));
-        let attendance = self.attendance.renewed();
-        *self = Self { lacks_since, progress, attendance, ..Self::new(number) };
+    /// Resets the link to a new local epoch. A reset is not progress, so the timeouts keep running.
+    pub(super) fn reset(&mut self, epoch: u64) {
+        let behind_since = self.behind_since;
+        let progress = core::mem::take(&mut self.progress);
+        let round_state = self.round_state.after_reset();
+        *self = Self { behind_since, progress, round_state, ..Self::new(epoch) };
     }
 
-    /// The other server has begun the link with this number.
-    pub(super) fn begin(&mut self, number: u64) {
-        self.renew(self.numbers.0);
-        self.numbers.1 = number;
+    /// Starts over because the peer has a new epoch.
+    pub(super) fn on_peer_epoch(&mut self, peer_epoch: u64) {
+        self.reset(self.epoch);
+        self.peer_epoch = peer_epoch;
     }
 
-    /// Whether this server knows the other's number for the link.
+    /// The local epoch and the peer's, which together identify the link.
+    pub(super) const fn epochs(&self) -> (u64, u64) {
+        (self.epoch, self.peer_epoch)
+    }
+
+    /// Whether this server knows the peer's epoch.
     pub(super) const fn is_linked(&self) -> bool {
-        self.numbers.1 > 0
+        self.peer_epoch > 0
     }
 
     pub(super) const fn may_read_rounds(&self) -> bool {
         !self.is_linked() || self.has_details()
     }
 
-    /// Whether a round can stand in for the message that is due.
-    pub(super) const fn suits_round(&self) -> bool {
+    /// Whether a round can replace the message that is due.
+    pub(super) const fn can_use_round(&self) -> bool {
         self.may_read_rounds()
-            && self.attendance.can_be_asked()
-            && !(self.is_awaited() || self.progress.is_asked() || self.outdated.is_some())
+            && self.round_state.can_be_asked()
+            && !(self.is_awaited() || self.progress.is_probing() || self.outdated.is_some())
     }
 
-    /// Whether this server waits for it to speak first.
+    /// Whether this server holds back its syncs, because it expects the peer to send first.
     pub(super) const fn is_held(&self) -> bool {
-        self.attendance.held_until.is_some() && !self.progress.is_asked()
+        self.round_state.held_until.is_some() && !self.progress.is_probing()
     }
 
-    /// Whether it reads and sends [`Details`](super::news::Details).
+    /// Whether the peer reads and sends [`Details`](super::messages::Details), as servers since
+    /// 0.1.3 do.
     pub(super) const fn has_details(&self) -> bool {
-        self.numbers.1 >= FIRST_LINK
+        self.peer_epoch >= FIRST_EPOCH
     }
 
-    /// Whether it has confirmed nothing for so long that subscriptions do not wait for it.
+    /// Whether the peer has been behind for so long that subscriptions no longer wait for it.
     pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.lacks_since.is_some_and(|since| now.since(since) >= NODE_PATIENCE)
+        self.behind_since.is_some_and(|since| now.since(since) >= NODE_PATIENCE)
     }
 
     pub(super) const fn is_awaited(&self) -> bool {
-        self.repeat.is_some()
+        self.retransmission.is_some()
     }
 
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        self.repeat.is_some_and(|(due, _)| due <= now)
+        self.retransmission.is_some_and(|(due, _)| due <= now)
     }
 
     pub(super) const fn link(&self, from: ProcessId, has_published: bool) -> Link {
-        let (number, peer_number) = self.numbers;
-        Link { from, number, peer_number, known: self.known, has_published }
+        Link {
+            from,
+            epoch: self.epoch,
+            peer_epoch: self.peer_epoch,
+            known: self.known,
+            has_published,
+        }
     }
 
-    /// `version` is the last change of this server's interests.
+    /// Handles a sync from the peer. `version` is the current version of the local interests.
     pub(super) fn on_sync(
         &mut self,
         now: Instant,
-        (link, batch): (&Link, Option<Batch>),
+        link: &Link,
+        batch: Option<Batch>,
         version: u64,
-    ) -> Heard {
-        let mut heard = Heard::default();
-        if link.number < self.numbers.1 {
+    ) -> SyncOutcome {
+        let mut outcome = SyncOutcome::default();
+        // The message was sent before the peer's last reset, and was overtaken.
+        if link.epoch < self.peer_epoch {
             self.on_outdated(now);
-            return heard;
+            return outcome;
         }
-        if link.number > self.numbers.1 {
-            self.begin(link.number);
-            heard.is_anew = true;
+        if link.epoch > self.peer_epoch {
+            self.on_peer_epoch(link.epoch);
+            outcome.is_reset = true;
         }
-        (self.is_silent, self.attendance.held_until) = (false, None);
-        self.attendance.on_heard();
-        heard.needs_answer = batch.is_some() || link.peer_number != self.numbers.0;
-        if link.peer_number != self.numbers.0 {
-            self.attendance.end_question();
-            return heard;
+        self.is_silent = false;
+        self.round_state.held_until = None;
+        self.round_state.on_heard();
+        outcome.needs_answer = batch.is_some() || link.peer_epoch != self.epoch;
+        // The peer has not seen this server's epoch yet, so its versions refer to an earlier link.
+        if link.peer_epoch != self.epoch {
+            self.round_state.end_wait();
+            return outcome;
         }
-        self.is_damaged |= link.known > Some(version);
+        self.is_corrupt |= link.known > Some(version);
         let known = link.known.map(|known| known.min(version));
         if known < self.confirmed {
             self.on_outdated(now);
         } else {
             if known > self.confirmed {
-                heard.learned = known.map(|known| (self.confirmed.unwrap_or(0), known));
-                (self.confirmed, self.repeat, self.lacks_since) = (known, None, None);
+                outcome.learned = known.map(|known| (self.confirmed.unwrap_or(0), known));
+                self.confirmed = known;
+                self.retransmission = None;
+                self.behind_since = None;
             }
             self.outdated = None;
             self.progress.on_heard();
-            self.end_repeats(version);
+            self.cancel_retransmission(version);
         }
         let known = self.known.unwrap_or(0);
-        heard.batch = batch.filter(|batch| batch.after == known && batch.last >= known);
-        if let Some(batch) = &heard.batch {
+        // A retransmitted batch may arrive after it was applied.
+        outcome.batch = batch.filter(|batch| batch.after == known && batch.last >= known);
+        if let Some(batch) = &outcome.batch {
             self.on_batch(batch);
         }
-        heard
+        outcome
     }
 
     pub(super) const fn on_batch(&mut self, batch: &Batch) {
@@ -167,59 +189,64 @@ impl Peer {
         self.is_known |= !batch.has_more;
     }
 
-    /// The other server is asked again, and its answer shows whether this message was only late.
+    /// Counts an outdated message. This triggers a probe, whose answer shows whether the message
+    /// was just late.
     fn on_outdated(&mut self, now: Instant) {
         let (count, since) = self.outdated.get_or_insert((0, now));
         *count = count.saturating_add(1);
-        self.is_damaged |= *count >= OUTDATED_MAX.0 && now.since(*since) >= OUTDATED_MAX.1;
+        self.is_corrupt |= *count >= MAX_OUTDATED && now.since(*since) >= OUTDATED_TIMEOUT;
     }
 
-    /// A courier of its node has confirmed publications.
+    /// Handles a confirmation from a forwarder on the peer's node, which also proves that the node
+    /// is alive.
     pub(super) fn on_confirmed(&mut self, version: u64) {
         self.progress.on_confirmed();
-        self.end_repeats(version);
+        self.cancel_retransmission(version);
     }
 
-    /// The session with its node has begun or ended, so the next message does not wait for its pause.
-    pub(super) const fn on_other_way(&mut self) {
-        (self.repeat, self.attendance.held_until) = (None, None);
+    /// Cancels the backoff, because a session with the peer's node has begun or ended.
+    pub(super) const fn on_route_changed(&mut self) {
+        self.retransmission = None;
+        self.round_state.held_until = None;
     }
 
-    fn end_repeats(&mut self, version: u64) {
+    fn cancel_retransmission(&mut self, version: u64) {
         if !self.needs_message(version) {
-            self.repeat = None;
-            self.attendance.end_question();
+            self.retransmission = None;
+            self.round_state.end_wait();
         }
     }
 
     fn needs_message(&self, version: u64) -> bool {
-        self.confirmed != Some(version) || self.progress.is_asked() || self.outdated.is_some()
+        self.confirmed != Some(version) || self.progress.is_probing() || self.outdated.is_some()
     }
 
-    /// Whether the other server lacks interests or owes a sign of life, and it is time to send.
+    /// Whether a sync or a probe must be sent to the peer now.
     pub(super) fn is_due(&self, now: Instant, interests: &Interests) -> bool {
         self.needs_message(interests.version)
             && (!self.is_awaited() || self.is_overdue(now))
-            && (!self.attendance.is_asked() || self.progress.is_asked())
+            && (!self.round_state.is_asked() || self.progress.is_probing())
     }
 
-    /// Returns the batch to send now. There is none before both know the numbers of the link.
+    /// Schedules the retransmission, and returns the batch to send. There is none until the peer's
+    /// epoch is known.
     pub(super) fn next_batch(
         &mut self,
         now: Instant,
         interests: &Interests,
-    ) -> Option<(Batch, Choices)> {
-        let pause = self.repeat.map_or(PAUSE_MIN, |(_, pause)| (pause * 2).min(PAUSE_MAX));
-        self.repeat = Some((now + pause, pause));
-        self.is_silent |= pause > PAUSE_MIN * 2;
-        self.note_lack(now, interests);
+    ) -> Option<(Batch, Policies)> {
+        let backoff =
+            self.retransmission.map_or(MIN_BACKOFF, |(_, backoff)| (backoff * 2).min(MAX_BACKOFF));
+        self.retransmission = Some((now + backoff, backoff));
+        self.is_silent |= backoff > MIN_BACKOFF * 2;
+        self.note_if_behind(now, interests);
         self.is_linked().then(|| interests.batch(self.confirmed.unwrap_or(0)))?
     }
 
-    /// Notes since when the other server lacks interests.
-    pub(super) fn note_lack(&mut self, now: Instant, interests: &Interests) {
+    /// Records since when the other server lacks interests.
+    pub(super) fn note_if_behind(&mut self, now: Instant, interests: &Interests) {
         if self.confirmed != Some(interests.version) {
-            self.lacks_since.get_or_insert(now);
+            self.behind_since.get_or_insert(now);
         }
     }
 }

@@ -1,23 +1,23 @@
-//! The form in which a publication travels to a courier.
+//! The wire format of a publication.
 //!
 //! ```text
 //! 0x70 run[8] channel:u8 is_direct:u8 feed:u64 number:u64 length:u32 event[length]
 //! ```
 //!
-//! Numbers are little-endian. The event is what subscribers get. A message has one record or several,
-//! so a run of publications costs one frame and one entry in the mailbox of the courier. The head is
-//! written by hand, since serde takes a tenth of the time of a publication for it.
+//! Numbers are little-endian. The event is the payload that subscribers get. A message holds one or
+//! more records, so a batch costs one frame and one entry in the forwarder's mailbox. The header is
+//! encoded by hand, because serde would take a tenth of a publication's time for it.
 
 use bytes::Bytes;
 
 use super::EVENT_MARK;
-use super::news::{Run, Stamp, Way};
+use super::messages::{FeedPath, Run, Stamp};
 use crate::processes::mailbox::Load;
 use crate::types::ChannelId;
 
 /// The length of all that precedes the event, in bytes.
 pub(super) const HEAD: usize = 31;
-/// The first byte. No [`CourierNews`](super::news::CourierNews) begins with it.
+/// The first byte. No [`ForwarderMessage`](super::messages::ForwarderNews) begins with it.
 const MARK: u8 = 0x70;
 
 /// Whether an arbitrary message begins with a publication: a record that holds a marked event.
@@ -26,7 +26,7 @@ pub(crate) fn is_publication(payload: &[u8]) -> bool {
     is_record(payload) && payload.get(HEAD..).is_some_and(|event| EVENT_MARK.is_prefix_of(event))
 }
 
-/// A cheaper [`is_publication`], for a message that is known to be addressed to a courier.
+/// A cheaper [`is_publication`], for a message that is known to be addressed to a forwarder.
 #[inline]
 pub(crate) const fn is_record(payload: &[u8]) -> bool {
     matches!(payload, [MARK, ..])
@@ -37,33 +37,34 @@ pub(super) fn write(stamp: Stamp, event: &[u8]) -> Bytes {
 }
 
 #[inline]
-pub(super) fn head(Stamp { run, way, feed, number }: Stamp, length: usize) -> [u8; HEAD] {
+pub(super) fn head(Stamp { run, path, feed, number }: Stamp, length: usize) -> [u8; HEAD] {
     let mut head = [MARK; HEAD];
     head[1..9].copy_from_slice(&run.0.to_le_bytes());
-    (head[9], head[10]) = (way.channel.0, way.is_direct.into());
+    head[9] = path.channel.0;
+    head[10] = path.is_direct.into();
     head[11..19].copy_from_slice(&feed.to_le_bytes());
     head[19..27].copy_from_slice(&number.to_le_bytes());
     head[27..].copy_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
     head
 }
 
-/// Removes the first record of a message, and returns its stamp and its event. `None` if the message
-/// does not begin with a whole record.
+/// Removes the first record of a message, and returns its stamp and its event. `None` if the
+/// message does not begin with a whole record.
 #[inline]
 pub(super) fn take<'a>(message: &mut &'a [u8]) -> Option<(Stamp, &'a [u8])> {
     let (head, rest) = message.split_first_chunk::<HEAD>().filter(|(head, _)| head[0] == MARK)?;
     let number_at = |at: usize| head[at..].first_chunk().copied().map(u64::from_le_bytes);
-    let way = Way { channel: ChannelId(head[9]), is_direct: head[10] != 0 };
+    let path = FeedPath { channel: ChannelId(head[9]), is_direct: head[10] != 0 };
     let stamp =
-        Stamp { run: Run(number_at(1)?), way, feed: number_at(11)?, number: number_at(19)? };
+        Stamp { run: Run(number_at(1)?), path, feed: number_at(11)?, number: number_at(19)? };
     let length = usize::try_from(u32::from_le_bytes(*head.last_chunk()?)).ok()?;
     let event;
     (event, *message) = rest.split_at_checked(length)?;
     Some((stamp, event))
 }
 
-/// Publications that follow each other in one feed, and enter a mailbox as one entry. For drivers: see
-/// [`RunMailboxes`](crate::processes::offer::RunMailboxes).
+/// Publications that follow each other in one feed, and enter a mailbox as one entry. For drivers:
+/// see [`RunMailboxes`](crate::processes::offer::RunMailboxes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventRun {
     records: Bytes,
@@ -76,7 +77,8 @@ impl EventRun {
     /// Returns the run and its first stamp, if a message is a run of several publications.
     pub(super) fn read(message: &Bytes) -> Option<(Stamp, Self)> {
         let mut rest = &message[..];
-        let ((first, _), mut count) = (take(&mut rest)?, 1);
+        let (first, _) = take(&mut rest)?;
+        let mut count = 1;
         while !rest.is_empty() {
             let next = Stamp { number: first.number.checked_add(count as u64)?, ..first };
             take(&mut rest).filter(|(stamp, _)| *stamp == next)?;
@@ -85,18 +87,19 @@ impl EventRun {
         (count > 1).then(|| (first, Self { records: message.clone(), next: 0, count }))
     }
 
-    /// What the events that are left count in a mailbox.
+    /// The mailbox capacity that the remaining events take.
     #[inline]
     #[must_use]
     pub const fn load(&self) -> Load {
         Load { messages: self.count, bytes: self.records.len() - self.next - self.count * HEAD }
     }
 
-    /// Removes the next event. Returns it with the memory of which it is a part.
+    /// Removes the next event. Returns it together with the buffer that it is a slice of.
     #[inline]
     pub fn next_event(&mut self) -> Option<(&[u8], &Bytes)> {
         let (_, event) = take(&mut &self.records[self.next..])?;
-        (self.next, self.count) = (self.next + HEAD + event.len(), self.count - 1);
+        self.next = self.next + HEAD + event.len();
+        self.count = self.count - 1;
         Some((event, &self.records))
     }
 }
@@ -109,9 +112,9 @@ mod tests {
     use super::*;
 
     fn message(stamps: &[(u64, u64)]) -> Bytes {
-        let way = Way { channel: ChannelId::DEFAULT, is_direct: true };
+        let path = FeedPath { channel: ChannelId::DEFAULT, is_direct: true };
         let record = |&(feed, number): &(u64, u64)| {
-            write(Stamp { run: Run(1), way, feed, number }, &[number as u8; 2])
+            write(Stamp { run: Run(1), path, feed, number }, &[number as u8; 2])
         };
         stamps.iter().flat_map(record).collect()
     }

@@ -1,15 +1,17 @@
-//! How a server talks to many servers that are not connected, for about three frames each.
+//! Rounds: syncing with many servers that are not directly connected, for about three frames each.
 //!
-//! A *round* is one broadcast with the changes of the sender's interests. Each server takes what it
-//! lacks, and answers with the state of its link. The answers [travel together](super::gathering). A
-//! round only stands in for messages on the links: a server that it does not reach gets those.
+//! A *round* is one broadcast with the changes of the sender's interests. Each receiver applies
+//! what it lacks, and answers with the state of its link. The answers are
+//! [aggregated](super::aggregation) on their way back. A round is only an optimization: a server
+//! that it does not reach gets pairwise syncs.
 //!
-//! A new server [speaks first](super::search), and the others wait for that. They answer its first round
-//! with their own interests, and its next round confirms them all at once.
+//! A new server [sends first](super::search), while the others *hold* their syncs. Each answers its
+//! first round with an *offer* of its own interests. The next round confirms all offers at once,
+//! with a *receipt*.
 //!
-//! A new node gets the broadcasts of the last minutes from its neighbors. Rounds are
-//! [fleeting](crate::interface::Spread::fleeting_key), so its server does not see those. It would answer
-//! every other server, and the paths of old broadcasts break, so each answer would be flooded.
+//! Neighbors replay recent broadcasts to a new node. Rounds are
+//! [exempt](crate::interface::Spread::fleeting_key) from that. Otherwise the new server would
+//! answer every other server over stale routes, and each answer would be flooded.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -17,53 +19,55 @@ use core::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
 
-use super::dialing::Place;
+use super::dialing::NodeAddress;
 use super::interests::Changes;
-use super::news::{Link, Run};
+use super::messages::{Link, Run};
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 use crate::wire::StableHasher;
 
-/// Fewer servers than this get a message each.
-pub(super) const ROUND_MIN: usize = 3;
+/// The minimum number of receivers for a round. Fewer get pairwise syncs.
+pub(super) const MIN_ROUND_SIZE: usize = 3;
 /// How long a server waits for the answer to a round. The time doubles with each attempt.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// A server that leaves this many rounds unanswered gets messages of its own.
-const ATTEMPTS_MAX: u8 = 3;
-/// How long a server waits for a new one to speak first, and to confirm what it was offered.
-pub(super) const HOLD: Duration = Duration::from_secs(1);
-/// A receipt waits this long for further offers.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(300);
+/// After this many unanswered rounds, a server gets pairwise syncs.
+const MAX_ATTEMPTS: u8 = 3;
+/// How long a server holds its syncs while it waits for a new server's first round, or for its
+/// receipt.
+pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a receipt is delayed, so that it covers more offers.
 const RECEIPT_DELAY: Duration = Duration::from_millis(150);
-/// The most servers that are remembered after they were given up.
-const MAX_GIVEN_UP: usize = 1 << 14;
+/// The maximum number of dead servers that are remembered.
+const MAX_DEAD: usize = 1 << 14;
 
 /// A broadcast to all servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Round {
     pub(super) from: ProcessId,
-    /// Counts from one.
+    /// The number of the round, which starts at one.
     pub(super) number: u64,
-    /// The sender's number for the link, if the receiver knows none.
+    /// The sender's epoch, for receivers that have no link to it yet.
     pub(super) link: u64,
     pub(super) receipt: Option<Receipt>,
-    /// Without them the round needs no answer.
+    /// The sender's new interests. A round without them needs no answer.
     pub(super) changes: Option<Changes>,
-    /// Goes with the first changes.
-    pub(super) place: Option<Place>,
-    /// If there are any, only these nodes answer, and each by a message of its own.
+    /// The sender's address, which accompanies its first changes.
+    pub(super) address: Option<NodeAddress>,
+    /// If not empty, only these nodes answer, and their answers are not aggregated.
     pub(super) only: Vec<NodeId>,
 }
 
 /// Confirms the interests that servers have offered in their answers.
 ///
-/// A server that the sender does not know takes it as well. That loses nothing untold: the sender meets
-/// it later with a greater number, so both begin anew.
+/// A server that the sender does not know cannot be listed as an exception, so it wrongly accepts
+/// the receipt. That causes no silent loss: the sender later meets it with a higher epoch, which
+/// resets the link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Receipt {
     /// The sender has the answers to this round, or to a later one.
     pub(super) round: u64,
-    /// It lacks those of these nodes.
+    /// The nodes whose answers are missing.
     pub(super) except: Vec<NodeId>,
-    /// Whether its node had published when it took the last offer.
+    /// Whether the sender's node had published anything when it applied the last offer.
     pub(super) has_published: bool,
 }
 
@@ -92,18 +96,18 @@ pub(super) struct Offer {
     /// A hash of all its interests.
     #[serde(with = "postcard::fixint::le")]
     pub(super) digest: u64,
-    pub(super) place: Option<Place>,
+    pub(super) address: Option<NodeAddress>,
 }
 
-/// Stands for one link in the goodbye to many servers.
+/// A hash that identifies one link in a broadcast goodbye.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LinkDigest(#[serde(with = "postcard::fixint::le")] u32);
 
 impl LinkDigest {
-    /// The link to a server. Its own number comes second.
-    pub(super) fn of(to: ProcessId, numbers: (u64, u64)) -> Self {
+    /// Hashes the link to the server `to`. `epochs` holds the sender's epoch, then that of `to`.
+    pub(super) fn of(to: ProcessId, epochs: (u64, u64)) -> Self {
         let mut hasher = StableHasher::default();
-        [Run::of(to).0, numbers.0, numbers.1].into_iter().for_each(|part| hasher.write_u64(part));
+        [Run::of(to).0, epochs.0, epochs.1].into_iter().for_each(|part| hasher.write_u64(part));
         let hash = hasher.finish();
         Self((hash ^ hash >> 32) as u32)
     }
@@ -112,78 +116,83 @@ impl LinkDigest {
 /// The rounds of this server.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
-    /// The number of the last one, and that of the last one which all had to answer.
+    /// The number of the latest round.
     pub(super) last: u64,
+    /// The number of the latest round that all servers had to answer.
     pub(super) last_for_all: u64,
-    /// If offers wait for a receipt: when this server took the last, and whether its node had published.
-    pub(super) owed: Option<(Instant, bool)>,
-    /// Whether servers were met since the last look at those that are held.
+    /// Set while offers await a receipt: the time of the last offer, and whether this node had
+    /// published by then.
+    pub(super) pending_receipt: Option<(Instant, bool)>,
+    /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
-    given_up: BTreeSet<ProcessId>,
+    dead: BTreeSet<ProcessId>,
 }
 
 impl Rounds {
     pub(super) fn is_receipt_due(&self, now: Instant) -> bool {
-        self.owed.is_some_and(|(since, _)| now.since(since) >= RECEIPT_DELAY)
+        self.pending_receipt.is_some_and(|(since, _)| now.since(since) >= RECEIPT_DELAY)
     }
 
-    pub(super) fn on_given_up(&mut self, server: ProcessId) {
-        if self.given_up.len() >= MAX_GIVEN_UP {
-            self.given_up.clear();
+    pub(super) fn on_declared_dead(&mut self, server: ProcessId) {
+        if self.dead.len() >= MAX_DEAD {
+            self.dead.clear();
         }
-        self.given_up.insert(server);
+        self.dead.insert(server);
     }
 
-    pub(super) fn has_given_up(&self, server: ProcessId) -> bool {
-        self.given_up.contains(&server)
+    pub(super) fn is_declared_dead(&self, server: ProcessId) -> bool {
+        self.dead.contains(&server)
     }
 
-    /// Returns until when a server that was just met may speak first. One that was given up may not know
-    /// of that.
-    pub(super) fn on_met(&mut self, now: Instant, server: ProcessId) -> Instant {
+    /// Returns until when to hold the syncs to a server that was just added. A server that was
+    /// declared dead may not know that and would never send first, so it is not held.
+    pub(super) fn on_peer_added(&mut self, now: Instant, server: ProcessId) -> Instant {
         self.has_newcomers = true;
-        if self.given_up.remove(&server) { now } else { now + HOLD }
+        if self.dead.remove(&server) { now } else { now + HOLD_TIMEOUT }
     }
 }
 
-/// What rounds add to the link with one server.
+/// The part of a link's state that concerns rounds.
 #[derive(Debug, Default)]
-pub(super) struct Attendance {
-    /// Until this time the other server is expected to speak next.
+pub(super) struct RoundState {
+    /// Until when this server waits for the peer to send first.
     pub(super) held_until: Option<Instant>,
-    /// Until this time its answer to a round is expected.
+    /// When the peer's answer to a round times out.
     asked_until: Option<Instant>,
-    /// The rounds that have asked it since it was last heard.
+    /// How many rounds have asked the peer since it was last heard.
     attempts: u8,
-    /// The last round of this server that it has answered.
+    /// The latest local round that the peer has answered.
     pub(super) answered: u64,
-    /// Its own last round, and when that came.
+    /// The number of the peer's latest round, and when it arrived.
     pub(super) heard: (u64, Instant),
-    /// Its first round that was answered with an offer, and the last change in that offer.
+    /// The peer's first round that this server answered with an offer, and the version in that
+    /// offer.
     pub(super) offered: Option<(u64, u64)>,
 }
 
-impl Attendance {
-    /// The link begins anew, and the answer to a round may still come.
-    pub(super) fn renewed(&self) -> Self {
+impl RoundState {
+    /// The state after a reset of the link. It keeps the pending round, whose answer may still be
+    /// in flight.
+    pub(super) fn after_reset(&self) -> Self {
         Self { asked_until: self.asked_until, attempts: self.attempts, ..Self::default() }
     }
 
     pub(super) fn on_asked(&mut self, now: Instant) {
-        self.asked_until = Some(now + PATIENCE * (1 << self.attempts));
+        self.asked_until = Some(now + ROUND_TIMEOUT * (1 << self.attempts));
         self.attempts += 1;
     }
 
-    /// The other server has sent a message, which may leave a question of the last round open.
+    /// Resets the attempts. The round stays pending, because the peer's message may not be its
+    /// answer.
     pub(super) const fn on_heard(&mut self) {
         self.attempts = 0;
     }
 
-    pub(super) const fn end_question(&mut self) {
+    pub(super) const fn end_wait(&mut self) {
         self.asked_until = None;
     }
 
-    pub(super) fn end_question_if_due(&mut self, now: Instant) {
+    pub(super) fn end_wait_if_due(&mut self, now: Instant) {
         self.asked_until.take_if(|until| *until <= now);
     }
 
@@ -191,13 +200,14 @@ impl Attendance {
         self.asked_until.is_some()
     }
 
-    /// Whether its answer to a round is of use. One that was not asked for still keeps it out of the
-    /// exceptions of the receipt.
+    /// Whether the peer's answer to this round is useful. Even an unrequested answer is, because it
+    /// keeps the peer out of the receipt's exceptions.
     pub(super) const fn expects_answer(&self, round: u64) -> bool {
         self.is_asked() || self.attempts > 0 || (0 < self.answered && self.answered < round)
     }
 
-    /// Whether the next round waits for its answer. It waits for no server that has missed one.
+    /// Whether the next round waits for this peer's answer. It does not once the peer has missed a
+    /// round.
     pub(super) const fn delays_next(&self) -> bool {
         self.is_asked() && self.attempts <= 1
     }
@@ -207,7 +217,7 @@ impl Attendance {
     }
 
     pub(super) const fn can_be_asked(&self) -> bool {
-        self.attempts < ATTEMPTS_MAX
+        self.attempts < MAX_ATTEMPTS
     }
 }
 
@@ -217,7 +227,7 @@ mod tests {
     use alloc::vec;
 
     use super::super::interests::Interests;
-    use super::super::news::{Details, ServerNews};
+    use super::super::messages::{Details, ServerMessage};
     use super::super::{TopicName, WhenFull};
     use super::*;
     use crate::processes::testing::assert_golden;
@@ -226,35 +236,36 @@ mod tests {
     /// Nodes of different releases exchange these.
     #[test]
     fn rounds_and_their_answers_never_change() {
-        let (node, topic) = (NodeId::from_u64(2), TopicName::new("t").unwrap());
+        let node = NodeId::from_u64(2);
+        let topic = TopicName::new("t").unwrap();
         let from = ProcessId { node, birth: Incarnation(1), serial: Serial(3) };
         let mut interests = Interests::default();
         let first = interests.add(topic.clone(), Serial(8));
         interests.remove(first);
         interests.add(topic.clone(), Serial(9));
-        interests.choose(topic, WhenFull::Wait);
+        interests.set_policy(topic, WhenFull::Wait);
         let spec = crate::connections::tests::net::spec(0, &crate::Config::default());
-        let place = Place { incarnation: Incarnation(7), spec: Arc::new(spec) };
-        let link = Link { from, number: 4, peer_number: 5, known: Some(6), has_published: true };
+        let address = NodeAddress { incarnation: Incarnation(7), spec: Arc::new(spec) };
+        let link = Link { from, epoch: 4, peer_epoch: 5, known: Some(6), has_published: true };
         let round = Round {
             from,
             number: 2,
             link: 4,
             receipt: Some(Receipt { round: 1, except: vec![node], has_published: true }),
             changes: Some(interests.changes(0)),
-            place: None,
+            address: None,
             only: vec![node],
         };
-        let offer = Some(Offer { changes: interests.changes(3), digest: 301, place: None });
+        let offer = Some(Offer { changes: interests.changes(3), digest: 301, address: None });
         let report =
             Report { to: from, round: 2, answers: vec![Answer { link, digest: 300, offer }] };
         let links = vec![LinkDigest::of(from, (4, 5))];
         let batch = interests.batch(4).unwrap().0;
         let payloads = [
-            ("round", ServerNews::Round(round).write()),
-            ("report", ServerNews::Report(report).write()),
-            ("farewell", ServerNews::Farewell { from, has_published: true, links }.write()),
-            ("place", ServerNews::SyncAt(link, batch, Details::default(), place).write()),
+            ("round", ServerMessage::Round(round).write()),
+            ("report", ServerMessage::Report(report).write()),
+            ("farewell", ServerMessage::GoodbyeToAll { from, has_published: true, links }.write()),
+            ("place", ServerMessage::SyncAt(link, batch, Details::default(), address).write()),
         ];
         assert_golden(GOLDEN, &payloads);
     }

@@ -1,23 +1,24 @@
-//! How a new server finds the others where not all nodes are connected.
+//! How a new server finds the others outside a full mesh.
 //!
-//! The group of servers is too slow for that: a node may subscribe, and another one publish for the first
-//! time a moment later. So the first [round](super::rounds) of a server, its *search*, crosses every link and
-//! goes to servers that it does not know as well. No server can tell that an answer is missing, so requests
-//! wait for a fixed time. A server that is found later causes a gap.
+//! The group of topic servers converges too slowly: one node may subscribe, and another publish for
+//! the first time a moment later. So a server floods its first [round](super::rounds), the
+//! *search*, which also reaches the servers that it does not know. It cannot tell when all have
+//! answered, so requests wait for a fixed time. A server that is found later causes a gap.
 
 use crate::types::{Duration, Instant};
 
-/// How long requests wait for the answers. That is twice as long as an answer waits for others.
-const WAIT: Duration = Duration::from_millis(200);
-/// After this time the group usually lists a server on all nodes, also if the news has needed a graft.
-const YOUTH: Duration = Duration::from_secs(2);
+/// How long requests wait for the answers: twice the timeout of their aggregation.
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the group usually takes to list a server on all nodes, even if the broadcast needs a
+/// Plumtree graft.
+const LISTING_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Search {
     /// In a full mesh a server asks each node.
     #[default]
-    Needless,
-    /// It goes out when the node has a peer.
+    NotNeeded,
+    /// The search goes out as soon as the node has a peer.
     Due,
     Sent {
         round: u64,
@@ -34,20 +35,20 @@ impl Search {
         matches!(self, Self::Sent { round, .. } if round == number)
     }
 
-    /// Whether requests wait for it.
+    /// Whether requests must still wait for the answers to the search.
     pub(super) fn is_awaited(self, now: Instant) -> bool {
-        self.is_within(now, WAIT)
+        self.is_within(now, SEARCH_TIMEOUT)
     }
 
-    /// Whether the group may not list this server yet. Others then cannot ask again for its answer, and may
-    /// know it although it does not know them.
-    pub(super) fn is_young(self, now: Instant) -> bool {
-        self.is_within(now, YOUTH)
+    /// Whether the group may not list this server yet. Until it does, others would not notice a
+    /// lost answer from this server, and may know it although it does not know them.
+    pub(super) fn may_be_unlisted(self, now: Instant) -> bool {
+        self.is_within(now, LISTING_DELAY)
     }
 
     fn is_within(self, now: Instant, span: Duration) -> bool {
         match self {
-            Self::Needless => false,
+            Self::NotNeeded => false,
             Self::Due => true,
             Self::Sent { at, .. } => now.since(at) < span,
         }

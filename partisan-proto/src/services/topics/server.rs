@@ -1,6 +1,6 @@
-//! The server of a node for topics.
+//! The topic server: its state, the dispatch of its inputs, and its two timers.
 
-mod far;
+mod broadcasting;
 mod links;
 mod publishing;
 
@@ -12,11 +12,11 @@ use bytes::Bytes;
 use self::links::Departed;
 use self::publishing::Queue;
 use super::absent::Absent;
+use super::aggregation::Aggregation;
 use super::audiences::Audiences;
 use super::dialing::{Dial, Dialing};
 use super::directory::Directory;
-use super::gathering::Gathering;
-use super::news::{LinkNumbers, Run, ServerNews};
+use super::messages::{Epochs, Run, ServerMessage};
 use super::peer::Peer;
 use super::restarts::Restarts;
 use super::rounds::Rounds;
@@ -37,16 +37,16 @@ use crate::types::{
     CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
 };
 
-/// How long publications wait for the interests of nodes that are not late: after the start of
-/// the server, and after its node was alone.
-const CATCH_UP: Duration = Duration::from_secs(3);
-/// The time between two looks at the feeds. The last publications of a server that is gone have as
-/// long to arrive.
+/// The longest that publications wait for the interests of other nodes, after the server has
+/// started or its node was isolated.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval of the slow timer, which starts sweeps and cleans up. It is also how long the last
+/// publications of a departed server have to arrive.
 const TICK: Duration = Duration::from_secs(1);
-/// The time between two looks at unanswered messages, and between two steps of a sweep.
-const REPEAT: Duration = Duration::from_millis(25);
-/// When [`MAX_WAITING`] requests wait, each topic may still have this many, and all together as many
-/// again. So the requests of a blocked topic keep no other topic out.
+/// The interval of the fast timer, which drives retransmissions and the steps of a sweep.
+const FAST_TICK: Duration = Duration::from_millis(25);
+/// How many pending requests each topic may have even beyond [`MAX_WAITING`], so that a blocked
+/// topic cannot starve the others.
 const TOPIC_RESERVE: usize = 1 << 6;
 
 /// Keeps the topics of the cluster for the processes of one node. See the [module](super).
@@ -56,24 +56,25 @@ pub struct TopicServer {
     subscriptions: Subscriptions,
     directory: Directory,
     peers: BTreeMap<ProcessId, Peer>,
-    link_numbers: LinkNumbers,
+    epochs: Epochs,
     rounds: Rounds,
     search: Search,
-    gathering: Gathering,
+    aggregation: Aggregation,
     dialing: Dialing,
-    /// The servers that are gone, each with the number of its link.
+    /// The departed servers whose losses are not reported yet, by server and local epoch.
     departed: BTreeMap<(ProcessId, u64), Departed>,
     absent: Absent,
     restarts: Restarts,
-    /// The end of the time in which publications wait for connected nodes. `None` until the server
-    /// knows those that were connected at its start.
-    catch_up: Option<Instant>,
+    /// The deadline until which publications wait for the interests of other nodes. `None` until
+    /// the server knows its initial peers.
+    catch_up_deadline: Option<Instant>,
+    /// Whether the server knows enough of the others' interests to publish.
     is_ready: bool,
     awaiting_ready: Vec<Caller<TopicReply>>,
     queue: Queue,
     losses: Losses,
     tick: Option<u64>,
-    repeat: Option<u64>,
+    fast_tick: Option<u64>,
 }
 
 impl TopicServer {
@@ -83,7 +84,7 @@ impl TopicServer {
         ServerRef::named(node, ProcessName::new(TOPIC_SERVER).expect("the constant name is valid"))
     }
 
-    /// The sizes of what the server keeps.
+    /// The numbers of topics and subscribers.
     #[must_use]
     pub fn counts(&self) -> TopicCounts {
         TopicCounts {
@@ -94,7 +95,7 @@ impl TopicServer {
         }
     }
 
-    /// Returns the reply, unless it comes later.
+    /// Serves a call. Returns `None` if the reply is deferred.
     pub(super) fn serve(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -115,6 +116,7 @@ impl TopicServer {
                 self.sync_all(cx);
                 return Ok(Some(TopicReply::Done));
             }
+            // A publication must not overtake the queued ones of its topic.
             TopicCall::Publish(publication)
                 if self.queue.waiting_for(&publication.topic) == 0
                     && self.can_publish(cx, &publication.topic) =>
@@ -137,14 +139,14 @@ impl TopicServer {
         Ok(None)
     }
 
-    /// Whether too many requests wait for this one to wait too.
+    /// Whether the backlog is too long to accept this request.
     fn is_busy(&self, call: &TopicCall) -> bool {
-        let alike = match call {
+        let topic_backlog = match call {
             TopicCall::Subscribe(topic, ..) => self.subscriptions.waiting_for(topic),
             TopicCall::Publish(publication) => self.queue.waiting_for(&publication.topic),
             _ => self.awaiting_ready.len(),
         };
-        self.waiting() >= if alike < TOPIC_RESERVE { 2 * MAX_WAITING } else { MAX_WAITING }
+        self.waiting() >= if topic_backlog < TOPIC_RESERVE { 2 * MAX_WAITING } else { MAX_WAITING }
     }
 
     /// The number of requests without an answer.
@@ -154,42 +156,46 @@ impl TopicServer {
 
     fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
         let is_local = from == cx.me().node;
-        match ServerNews::read(payload) {
-            Some(ServerNews::Sync(link, batch)) if link.from.node == from && !is_local => {
+        match ServerMessage::read(payload) {
+            Some(ServerMessage::Sync(link, batch)) if link.from.node == from && !is_local => {
                 self.on_sync(cx, &link, batch, None);
             }
-            Some(ServerNews::SyncWith(link, batch, details))
+            Some(ServerMessage::SyncWith(link, batch, details))
                 if link.from.node == from && !is_local =>
             {
                 self.on_sync(cx, &link, batch, Some(details));
             }
-            Some(ServerNews::SyncAt(link, batch, details, place))
+            Some(ServerMessage::SyncAt(link, batch, details, address))
                 if link.from.node == from && !is_local =>
             {
                 self.on_sync(cx, &link, Some(batch), Some(details));
-                self.on_place(link.from, Some(place));
+                self.on_address(link.from, Some(address));
             }
-            Some(ServerNews::Goodbye(link, tallies)) if link.from.node == from => {
-                self.on_goodbye(cx, &link, tallies);
+            Some(ServerMessage::Goodbye(link, watermarks)) if link.from.node == from => {
+                self.on_goodbye(cx, &link, watermarks);
             }
-            Some(ServerNews::Round(round)) if round.from.node == from => self.on_round(cx, round),
-            Some(ServerNews::Report(report)) if !is_local => {
-                self.on_report(cx, (from, payload.len()), report);
+            Some(ServerMessage::Round(round)) if round.from.node == from => {
+                self.on_round(cx, round)
             }
-            Some(ServerNews::Farewell { from: server, has_published, links })
+            Some(ServerMessage::Report(report)) if !is_local => {
+                self.on_report(cx, from, payload.len(), report);
+            }
+            Some(ServerMessage::GoodbyeToAll { from: server, has_published, links })
                 if server.node == from =>
             {
-                self.on_farewell(cx, (server, has_published), &links);
+                self.on_goodbye_to_all(cx, server, has_published, &links);
             }
-            Some(ServerNews::AskPreviousRun) => self.restarts.on_question(cx, from),
-            Some(ServerNews::PreviousRun(run)) => {
-                self.subscriptions.tell_gap_if(cx, self.restarts.on_previous(from, Some(run)));
+            Some(ServerMessage::AskPreviousRun) => self.restarts.on_request(cx, from),
+            Some(ServerMessage::PreviousRun(run)) => {
+                self.subscriptions.report_gap_if(cx, self.restarts.on_previous(from, Some(run)));
             }
-            Some(ServerNews::Confirmed(topic, stamp)) => self.on_confirmed(cx, from, &topic, stamp),
-            Some(ServerNews::Added(topic, courier)) if is_local => {
-                self.subscriptions.on_added(cx, &topic, courier);
+            Some(ServerMessage::Confirmed(topic, stamp)) => {
+                self.on_confirmed(cx, from, &topic, stamp)
             }
-            Some(ServerNews::Lost { topic, missed, gaps }) if is_local => {
+            Some(ServerMessage::Added(topic, forwarder)) if is_local => {
+                self.subscriptions.on_added(cx, &topic, forwarder);
+            }
+            Some(ServerMessage::Lost { topic, missed, gaps }) if is_local => {
                 self.losses.note(cx.now(), topic.as_str(), missed, gaps);
             }
             None if is_local => {
@@ -207,8 +213,8 @@ impl TopicServer {
             Signal::Timer { number, .. } if self.tick.take_if(|it| it == number).is_some() => {
                 self.on_tick(cx);
             }
-            Signal::Timer { number, .. } if self.repeat.take_if(|it| it == number).is_some() => {
-                self.on_repeat(cx);
+            Signal::Timer { number, .. } if self.fast_tick.take_if(|it| it == number).is_some() => {
+                self.on_fast_tick(cx);
             }
             Signal::Down { number, .. } => {
                 self.directory.on_down(*number);
@@ -217,15 +223,16 @@ impl TopicServer {
             }
             Signal::Answer { .. } => self.on_reply(cx, signal),
             Signal::Members { version, members, .. } => {
-                // The first one comes behind the signals about the nodes that were connected at the start.
-                self.catch_up.get_or_insert(now + CATCH_UP);
+                // This signal queues behind the `NodeUp` of each initial peer, so all of those are
+                // known now.
+                self.catch_up_deadline.get_or_insert(now + CATCH_UP_TIMEOUT);
                 self.on_members(cx, members);
                 self.dialing.on_members(cx.me(), members);
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
                 if self.directory.is_alone() {
-                    self.catch_up = self.catch_up.map(|_| now + CATCH_UP);
+                    self.catch_up_deadline = self.catch_up_deadline.map(|_| now + CATCH_UP_TIMEOUT);
                 }
                 self.on_node_up(cx, *instance);
             }
@@ -246,7 +253,7 @@ impl TopicServer {
     }
 
     fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        self.subscriptions.tell_gap_if(cx, self.restarts.on_answer(signal));
+        self.subscriptions.report_gap_if(cx, self.restarts.on_answer(signal));
         if let Some(found) = self.directory.on_answer(cx, signal) {
             self.on_found(cx, found);
         }
@@ -255,21 +262,24 @@ impl TopicServer {
         }
     }
 
-    fn on_repeat(&mut self, cx: &mut ActorContext<'_>) {
+    fn on_fast_tick(&mut self, cx: &mut ActorContext<'_>) {
         if self.rounds.has_newcomers {
             self.release_held(cx.now());
         }
         self.send_search(cx);
         self.sync_all(cx);
         self.send_receipt(cx);
-        self.gathering.take_due(cx.now()).into_iter().for_each(|report| self.pass_on(cx, report));
+        self.aggregation
+            .take_due(cx.now())
+            .into_iter()
+            .for_each(|report| self.forward_report(cx, report));
         self.directory.ask(cx);
         self.sweep(cx);
-        if self.queue.is_watched {
+        if self.queue.needs_polling {
             self.publish_all_queued(cx);
         }
         let has_gap = self.restarts.ask(cx, &self.directory);
-        self.subscriptions.tell_gap_if(cx, has_gap);
+        self.subscriptions.report_gap_if(cx, has_gap);
     }
 
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
@@ -278,31 +288,32 @@ impl TopicServer {
             self.audiences.begin_sweep();
             self.sweep(cx);
         }
-        self.part_visitors(cx.now());
-        self.settle_departed(cx, cx.now());
+        self.remove_unlisted(cx.now());
+        self.report_departed(cx, cx.now());
         self.publish_all_queued(cx);
         let interests = &mut self.subscriptions.interests;
-        // A server that lags this far begins anew, so that the ends do not pile up.
-        let excess = interests.excess_end(MAX_TOPICS);
-        for peer in self.peers.values_mut().filter(|it| it.confirmed < excess || it.is_damaged) {
-            peer.renew(self.link_numbers.advance());
+        // Reset the link to a server that lags this far, so that tombstones do not pile up for it.
+        let excess = interests.excess_tombstone(MAX_TOPICS);
+        for peer in self.peers.values_mut().filter(|it| it.confirmed < excess || it.is_corrupt) {
+            peer.reset(self.epochs.advance());
         }
-        // A server that does not know this link yet has got no batch.
+        // A server without a link has received no batch, so it needs no tombstones.
         let linked =
-            self.peers.values().filter(|peer| peer.is_linked() || peer.attendance.is_asked());
+            self.peers.values().filter(|peer| peer.is_linked() || peer.round_state.is_asked());
         let known = linked.map(|peer| peer.confirmed.unwrap_or(0)).min();
-        if interests.forget_ends(known.unwrap_or(u64::MAX)) {
-            // A server without a link may know these topics from an earlier round.
-            self.link_numbers.advance();
+        if interests.prune_tombstones(known.unwrap_or(u64::MAX)) {
+            // An unlinked server may still know the removed topics from a round. A new epoch makes
+            // it start over.
+            self.epochs.advance();
         }
         self.release_held(cx.now());
         self.sync_all(cx);
     }
 
-    /// Answers the requests whose wait is over, and sets the timers.
-    fn finish(&mut self, cx: &mut ActorContext<'_>) {
+    /// Runs after each input: answers the requests that are no longer blocked, and sets the timers.
+    fn after_input(&mut self, cx: &mut ActorContext<'_>) {
         self.dialing.note_addresses(cx);
-        let Some(catch_up) = self.catch_up else { return };
+        let Some(catch_up_deadline) = self.catch_up_deadline else { return };
         let directory = &self.directory;
         let may_find_more = directory.is_awaited(cx.now())
             || (self.search.is_awaited(cx.now()) && !directory.is_alone());
@@ -314,18 +325,20 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            // Its round may wait for the answers to an earlier one.
+            // The peer is about to be asked, but its round may be waiting for the answers to an
+            // earlier one.
             let is_next = peer.confirmed.is_none() && !peer.is_held();
-            let is_asked = self.rounds.has_newcomers || peer.attendance.is_asked() || is_next;
+            let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known
                 && !peer.is_late(cx.now())
                 && (is_asked || directory.is_connected(server.node))
         };
         let is_ready =
-            cx.now() >= catch_up || !(may_find_more || self.peers.iter().any(is_awaited));
+            cx.now() >= catch_up_deadline || !(may_find_more || self.peers.iter().any(is_awaited));
         if !core::mem::replace(&mut self.is_ready, is_ready) && is_ready {
-            // The receipt must not come behind a publication, or the servers would tell of a gap.
-            if self.rounds.owed.is_some() {
+            // Send the receipt before the first publication. Otherwise its receivers would report a
+            // needless gap.
+            if self.rounds.pending_receipt.is_some() {
                 self.send_round(cx, None, Vec::new());
             }
             self.publish_all_queued(cx);
@@ -337,30 +350,33 @@ impl TopicServer {
     }
 
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
-        if self.repeat.is_none()
+        if self.fast_tick.is_none()
             && (!self.is_ready
                 || (self.search.is_awaited(cx.now()) && !self.directory.is_alone())
                 || !self.directory.is_complete()
                 || self.audiences.is_sweeping()
-                || self.restarts.has_questions()
-                || self.queue.is_watched
+                || self.restarts.has_checks()
+                || self.queue.needs_polling
                 || self.rounds.has_newcomers
-                || self.rounds.owed.is_some()
-                || self.gathering.is_waiting()
+                || self.rounds.pending_receipt.is_some()
+                || self.aggregation.is_waiting()
                 || self.peers.values().any(|it| {
-                    it.is_awaited() || it.attendance.is_asked() || it.progress.is_relaying(cx.now())
+                    it.is_awaited()
+                        || it.round_state.is_asked()
+                        || it.progress.is_relaying(cx.now())
                 }))
         {
-            self.repeat = Some(cx.send_after(REPEAT, cx.me(), Bytes::new()));
+            self.fast_tick = Some(cx.send_after(FAST_TICK, cx.me(), Bytes::new()));
         }
-        // The driver publishes without waking the server, so each topic needs the tick.
+        // The driver publishes without waking the server, so the tick must run while any topic
+        // exists.
         let is_idle = self.audiences.len() == 0
             && self.departed.is_empty()
             && self.queue.count == 0
-            && self.subscriptions.interests.excess_end(0).is_none()
-            && !self.directory.has_visitors()
+            && self.subscriptions.interests.excess_tombstone(0).is_none()
+            && !self.directory.has_provisional()
             && self.directory.has_joined();
-        let needs_tick = |peer: &Peer| peer.is_damaged || peer.is_held();
+        let needs_tick = |peer: &Peer| peer.is_corrupt || peer.is_held();
         if self.tick.is_none() && (!is_idle || self.peers.values().any(needs_tick)) {
             self.tick = Some(cx.send_after(TICK, cx.me(), Bytes::new()));
         }
@@ -380,7 +396,7 @@ impl GenServer for TopicServer {
         self.audiences.run = Run::of(cx.me());
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
-        cx.subscribe(far::handler());
+        cx.subscribe(broadcasting::handler());
         self.directory.join(cx);
         Init::Run(Next::Wait)
     }
@@ -392,13 +408,13 @@ impl GenServer for TopicServer {
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         let reply = self.serve(cx, call, caller);
-        self.finish(cx);
+        self.after_input(cx);
         let reply = reply.unwrap_or_else(|error| Some(TopicReply::Refused(error)));
         reply.map_or_else(CallResult::later, CallResult::reply)
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
-        ReceiverPoll::answer(cx, (call, from), |topic, process| {
+        ReceiverPoll::answer(cx, call, from, |topic, process| {
             TopicName::new(topic).is_ok_and(|topic| self.subscriptions.contains(&topic, process))
         })
     }
@@ -412,12 +428,13 @@ impl GenServer for TopicServer {
             Info::Message { from, payload, .. } => self.on_message(cx, from, &payload),
             Info::Signal(signal) => self.on_signal(cx, &signal),
         }
-        self.finish(cx);
+        self.after_input(cx);
         Next::Wait
     }
 
     fn inspect(&self, now: Instant, overview: &mut Overview) {
-        let (published, sizes) = (self.audiences.published, self.subscriptions.sizes());
+        let published = self.audiences.published;
+        let sizes = self.subscriptions.sizes();
         let topics =
             Topics::new(self.counts(), published, self.waiting(), sizes, &self.losses, now);
         overview.topics = Some(topics);

@@ -1,14 +1,17 @@
-//! The subscribers on this node, the couriers of their topics, and the requests that wait for a
-//! confirmation.
+//! The local subscribers and the forwarders of their topics.
+//!
+//! A request to subscribe passes three stages before it is answered. It is *unconfirmed* until the
+//! other servers know the topic, *confirmed* while it waits for its turn at the forwarder, and
+//! *adding* until the forwarder has acknowledged it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::audiences::Audiences;
-use super::courier::Courier;
+use super::forwarder::Forwarder;
 use super::interests::Interests;
-use super::news::CourierNews;
+use super::messages::ForwarderMessage;
 use super::{
     MAX_SUBSCRIPTIONS, MAX_TOPICS, TopicEvent, TopicName, TopicRefusal, TopicReply, WhenFull,
 };
@@ -16,9 +19,9 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::types::{ExitReason, ProcessId, Serial};
 
-/// The most subscribers that a courier was given and has not confirmed. Further ones wait in the server,
-/// where they leave nothing behind when they are canceled.
-const ADDING_MAX: usize = 1 << 6;
+/// The maximum number of subscribers in flight to one forwarder. Further ones wait in the server,
+/// where a cancellation frees them at once.
+const MAX_ADDING: usize = 1 << 6;
 
 /// The subscriptions of one node.
 #[derive(Debug, Default)]
@@ -28,9 +31,9 @@ pub(super) struct Subscriptions {
     /// Each subscriber with the monitor on it, and its topics.
     subscribers: BTreeMap<Serial, (u64, BTreeSet<TopicName>)>,
     monitors: BTreeMap<u64, Monitored>,
-    /// The topics with requests that wait for other servers, by the change that these must know.
+    /// The topics with unconfirmed requests, by the version that the other servers must confirm.
     unconfirmed: BTreeMap<u64, TopicName>,
-    /// The last change for which requests have waited.
+    /// The highest version that needs no further confirmation.
     confirmed: u64,
     pub(super) count: usize,
     /// The number of requests without an answer.
@@ -40,26 +43,27 @@ pub(super) struct Subscriptions {
 /// A topic that has a subscriber on this node.
 #[derive(Debug)]
 struct Topic {
-    courier: ProcessId,
+    forwarder: ProcessId,
     monitor: u64,
-    /// The change of the interests that added it.
+    /// The version of the interests at which the topic was added.
     added: u64,
-    /// The change that tells what its subscribers chose.
-    chosen: Option<u64>,
+    /// The version of the topic's latest policy change.
+    policy_version: Option<u64>,
     subscribers: BTreeMap<Serial, WhenFull>,
-    /// The number of those that chose [`WhenFull::Wait`].
-    patient: usize,
-    /// Whether the courier was given a subscriber.
+    /// The number of subscribers with [`WhenFull::Wait`].
+    blocking_subscribers: usize,
+    /// Whether the forwarder was given a subscriber.
     is_open: bool,
-    /// The requests of each subscriber that wait for other servers to know a change.
+    /// Each subscriber's requests that wait for the other servers, with the version that these must
+    /// confirm.
     unconfirmed: BTreeMap<Serial, (u64, Callers)>,
-    /// Those that wait for a place in `adding`.
+    /// The requests that wait for room in `adding`.
     confirmed: BTreeMap<Serial, Callers>,
-    /// Those that wait for the courier, in the order in which it answers.
+    /// The requests that wait for the forwarder, in the order in which it will answer.
     adding: VecDeque<(Serial, Callers)>,
-    /// The subscribers that the courier was given.
+    /// The subscribers that the forwarder was given.
     given: BTreeSet<Serial>,
-    /// The number of all these requests.
+    /// The number of requests in all three stages.
     waiting: usize,
 }
 
@@ -68,7 +72,7 @@ type Callers = Vec<Caller<TopicReply>>;
 #[derive(Debug)]
 enum Monitored {
     Subscriber(Serial),
-    Courier(TopicName),
+    Forwarder(TopicName),
 }
 
 impl Subscriptions {
@@ -94,7 +98,7 @@ impl Subscriptions {
         self.topics.get(name).is_some_and(|topic| topic.subscribers.contains_key(&process))
     }
 
-    /// Takes a request to subscribe. If the other servers must learn of it, it is answered after
+    /// Handles a request to subscribe. If the other servers must learn of it, it is answered after
     /// [`Subscriptions::on_confirmed`].
     pub(super) fn subscribe(
         &mut self,
@@ -113,17 +117,20 @@ impl Subscriptions {
             return Err(TopicRefusal::TooManyTopics);
         }
         let topic = self.topics.entry(name.clone()).or_insert_with(|| {
-            let courier = Box::new(Courier::new(cx.me(), name.clone()));
-            let (courier, monitor) = cx.spawn_monitor(courier);
-            self.monitors.insert(monitor, Monitored::Courier(name.clone()));
-            audiences.set(cx.me(), name.clone(), Some(courier.serial));
-            Topic::new(courier, monitor, self.interests.add(name.clone(), courier.serial))
+            let forwarder = Box::new(Forwarder::new(cx.me(), name.clone()));
+            let (forwarder, monitor) = cx.spawn_monitor(forwarder);
+            self.monitors.insert(monitor, Monitored::Forwarder(name.clone()));
+            audiences.set(cx.me(), name.clone(), Some(forwarder.serial));
+            Topic::new(forwarder, monitor, self.interests.add(name.clone(), forwarder.serial))
         });
-        if let Some(choice) = topic.set(serial, Some(when_full)) {
-            topic.choose(cx, (&mut self.interests, audiences), &name, choice);
+        if let Some(policy) = topic.set(serial, Some(when_full)) {
+            topic.set_policy(cx, &mut self.interests, audiences, &name, policy);
         }
         topic.waiting += 1;
-        let needed = topic.chosen.filter(|_| when_full == WhenFull::Wait).unwrap_or(topic.added);
+        // Backpressure holds only once the publishers know the policy, so `Wait` needs that
+        // confirmed too.
+        let needed =
+            topic.policy_version.filter(|_| when_full == WhenFull::Wait).unwrap_or(topic.added);
         if needed > self.confirmed {
             let (change, callers) = topic.unconfirmed.entry(serial).or_default();
             *change = needed.max(*change);
@@ -144,8 +151,8 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// All servers that count know the interests up to this change. The couriers get the subscribers
-    /// only now, so a gap from before is not told to them.
+    /// Advances the requests up to `version`, which all responsive servers have confirmed. A
+    /// forwarder gets its subscribers only now, so they see no gap from before their subscription.
     pub(super) fn on_confirmed(&mut self, cx: &mut ActorContext<'_>, version: u64) {
         self.confirmed = self.confirmed.max(version.min(self.interests.version));
         while let Some(entry) = self.unconfirmed.first_entry().filter(|it| *it.key() <= version) {
@@ -161,7 +168,9 @@ impl Subscriptions {
     }
 
     pub(super) fn on_added(&mut self, cx: &mut ActorContext<'_>, name: &TopicName, by: Serial) {
-        if let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.courier.serial == by)
+        // The topic may have ended and restarted with a new forwarder while this answer was in
+        // flight.
+        if let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.forwarder.serial == by)
             && let Some((_, callers)) = topic.adding.pop_front()
         {
             self.waiting -= topic.answer(cx, callers, &TopicReply::Done);
@@ -178,23 +187,23 @@ impl Subscriptions {
     ) {
         let topic = self.topics.get_mut(name);
         let Some(topic) = topic.filter(|it| it.subscribers.contains_key(&serial)) else { return };
-        let choice = topic.set(serial, None);
+        let policy = topic.set(serial, None);
         if topic.subscribers.is_empty() {
             self.end(cx, audiences, name, &TopicReply::Done);
             return self.release(cx, name, serial);
         }
-        if let Some(choice) = choice {
-            topic.choose(cx, (&mut self.interests, audiences), name, choice);
+        if let Some(policy) = policy {
+            topic.set_policy(cx, &mut self.interests, audiences, name, policy);
         }
         if topic.given.remove(&serial) {
-            cx.send(&topic.courier.into(), CourierNews::Remove(serial).write());
+            cx.send(&topic.forwarder.into(), ForwarderMessage::Remove(serial).write());
         }
         let callers = topic.take_requests(serial);
         self.waiting -= topic.answer(cx, callers, &TopicReply::Done);
         self.release(cx, name, serial);
     }
 
-    /// Forgets that a process has a topic, and the process with its last one.
+    /// Removes a topic from a subscriber's entry, and drops the entry with its last topic.
     fn release(&mut self, cx: &mut ActorContext<'_>, name: &TopicName, serial: Serial) {
         self.count -= 1;
         let Some((monitor, topics)) = self.subscribers.get_mut(&serial) else { return };
@@ -206,7 +215,7 @@ impl Subscriptions {
         }
     }
 
-    /// Ends a topic with its courier. The requests that wait get this reply.
+    /// Ends a topic with its forwarder. The requests that wait get this reply.
     fn end(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -215,14 +224,14 @@ impl Subscriptions {
         reply: &TopicReply,
     ) {
         let Some(topic) = self.topics.remove(name) else { return };
-        self.interests.forget_choice(topic.chosen);
+        self.interests.forget_policy(topic.policy_version);
         self.interests.remove(topic.added);
         self.unconfirmed.remove(&topic.added);
-        topic.chosen.and_then(|change| self.unconfirmed.remove(&change));
+        topic.policy_version.and_then(|change| self.unconfirmed.remove(&change));
         audiences.set(cx.me(), name.clone(), None);
-        // The monitor ends by itself: to end it here would search the mailbox for its signal.
+        // Let the monitor fire, because canceling it would scan the mailbox for its signal.
         self.monitors.remove(&topic.monitor);
-        cx.exit(topic.courier, ExitReason::Kill);
+        cx.exit(topic.forwarder, ExitReason::Kill);
         let unconfirmed = topic.unconfirmed.into_values().map(|(_, callers)| callers);
         let adding = topic.adding.into_iter().map(|(_, callers)| callers);
         let callers = adding.chain(topic.confirmed.into_values()).chain(unconfirmed).flatten();
@@ -254,53 +263,53 @@ impl Subscriptions {
                     self.unsubscribe(cx, audiences, &name, serial);
                 }
             }
-            Some(Monitored::Courier(name)) => {
+            Some(Monitored::Forwarder(name)) => {
                 self.end(cx, audiences, &name, &TopicReply::Refused(TopicRefusal::NoCourier));
             }
             None => {}
         }
     }
 
-    /// Sends news to the couriers of some topics: those that were added after the change `after` of the
-    /// interests, up to the change `last`.
-    pub(super) fn tell(
+    /// Sends a message to the forwarders of the topics that were added at versions above `after`,
+    /// up to `last`.
+    pub(super) fn notify(
         &self,
         cx: &mut ActorContext<'_>,
         (after, last): (u64, u64),
-        news: &CourierNews,
+        message: &ForwarderMessage,
     ) {
         let topics = self.interests.added(after, last).filter_map(|name| self.topics.get(name));
-        let payload = news.write();
+        let payload = message.write();
         for topic in topics.filter(|topic| topic.is_open) {
-            cx.send(&topic.courier.into(), payload.clone());
+            cx.send(&topic.forwarder.into(), payload.clone());
         }
     }
 
-    pub(super) fn tell_all(&self, cx: &mut ActorContext<'_>, news: &CourierNews) {
-        self.tell(cx, (0, self.interests.version), news);
+    pub(super) fn notify_all(&self, cx: &mut ActorContext<'_>, message: &ForwarderMessage) {
+        self.notify(cx, (0, self.interests.version), message);
     }
 
-    pub(super) fn tell_gap_if(&self, cx: &mut ActorContext<'_>, has_gap: bool) {
+    pub(super) fn report_gap_if(&self, cx: &mut ActorContext<'_>, has_gap: bool) {
         if has_gap {
-            self.tell_all(cx, &CourierNews::Gap);
+            self.notify_all(cx, &ForwarderMessage::Gap);
         }
     }
 
-    /// The couriers of all topics.
-    pub(super) fn couriers(&self) -> BTreeSet<Serial> {
-        self.topics.values().map(|topic| topic.courier.serial).collect()
+    /// The forwarders of all topics.
+    pub(super) fn forwarders(&self) -> BTreeSet<Serial> {
+        self.topics.values().map(|topic| topic.forwarder.serial).collect()
     }
 }
 
 impl Topic {
-    const fn new(courier: ProcessId, monitor: u64, added: u64) -> Self {
+    const fn new(forwarder: ProcessId, monitor: u64, added: u64) -> Self {
         Self {
-            courier,
+            forwarder,
             monitor,
             added,
-            chosen: None,
+            policy_version: None,
             subscribers: BTreeMap::new(),
-            patient: 0,
+            blocking_subscribers: 0,
             is_open: false,
             unconfirmed: BTreeMap::new(),
             confirmed: BTreeMap::new(),
@@ -310,39 +319,41 @@ impl Topic {
         }
     }
 
-    /// Adds, changes or removes a subscriber. Returns the choice of all together, if that has changed.
+    /// Adds or updates a subscriber, or removes it if `when_full` is `None`. Returns the topic's
+    /// combined overflow policy if that has changed.
     fn set(&mut self, serial: Serial, when_full: Option<WhenFull>) -> Option<WhenFull> {
         let before = match when_full {
             Some(when_full) => self.subscribers.insert(serial, when_full),
             None => self.subscribers.remove(&serial),
         };
-        let has_waited = self.patient > 0;
-        self.patient += usize::from(when_full == Some(WhenFull::Wait));
-        self.patient -= usize::from(before == Some(WhenFull::Wait));
-        let choice = if self.patient > 0 { WhenFull::Wait } else { WhenFull::Miss };
-        (has_waited != (self.patient > 0)).then_some(choice)
+        let was_blocking = self.blocking_subscribers > 0;
+        self.blocking_subscribers += usize::from(when_full == Some(WhenFull::Wait));
+        self.blocking_subscribers -= usize::from(before == Some(WhenFull::Wait));
+        let policy = if self.blocking_subscribers > 0 { WhenFull::Wait } else { WhenFull::Miss };
+        (was_blocking != (self.blocking_subscribers > 0)).then_some(policy)
     }
 
-    /// Lets the publishers know the choice of the subscribers.
-    fn choose(
+    /// Announces the topic's overflow policy to its publishers.
+    fn set_policy(
         &mut self,
         cx: &ActorContext<'_>,
-        (interests, audiences): (&mut Interests, &mut Audiences),
+        interests: &mut Interests,
+        audiences: &mut Audiences,
         name: &TopicName,
-        choice: WhenFull,
+        policy: WhenFull,
     ) {
-        interests.forget_choice(self.chosen);
-        self.chosen = Some(interests.choose(name.clone(), choice));
-        audiences.choose(cx.me(), name, choice);
+        interests.forget_policy(self.policy_version);
+        self.policy_version = Some(interests.set_policy(name.clone(), policy));
+        audiences.set_policy(cx.me(), name, policy);
     }
 
-    /// Gives the courier the next subscribers.
+    /// Gives the forwarder the next subscribers.
     fn add_confirmed(&mut self, cx: &mut ActorContext<'_>) {
-        while self.adding.len() < ADDING_MAX
+        while self.adding.len() < MAX_ADDING
             && let Some((serial, callers)) = self.confirmed.pop_first()
         {
             let when_full = self.subscribers.get(&serial).copied().unwrap_or_default();
-            cx.send(&self.courier.into(), CourierNews::Add(serial, when_full).write());
+            cx.send(&self.forwarder.into(), ForwarderMessage::Add(serial, when_full).write());
             self.adding.push_back((serial, callers));
             self.given.insert(serial);
             self.is_open = true;
@@ -357,7 +368,7 @@ impl Topic {
         callers
     }
 
-    /// Returns the number of the requests.
+    /// Answers requests, and returns how many there were.
     fn answer(&mut self, cx: &mut ActorContext<'_>, callers: Callers, reply: &TopicReply) -> usize {
         let count = callers.len();
         callers.into_iter().for_each(|caller| caller.reply(cx, reply));

@@ -6,9 +6,11 @@ use alloc::vec;
 use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
 use super::audiences::{Audiences, SWEEP_STEP};
-use super::courier::{Courier, MAX_FEEDS, MAX_GONE};
+use super::forwarder::{Forwarder, MAX_FEEDS, MAX_GONE};
 use super::interests::Interests;
-use super::news::{Batch, CourierNews, Details, FIRST_LINK, Link, Run, ServerNews, Stamp, Way};
+use super::messages::{
+    Batch, Details, FIRST_EPOCH, FeedPath, ForwarderMessage, Link, Run, ServerMessage, Stamp,
+};
 use super::peer::Peer;
 use super::progress::{Obstacle, Progress};
 use super::subscriptions::Subscriptions;
@@ -31,7 +33,12 @@ const fn process(node: u64, serial: u64) -> ProcessId {
 }
 
 fn stamp(feed: u64, number: u64) -> Stamp {
-    Stamp { run: Run::default(), way: Way { channel: ChannelId(1), is_direct: true }, feed, number }
+    Stamp {
+        run: Run::default(),
+        path: FeedPath { channel: ChannelId(1), is_direct: true },
+        feed,
+        number,
+    }
 }
 
 /// The copy that a driver sends.
@@ -42,20 +49,20 @@ fn publication(stamp: Stamp, message: &impl Serialize) -> Bytes {
     draft.send(|_, _| false).remove(0).1
 }
 
-/// A courier whose subscribers have the serials 7, 8 and so on.
-struct Delivery(Courier, Bench);
+/// A forwarder whose subscribers have the serials 7, 8 and so on.
+struct Delivery(Forwarder, Bench);
 
 impl Delivery {
     fn new(subscribers: &[WhenFull]) -> Self {
-        let mut delivery = Self(Courier::new(process(1, 2), topic("t")), Bench::new());
+        let mut delivery = Self(Forwarder::new(process(1, 2), topic("t")), Bench::new());
         for (serial, when_full) in (7..).zip(subscribers) {
-            delivery.tell(1, &CourierNews::Add(Serial(serial), *when_full));
+            delivery.tell(1, &ForwarderMessage::Add(Serial(serial), *when_full));
         }
         delivery
     }
 
-    fn tell(&mut self, node: u64, news: &CourierNews) {
-        self.put(node, news.write());
+    fn tell(&mut self, node: u64, message: &ForwarderMessage) {
+        self.put(node, message.write());
     }
 
     fn publish(&mut self, feed: u64, number: u64) {
@@ -90,14 +97,14 @@ fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_misse
     delivery.1.full.clear();
     delivery.1.fire(&mut delivery.0);
     assert_eq!(delivery.events(7), [Missed(3)], "it needs no later publication");
-    let lost = ServerNews::Lost { topic: topic("t"), missed: 3, gaps: 0 };
+    let lost = ServerMessage::Lost { topic: topic("t"), missed: 3, gaps: 0 };
     assert_eq!(delivery.sent().last(), Some(&lost.write()));
     delivery.publish(1, 3);
     assert_eq!(delivery.events(7), [Message(3)]);
 }
 
 #[test]
-fn a_subscriber_that_chose_so_makes_its_courier_wait() {
+fn a_subscriber_that_chose_so_makes_its_forwarder_wait() {
     let mut delivery = Delivery::new(&[WhenFull::Wait]);
     delivery.publish(1, 0);
     delivery.1.full.insert(Serial(7));
@@ -111,7 +118,7 @@ fn a_subscriber_that_chose_so_makes_its_courier_wait() {
 }
 
 #[test]
-fn a_courier_goes_on_in_the_middle_of_a_run_of_publications() {
+fn a_forwarder_goes_on_in_the_middle_of_a_run_of_publications() {
     let mut delivery = Delivery::new(&[WhenFull::Wait, WhenFull::Miss]);
     let run = [0, 1, 3].map(|number| publication(stamp(1, number), &number)).concat();
     assert_eq!(delivery.0.describe().meanings(Payload::Message(&run)).len(), 3);
@@ -147,11 +154,12 @@ fn a_subscriber_that_misses_publications_keeps_no_whole_message_for_one_of_them(
 
 #[test]
 fn a_node_is_passed_over_after_seven_looks_without_progress() {
-    let (mut progress, lane) = (Progress::default(), crate::ConnectionId::dialled(1));
+    let mut progress = Progress::default();
+    let lane = crate::ConnectionId::dialled(1);
     let at = |millis| Instant::ZERO + Duration::from_millis(millis);
     let mut look = |now, idle_since, when_full| {
         let lane = Some((lane, at(idle_since)));
-        progress.passes_over(
+        progress.poll_stall(
             at(now),
             when_full,
             Obstacle { lane, unseen_bytes: 0, has_waited: true },
@@ -172,7 +180,7 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
     }
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
     for _ in 0..2 {
-        delivery.tell(2, &CourierNews::Tally(stamp(2, 6)));
+        delivery.tell(2, &ForwarderMessage::Watermark(stamp(2, 6)));
     }
     assert_eq!(delivery.events(7), [Missed(4)]);
 }
@@ -181,42 +189,42 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
 fn late_publications_of_a_server_that_is_gone_are_dropped_until_many_more_are_gone() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     [0, 4].into_iter().for_each(|number| delivery.publish(1, number));
-    delivery.tell(1, &CourierNews::Gone(Run::default()));
+    delivery.tell(1, &ForwarderMessage::Gone(Run::default()));
     assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
     for run in (1..=MAX_GONE as u64).map(Run) {
-        delivery.tell(1, &CourierNews::Gone(Run(!run.0)));
+        delivery.tell(1, &ForwarderMessage::Gone(Run(!run.0)));
         delivery.publish(1, 2);
         assert_eq!(delivery.events(7), [], "a server without a feed does not count");
-        delivery.tell(2, &CourierNews::Tally(Stamp { run, ..stamp(1, 0) }));
-        delivery.tell(1, &CourierNews::Gone(run));
+        delivery.tell(2, &ForwarderMessage::Watermark(Stamp { run, ..stamp(1, 0) }));
+        delivery.tell(1, &ForwarderMessage::Gone(run));
     }
     delivery.publish(1, 5);
     assert_eq!(delivery.events(7), [Gap, Message(5)]);
 }
 
 #[test]
-fn a_courier_takes_orders_only_from_its_node() {
+fn a_forwarder_takes_orders_only_from_its_node() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
-    delivery.tell(2, &CourierNews::Remove(Serial(7)));
-    delivery.tell(1, &CourierNews::Gap);
-    delivery.tell(1, &CourierNews::Remove(Serial(7)));
+    delivery.tell(2, &ForwarderMessage::Remove(Serial(7)));
+    delivery.tell(1, &ForwarderMessage::Gap);
+    delivery.tell(1, &ForwarderMessage::Remove(Serial(7)));
     delivery.publish(1, 0);
     assert_eq!(delivery.events(7), [Gap]);
 }
 
 #[test]
-fn a_courier_that_forgets_its_feeds_tells_of_a_gap() {
+fn a_forwarder_that_forgets_its_feeds_tells_of_a_gap() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     for serial in 0..=MAX_FEEDS as u64 {
         assert_eq!(delivery.events(7), []);
         let stamp = Stamp { run: Run::of(process(2, serial)), ..stamp(1, 0) };
-        delivery.tell(2, &CourierNews::Tally(stamp));
+        delivery.tell(2, &ForwarderMessage::Watermark(stamp));
     }
     assert_eq!(delivery.events(7), [Gap]);
 }
 
 #[test]
-fn a_courier_ends_with_its_server_and_tells_the_subscribers() {
+fn a_forwarder_ends_with_its_server_and_tells_the_subscribers() {
     let mut delivery = Delivery::new(&[WhenFull::Wait; 2]);
     let down = delivery.1.start_watcher(&mut delivery.0);
     delivery.1.handle(&mut delivery.0, down);
@@ -227,10 +235,11 @@ fn a_courier_ends_with_its_server_and_tells_the_subscribers() {
 #[test]
 fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
     let longest = Stamp {
-        way: Way { channel: ChannelId(u8::MAX), is_direct: true },
+        path: FeedPath { channel: ChannelId(u8::MAX), is_direct: true },
         ..stamp(u64::MAX, u64::MAX)
     };
-    let (mut draft, stamps) = (Draft::default(), [stamp(1, 0), longest, stamp(1, 300)]);
+    let mut draft = Draft::default();
+    let stamps = [stamp(1, 0), longest, stamp(1, 300)];
     let description = Delivery::new(&[]).0.describe();
     for text in ["a long one", "", &"x".repeat(5_000), "short"] {
         draft.write(&topic("t"), text).unwrap();
@@ -241,50 +250,52 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
         let meaning = description.meanings(Payload::Message(&copies[0].1))[0];
         assert_eq!((meaning.subject, read_whole(meaning.value)), (Some("t"), Ok(text)));
     }
-    let tally = CourierNews::Tally(longest).write();
-    assert!(description.meanings(Payload::Message(&tally))[0].is_library);
+    let watermark = ForwarderMessage::Watermark(longest).write();
+    assert!(description.meanings(Payload::Message(&watermark))[0].is_library);
 }
 
-/// The tallies that were sent.
-fn tallies(bench: &mut Bench) -> Vec<Stamp> {
-    let tally = |effect| match effect {
+/// The watermarks that were sent.
+fn watermarks(bench: &mut Bench) -> Vec<Stamp> {
+    let watermark = |effect| match effect {
         Effect::Send(send) => match read_flat(&send.payload) {
-            Ok(CourierNews::Tally(stamp)) => Some(stamp),
+            Ok(ForwarderMessage::Watermark(stamp)) => Some(stamp),
             _ => None,
         },
         _ => None,
     };
-    bench.effects.drain(..).filter_map(tally).collect()
+    bench.effects.drain(..).filter_map(watermark).collect()
 }
 
 #[test]
-fn a_publication_has_one_copy_for_each_courier_and_a_tally_follows_a_pause() {
-    let (mut audiences, mut bench, mut draft) =
-        (Audiences::default(), Bench::new(), Draft::default());
+fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause() {
+    let mut audiences = Audiences::default();
+    let mut bench = Bench::new();
+    let mut draft = Draft::default();
     for (node, name) in [(2, "t"), (3, "t"), (4, "t"), (5, "other")] {
         audiences.set(process(node, 1), topic(name), Some(Serial(9)));
     }
     audiences.set(process(3, 1), topic("t"), None);
     audiences.forget(process(4, 1));
     audiences.begin(&topic("t"), CHANNEL, &mut draft);
-    let [(courier, first)] = draft.copies[..] else { panic!("{draft:?}") };
-    assert_eq!((courier, first.number), (process(2, 9), 0));
+    let [(forwarder, first)] = draft.copies[..] else { panic!("{draft:?}") };
+    assert_eq!((forwarder, first.number), (process(2, 9), 0));
     let mut tick = |audiences: &mut Audiences| {
         audiences.begin_sweep();
         bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
-        tallies(&mut bench)
+        watermarks(&mut bench)
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
     audiences.end(&topic("t"));
-    let tally = Stamp { number: 1, ..first };
-    assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[tally]; 2]);
-    Bench::new().step(|cx| audiences.on_confirmed(cx, (courier.node, &topic("t")), tally));
+    let watermark = Stamp { number: 1, ..first };
+    assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[watermark]; 2]);
+    Bench::new().step(|cx| audiences.on_confirmed(cx, forwarder.node, &topic("t"), watermark));
     assert_eq!(tick(&mut audiences), []);
 }
 
 #[test]
-fn the_tallies_of_many_topics_are_sent_in_steps() {
-    let (mut audiences, mut bench) = (Audiences::default(), Bench::new());
+fn the_watermarks_of_many_topics_are_sent_in_steps() {
+    let mut audiences = Audiences::default();
+    let mut bench = Bench::new();
     for name in (0..SWEEP_STEP + 5).map(topic) {
         audiences.set(process(2, 1), name.clone(), Some(Serial(9)));
         audiences.begin(&name, CHANNEL, &mut Draft::default());
@@ -293,11 +304,11 @@ fn the_tallies_of_many_topics_are_sent_in_steps() {
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
         audiences.begin_sweep();
         bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
-        let first = tallies(&mut bench).len();
+        let first = watermarks(&mut bench).len();
         assert_eq!(audiences.unconfirmed()[&process(2, 1)].len(), SWEEP_STEP + 5);
         bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
         assert_eq!(
-            ([first, tallies(&mut bench).len()], audiences.is_sweeping()),
+            ([first, watermarks(&mut bench).len()], audiences.is_sweeping()),
             (expected, false)
         );
     }
@@ -305,7 +316,9 @@ fn the_tallies_of_many_topics_are_sent_in_steps() {
 
 #[test]
 fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
-    let (mut audiences, mut bench, t) = (Audiences::default(), Bench::new(), topic("t"));
+    let mut audiences = Audiences::default();
+    let mut bench = Bench::new();
+    let t = topic("t");
     audiences.set(process(2, 1), t.clone(), Some(Serial(9)));
     let long = Publication { topic: t.clone(), channel: CHANNEL, event: vec![0; 1 << 18] };
     let mut fill = |audiences: &mut Audiences| {
@@ -314,11 +327,11 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
             bench.step(|cx| audiences.publish(cx, &long, |_| (CopyWay::Direct, false)));
             sent += 1;
         }
-        (sent, tallies(&mut bench))
+        (sent, watermarks(&mut bench))
     };
     let (sent, asked) = fill(&mut audiences);
     assert_eq!((sent, asked.len()), (8, 1));
-    Bench::new().step(|cx| audiences.on_confirmed(cx, (process(2, 1).node, &t), asked[0]));
+    Bench::new().step(|cx| audiences.on_confirmed(cx, process(2, 1).node, &t, asked[0]));
     assert_eq!(fill(&mut audiences).0, 5);
 }
 
@@ -331,8 +344,8 @@ fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known()
     interests.add(topic("t"), Serial(6));
     let again = (topic("t"), Some(Serial(6)));
     assert_eq!(batch(&interests, first).changes, [(topic("t"), None), again.clone()]);
-    assert_eq!((interests.excess_end(0), interests.excess_end(1)), (Some(2), None));
-    interests.forget_ends(2);
+    assert_eq!((interests.excess_tombstone(0), interests.excess_tombstone(1)), (Some(2), None));
+    interests.prune_tombstones(2);
     assert_eq!(batch(&interests, 0).changes, [again]);
     (0..3_000).for_each(|number| _ = interests.add(topic(number), Serial(7)));
     let one = batch(&interests, 3);
@@ -343,39 +356,42 @@ fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known()
 
 #[test]
 fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
-    let (mut peer, from) = (Peer::new(4), process(2, 1));
-    let link = |number, peer_number, known| Link {
+    let mut peer = Peer::new(4);
+    let from = process(2, 1);
+    let link = |number, peer_epoch, known| Link {
         from,
-        number,
-        peer_number,
+        epoch: number,
+        peer_epoch,
         known,
         has_published: false,
     };
     let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
-    let heard = peer.on_sync(Instant::ZERO, (&link(7, 3, Some(1)), batch(0, 5)), 9);
+    let heard = peer.on_sync(Instant::ZERO, &link(7, 3, Some(1)), batch(0, 5), 9);
     assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
-    let heard = peer.on_sync(Instant::ZERO, (&link(7, 4, Some(2)), batch(0, 5)), 9);
+    let heard = peer.on_sync(Instant::ZERO, &link(7, 4, Some(2)), batch(0, 5), 9);
     assert_eq!((heard.batch, heard.learned), (batch(0, 5), Some((0, 2))));
-    let heard = peer.on_sync(Instant::ZERO, (&link(7, 4, Some(1)), batch(6, 8)), 9);
+    let heard = peer.on_sync(Instant::ZERO, &link(7, 4, Some(1)), batch(6, 8), 9);
     assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
     assert_eq!(
-        peer.on_sync(Instant::ZERO, (&link(7, 4, Some(u64::MAX)), None), 9).learned,
+        peer.on_sync(Instant::ZERO, &link(7, 4, Some(u64::MAX)), None, 9).learned,
         Some((2, 9))
     );
     assert!(
-        !peer.on_sync(Instant::ZERO, (&link(6, 4, None), batch(5, 6)), 9).needs_answer,
+        !peer.on_sync(Instant::ZERO, &link(6, 4, None), batch(5, 6), 9).needs_answer,
         "an older link"
     );
-    assert!(peer.on_sync(Instant::ZERO, (&link(8, 4, None), None), 9).is_anew);
+    assert!(peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9).is_reset);
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
 }
 
 #[test]
 fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
-    let (mut absent, node, run) = (Absent::default(), NodeId::from_u64, Incarnation);
+    let mut absent = Absent::default();
+    let node = NodeId::from_u64;
+    let run = Incarnation;
     let members = |nodes: &[u64]| nodes.iter().map(|it| (node(*it), run(1))).collect();
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5, 6]), |it| it <= node(3)));
-    let back = |absent: &mut Absent, it, number| absent.on_back(node(it), run(number), None);
+    let back = |absent: &mut Absent, it, number| absent.on_returned(node(it), run(number), None);
     assert_eq!(back(&mut absent, 1, 2), Loss::None, "it was in touch");
     assert_eq!(back(&mut absent, 4, 1), Loss::None, "the same run");
     assert_eq!(back(&mut absent, 5, 2), Loss::Gap);
@@ -391,16 +407,18 @@ fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
 
 #[test]
 fn a_node_that_has_said_goodbye_is_absent_also_while_it_is_no_member() {
-    let (mut absent, server, run) = (Absent::default(), process(2, 1), Incarnation);
+    let mut absent = Absent::default();
+    let server = process(2, 1);
+    let run = Incarnation;
     let node = server.node;
     absent.on_members(&[(node, run(1))].into(), |_| true);
     absent.add(node, Absence::Stopped(server, run(1)));
-    assert_eq!(absent.on_back(node, run(1), None), Loss::None, "it has not ended yet");
+    assert_eq!(absent.on_returned(node, run(1), None), Loss::None, "it has not ended yet");
     absent.add(node, Absence::WithoutTopics(run(1)));
     assert!(!absent.on_members(&[].into(), |_| true) && absent.has_stopped(server));
-    assert_eq!(absent.on_back(node, run(2), None), Loss::UnlessItFollows(run(1)));
+    assert_eq!(absent.on_returned(node, run(2), None), Loss::UnlessItFollows(run(1)));
     absent.add(node, Absence::Stopped(server, run(1)));
-    assert_eq!(absent.on_back(node, run(1), Some(process(2, 5))), Loss::Gap);
+    assert_eq!(absent.on_returned(node, run(1), Some(process(2, 5))), Loss::Gap);
 }
 
 type Server = Solo<ServerProcess<TopicServer>>;
@@ -430,7 +448,7 @@ fn connected() -> (Server, crate::Instance, u64) {
     (server, instance, number.unwrap())
 }
 
-/// What a server has sent to the couriers of its node.
+/// What a server has sent to the forwarders of its node.
 fn orders(server: &mut Server) -> Vec<Bytes> {
     let me = server.me().node;
     let order = |effect| match effect {
@@ -440,8 +458,8 @@ fn orders(server: &mut Server) -> Vec<Bytes> {
     server.take_effects().into_iter().filter_map(order).collect()
 }
 
-fn hear(server: &mut Server, from: NodeId, news: &ServerNews) {
-    server.put(Input::Message { from, channel: CHANNEL, payload: news.write() });
+fn hear(server: &mut Server, from: NodeId, message: &ServerMessage) {
+    server.put(Input::Message { from, channel: CHANNEL, payload: message.write() });
     server.run();
 }
 
@@ -449,26 +467,26 @@ fn hear(server: &mut Server, from: NodeId, news: &ServerNews) {
 fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is_gone_or_is_late() {
     for case in ["confirms", "has no topics", "is gone", "is late"] {
         let (mut server, instance, number) = connected();
-        let (subscriber, from) =
-            (server.other(), ProcessId { node: instance.node, ..process(0, 1) });
+        let subscriber = server.other();
+        let from = ProcessId { node: instance.node, ..process(0, 1) };
         let request =
             call(&mut server, &TopicCall::Subscribe(topic("t"), subscriber, WhenFull::Miss));
         let link = |known| Link {
             from,
-            number: 1,
-            peer_number: FIRST_LINK + 1,
+            epoch: 1,
+            peer_epoch: FIRST_EPOCH + 1,
             known,
             has_published: true,
         };
         if case != "has no topics" {
             let result = Ok(Caller::write(&TopicReply::Server(from)).unwrap());
             server.signal(Signal::Answer { number, result });
-            hear(&mut server, from.node, &ServerNews::Sync(link(Some(0)), None));
+            hear(&mut server, from.node, &ServerMessage::Sync(link(Some(0)), None));
         }
         server.advance(NODE_PATIENCE - Duration::from_millis(50));
         assert_eq!(orders(&mut server), [] as [Bytes; 0], "{case}");
         match case {
-            "confirms" => hear(&mut server, from.node, &ServerNews::Sync(link(Some(1)), None)),
+            "confirms" => hear(&mut server, from.node, &ServerMessage::Sync(link(Some(1)), None)),
             "has no topics" => {
                 let result = Err(CallError::Failed(Failure::NoProcess));
                 server.signal(Signal::Answer { number, result });
@@ -477,9 +495,9 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is
             _ => server.signal(Signal::NodeDown { instance, reason: crate::CloseReason::Broken }),
         }
         server.run();
-        let add = CourierNews::Add(subscriber.serial, WhenFull::Miss).write();
+        let add = ForwarderMessage::Add(subscriber.serial, WhenFull::Miss).write();
         assert_eq!((orders(&mut server), reply(&mut server, request)), (vec![add], None), "{case}");
-        hear(&mut server, subscriber.node, &ServerNews::Added(topic("t"), Serial(2)));
+        hear(&mut server, subscriber.node, &ServerMessage::Added(topic("t"), Serial(2)));
         assert_eq!(reply(&mut server, request), Some(TopicReply::Done), "{case}");
     }
 }
@@ -499,7 +517,8 @@ fn publications_wait_for_a_silent_node_within_bounds() {
 
 #[test]
 fn the_bytes_of_waiting_publications_are_bounded() {
-    let (mut server, mut bench) = (TopicServer::default(), Bench::new());
+    let mut server = TopicServer::default();
+    let mut bench = Bench::new();
     let caller = Caller::new(connected().0.request(""));
     let mut publish = |bytes| {
         let publication =
@@ -532,9 +551,10 @@ fn names_and_messages_are_bounded() {
 
 #[test]
 fn topics_and_subscriptions_are_bounded() {
-    let (mut audiences, mut bench) = (Audiences::default(), Bench::new());
-    let (mut subscriptions, caller) =
-        (Subscriptions::default(), Caller::new(connected().0.request("")));
+    let mut audiences = Audiences::default();
+    let mut bench = Bench::new();
+    let mut subscriptions = Subscriptions::default();
+    let caller = Caller::new(connected().0.request(""));
     for number in 0..=MAX_TOPICS {
         audiences.set(process(2, 1), topic(number), Some(Serial(9)));
     }
@@ -552,7 +572,8 @@ fn topics_and_subscriptions_are_bounded() {
 
 #[test]
 fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
-    let (mut peer, interests) = (Peer::new(1), Interests::default());
+    let mut peer = Peer::new(1);
+    let interests = Interests::default();
     let mut sent = Vec::new();
     for millis in (0..1_000).step_by(50) {
         let now = Instant::ZERO + Duration::from_millis(millis);
@@ -566,20 +587,21 @@ fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
 
 #[test]
 fn the_questions_about_a_previous_run_never_change() {
-    let news = [ServerNews::AskPreviousRun, ServerNews::PreviousRun(Incarnation(300))];
-    let payloads = [("ask", news[0].write()), ("answer", news[1].write())];
+    let message = [ServerMessage::AskPreviousRun, ServerMessage::PreviousRun(Incarnation(300))];
+    let payloads = [("ask", message[0].write()), ("answer", message[1].write())];
     assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
     assert_eq!(PREVIOUS_RUN, "partisan.previous_run");
 }
 
 #[test]
 fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
-    let (from, number) = (process(2, 3), FIRST_LINK + 1);
-    let link = Link { from, number, peer_number: 5, known: None, has_published: false };
-    let details = Details { choices: vec![(topic("t"), WhenFull::Wait)], digest: 300 };
+    let from = process(2, 3);
+    let number = FIRST_EPOCH + 1;
+    let link = Link { from, epoch: number, peer_epoch: 5, known: None, has_published: false };
+    let details = Details { policies: vec![(topic("t"), WhenFull::Wait)], digest: 300 };
     let payloads = [
-        ("sync", ServerNews::SyncWith(link, None, details).write()),
-        ("denial", CourierNews::NeverSent(stamp(10, 300)).write()),
+        ("sync", ServerMessage::SyncWith(link, None, details).write()),
+        ("denial", ForwarderMessage::NeverSent(stamp(10, 300)).write()),
     ];
     let golden = "sync [ff746e019dc4e7b107020103818080801005000000010174012c01000000000000]\n\
                   denial [05000000000000000001010aac02]\n";
@@ -589,25 +611,30 @@ fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
 /// Nodes of different releases exchange these.
 #[test]
 fn the_messages_between_nodes_never_change() {
-    let (t, from) = (topic("t"), process(2, 3));
-    let link = Link { from, number: 4, peer_number: 5, known: Some(6), has_published: true };
+    let t = topic("t");
+    let from = process(2, 3);
+    let link = Link { from, epoch: 4, peer_epoch: 5, known: Some(6), has_published: true };
     let changes = vec![(t.clone(), Some(Serial(9))), (t.clone(), None)];
     let batch = Batch { after: 7, last: 8, has_more: false, changes };
     let stamp = Stamp { run: Run::of(from), ..stamp(10, 300) };
-    let news = [
-        ServerNews::Sync(link, Some(batch)),
-        ServerNews::Goodbye(link, vec![(Serial(9), stamp)]),
-        ServerNews::Confirmed(t, stamp),
+    let message = [
+        ServerMessage::Sync(link, Some(batch)),
+        ServerMessage::Goodbye(link, vec![(Serial(9), stamp)]),
+        ServerMessage::Confirmed(t, stamp),
     ];
-    assert!(news.iter().all(|news| ServerNews::read(&news.write()).as_ref() == Some(news)));
+    assert!(
+        message
+            .iter()
+            .all(|message| ServerMessage::read(&message.write()).as_ref() == Some(message))
+    );
     let payloads = [
         ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
         ("server", Caller::write(&TopicReply::Server(from)).unwrap()),
-        ("sync", news[0].write()),
-        ("goodbye", news[1].write()),
-        ("confirmed", news[2].write()),
+        ("sync", message[0].write()),
+        ("goodbye", message[1].write()),
+        ("confirmed", message[2].write()),
         ("publication", publication(stamp, &7_u8)),
-        ("tally", CourierNews::Tally(stamp).write()),
+        ("tally", ForwarderMessage::Watermark(stamp).write()),
     ];
     assert_golden(include_str!("../../../../tests/vectors/topics.txt"), &payloads);
 }

@@ -9,7 +9,7 @@ use super::{Server, at, change, connect, instance, name, process, records};
 use crate::Signal;
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Solo};
-use crate::services::groups::news::{MemberNews, ValuesAsked, values_name};
+use crate::services::groups::messages::{MemberMessage, ValuesRequest, values_name};
 use crate::services::groups::records::Records;
 use crate::services::groups::*;
 use crate::types::HandlerId;
@@ -18,10 +18,11 @@ use crate::types::{CloseReason, Duration};
 const OLD: NodeId = NodeId::from_u64(5);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A server with this peer that has caught up, and the records of an old server that has greeted it.
+/// A server with this peer that has caught up, and the records of an old server that has greeted
+/// it.
 fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
-    let (mut server, mut old) =
-        (Solo::start(ServerProcess::new(GroupServer::default())), records(5));
+    let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+    let mut old = records(5);
     connect(&mut server, peer);
     server.advance(5 * SECOND);
     server.take_effects();
@@ -34,7 +35,7 @@ fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
 }
 
 fn greet(server: &mut Server, old: &mut Records) {
-    old.beat(at(0), OLD);
+    old.raise_heartbeat(at(0), OLD);
     server.message(GroupNews::Record(old.since(OLD, 0).unwrap()).write());
     server.run();
 }
@@ -42,7 +43,8 @@ fn greet(server: &mut Server, old: &mut Records) {
 /// The messages to the old server within a time, and the broadcasts that it gets.
 fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
     server.advance(span);
-    let (mut messages, mut broadcasts) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut broadcasts = Vec::new();
     for effect in server.take_effects() {
         match effect {
             Effect::Send(send) if send.to == OLD => messages.push(send.payload),
@@ -55,7 +57,7 @@ fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
     (messages, broadcasts)
 }
 
-/// The state of the server after its greeting and so many further beats.
+/// The state of the server after its greeting and so many further heartbeats.
 fn own(server: &Server, beats: u64) -> RecordState {
     let ProcessId { node, birth, serial } = server.me();
     RecordState { node, server: ServerRun { term: 0, birth, serial }, beat: 2 + beats, version: 1 }
@@ -76,11 +78,11 @@ fn a_far_newcomer_gets_a_short_offer_and_then_whole_comparisons() {
 #[test]
 fn the_owner_is_asked_for_its_values_at_once_and_again() {
     let (mut server, old) = greeted(9, true);
-    let asked = ValuesAsked { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
-    let question = MemberNews::AskValues(asked).write();
-    assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&question));
+    let asked = ValuesRequest { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
+    let request = MemberMessage::AskValues(asked).write();
+    assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&request));
     let later = sent(&mut server, 4 * SECOND).0;
-    assert_eq!(later.iter().filter(|it| **it == question).count(), 2);
+    assert_eq!(later.iter().filter(|it| **it == request).count(), 2);
 }
 
 #[test]
@@ -88,15 +90,15 @@ fn its_question_for_values_gets_the_released_answer() {
     let (mut server, _) = greeted(9, false);
     let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
     server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
-    let asked = ValuesAsked { server: own(&server, 0).server, known: 4, after: 0 };
-    server.message(MemberNews::AskValues(asked).write());
+    let asked = ValuesRequest { server: own(&server, 0).server, known: 4, after: 0 };
+    server.message(MemberMessage::AskValues(asked).write());
     server.run();
     let answer = server.take_effects().into_iter().find_map(|effect| match effect {
-        Effect::Send(send) => MemberNews::read(&send.payload),
+        Effect::Send(send) => MemberMessage::read(&send.payload),
         _ => None,
     });
     assert!(
-        matches!(answer, Some(MemberNews::Values { last: 4, values, .. }) if values.len() == 1)
+        matches!(answer, Some(MemberMessage::Values { last: 4, values, .. }) if values.len() == 1)
     );
 }
 

@@ -12,11 +12,11 @@ use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::testing::{Bench, assert_golden};
 use crate::processes::{Actor, Effect, Input, Offer, Solo};
 use crate::services::groups::followers::Followers;
-use crate::services::groups::news::{
-    GroupDigest, MemberNews, MemberValue, NodeValues, ValuesAsked, courier_name, values_name,
+use crate::services::groups::messages::{
+    GroupDigest, MemberMessage, MemberValue, NodeValues, ValuesRequest, forwarder_name, values_name,
 };
 use crate::services::groups::records::{Change, Records};
-use crate::services::groups::sending::{Courier, Couriers, offer_to_all};
+use crate::services::groups::sending::{Forwarder, Forwarders, offer_to_all};
 use crate::services::groups::values::Values;
 use crate::services::groups::*;
 use crate::types::ChannelId;
@@ -55,7 +55,7 @@ impl Side {
     fn set(&mut self, serial: u64, text: &str) {
         self.0.change(at(0), &change("a", process(1, serial), true));
         let member = (name("a"), process(1, serial));
-        self.1.set(&mut self.0, (at(0), process(1, 1)), member, value(text));
+        self.1.set(&mut self.0, at(0), process(1, 1), member, value(text));
     }
 
     fn leave(&mut self, serial: u64) {
@@ -67,7 +67,7 @@ impl Side {
     fn learn_members(&mut self, owner: &Self) {
         let known: Vec<_> = self.0.states().collect();
         for part in owner.0.newer(&known, true).0 {
-            self.0.take(at(0), part).changes.iter().for_each(|change| self.1.on_change(change));
+            self.0.apply(at(0), part).changes.iter().for_each(|change| self.1.on_change(change));
         }
     }
 
@@ -80,11 +80,11 @@ impl Side {
 
     fn ask_neighbor(&self, neighbor: &Self) -> Option<NodeValues> {
         let owner = NodeId::from_u64(1);
-        neighbor.1.answer(&neighbor.0, owner, self.1.question(&self.0, owner)?, &mut 0)
+        neighbor.1.answer(&neighbor.0, owner, self.1.request(&self.0, owner)?, &mut 0)
     }
 
-    fn take(&mut self, answer: Option<NodeValues>) {
-        self.1.take(&self.0, answer.unwrap());
+    fn apply(&mut self, answer: Option<NodeValues>) {
+        self.1.apply(&self.0, answer.unwrap());
     }
 
     fn values(&self) -> Vec<(u64, String)> {
@@ -97,10 +97,15 @@ impl Side {
 fn the_names_of_an_application_do_not_reach_those_of_the_library() {
     let mut server = server();
     server.advance(crate::types::Duration::from_secs(1));
-    let (user, topics, node) = (server.other(), name(TOPIC_GROUP), server.me().node);
+    let user = server.other();
+    let topics = name(TOPIC_GROUP);
+    let node = server.me().node;
     tell(&mut server, 7, &[change(TOPIC_GROUP, process(7, 1), true)]);
-    let places =
-        [news::offers_name(node), values_name(node), courier_name(node, GroupDigest::of(&topics))];
+    let places = [
+        messages::offers_name(node),
+        values_name(node),
+        forwarder_name(node, GroupDigest::of(&topics)),
+    ];
     let own = places.map(|(Place::Name(name) | Place::Group(name))| name);
 
     assert_eq!(
@@ -137,56 +142,61 @@ fn the_names_of_an_application_do_not_reach_those_of_the_library() {
 
 #[test]
 fn a_value_is_fetched_once_and_only_for_a_known_member() {
-    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    let mut owner = Side::new(1);
+    let mut other = Side::new(2);
     owner.set(7, "old");
     other.learn_members(&owner);
     owner.set(7, "new");
     owner.set(8, "later");
     let answer = other.ask(&owner);
-    other.take(answer);
+    other.apply(answer);
     assert_eq!(other.values(), [(7, "new".into())]);
     assert_eq!(other.ask(&owner), None, "its record shows nothing newer");
     other.learn_members(&owner);
     let answer = other.ask(&owner);
-    other.take(answer);
+    other.apply(answer);
     assert_eq!(other.values(), owner.values());
 }
 
 #[test]
 fn a_late_answer_does_not_bring_a_removed_value_back() {
-    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    let mut owner = Side::new(1);
+    let mut other = Side::new(2);
     owner.set(7, "gone");
     other.learn_members(&owner);
     let late = other.ask(&owner);
     owner.leave(7);
     owner.0.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
-    other.take(late);
+    other.apply(late);
     assert_eq!(other.values(), []);
 }
 
 #[test]
 fn the_values_of_a_lost_node_are_fetched_again_in_several_answers() {
-    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+    let mut owner = Side::new(1);
+    let mut other = Side::new(2);
+    let me = NodeId::from_u64(1);
     (10..30).for_each(|serial| owner.set(serial, &"x".repeat(4_000)));
     for _ in 0..2 {
         catch_up(at(0), &owner.0, &mut other.0);
         let mut answers = 0;
         while let answer @ Some(_) = other.ask(&owner) {
-            other.take(answer);
+            other.apply(answer);
             answers += 1;
         }
         assert_eq!((answers, other.values()), (3, owner.values()));
         let lost = other.0.state(me).unwrap();
-        other.0.lose(at(0), &lost).iter().for_each(|change| other.1.on_change(change));
+        other.0.mark_dead(at(0), &lost).iter().for_each(|change| other.1.on_change(change));
         assert_eq!(other.values(), []);
-        owner.0.beat(at(0), me);
+        owner.0.raise_heartbeat(at(0), me);
     }
 }
 
 #[test]
 fn a_node_that_announces_no_values_gets_no_question() {
-    let (mut owner, mut other) = (Side::new(1), Side::new(2));
+    let mut owner = Side::new(1);
+    let mut other = Side::new(2);
     owner.0.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
     assert_eq!(other.ask(&owner), None);
@@ -201,42 +211,46 @@ fn a_neighbor_passes_on_values_and_never_one_that_is_older() {
     owner.set(7, "old");
     owner.set(8, "stays");
     behind.learn_members(&owner);
-    behind.take(behind.ask_neighbor(&owner));
+    behind.apply(behind.ask_neighbor(&owner));
     owner.set(7, "new");
     other.learn_members(&owner);
-    let (old, new) = (other.ask_neighbor(&behind), other.ask_neighbor(&owner));
-    other.take(old.clone());
+    let old = other.ask_neighbor(&behind);
+    let new = other.ask_neighbor(&owner);
+    other.apply(old.clone());
     assert_eq!(other.values(), behind.values());
-    other.take(new);
-    other.take(old);
+    other.apply(new);
+    other.apply(old);
     assert_eq!((other.values(), other.ask_neighbor(&owner)), (owner.values(), None));
 }
 
 #[test]
 fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() {
-    let (mut owner, mut other, me) = (Side::new(1), Side::new(2), NodeId::from_u64(1));
+    let mut owner = Side::new(1);
+    let mut other = Side::new(2);
+    let me = NodeId::from_u64(1);
     owner.set(7, "first");
-    let first = owner.1.news(&owner.0, me, 0);
+    let first = owner.1.since(&owner.0, me, 0);
     owner.set(8, "second");
-    let second = owner.1.news(&owner.0, me, first.as_ref().unwrap().last);
-    assert_eq!(owner.1.news(&owner.0, me, second.as_ref().unwrap().last), None);
-    other.take(first.clone());
+    let second = owner.1.since(&owner.0, me, first.as_ref().unwrap().last);
+    assert_eq!(owner.1.since(&owner.0, me, second.as_ref().unwrap().last), None);
+    other.apply(first.clone());
     other.learn_members(&owner);
-    other.take(second.clone());
+    other.apply(second.clone());
     assert_eq!(other.values(), []);
-    [first, second].into_iter().for_each(|news| other.take(news));
+    [first, second].into_iter().for_each(|news| other.apply(news));
     assert_eq!((other.values(), other.ask(&owner)), (owner.values(), None));
 }
 
 #[test]
 fn values_are_bounded_each_and_together() {
     assert_eq!(Value::new(&"x".repeat(MAX_VALUE - 1)), Err(ValueError::TooLong(MAX_VALUE + 1)));
-    let (mut owner, long) = (Side::new(1), value(&"x".repeat(MAX_VALUE - 2)));
+    let mut owner = Side::new(1);
+    let long = value(&"x".repeat(MAX_VALUE - 2));
     let member = |serial: usize| (name("a"), process(1, serial as u64));
     let count = MAX_VALUE_BYTES / MAX_VALUE;
     for serial in 0..count {
         assert!(owner.1.has_room(&member(serial), &long));
-        owner.1.set(&mut owner.0, (at(0), process(1, 1)), member(serial), long.clone());
+        owner.1.set(&mut owner.0, at(0), process(1, 1), member(serial), long.clone());
     }
     assert!(!owner.1.has_room(&member(count), &value("")));
     assert!(owner.1.has_room(&member(0), &long), "it replaces one");
@@ -246,8 +260,10 @@ fn values_are_bounded_each_and_together() {
 
 #[test]
 fn a_follower_gets_the_members_and_then_each_difference() {
-    let (mut server, a) = (server(), name("a"));
-    let (follower, one) = (server.other(), process(1, 7));
+    let mut server = server();
+    let a = name("a");
+    let follower = server.other();
+    let one = process(1, 7);
     let join = |text| MemberRequest::Join(name("a"), one, value(text));
     request(&mut server, join("first"));
     request(&mut server, MemberRequest::Follow(a.clone(), follower));
@@ -272,12 +288,14 @@ fn a_follower_gets_the_members_and_then_each_difference() {
 
 #[test]
 fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
-    let (mut side, mut followers, mut bench) = (Side::new(1), Followers::default(), Bench::new());
+    let mut side = Side::new(1);
+    let mut followers = Followers::default();
+    let mut bench = Bench::new();
     let member = |serial| (name("a"), process(1, serial));
     side.set(7, "stays");
     side.set(8, "returns");
     followers.add(&side.0, (name("a"), Serial(5)));
-    bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+    bench.step(|cx| followers.flush(cx, &side.0, &side.1));
     bench.take(5);
     bench.full.insert(Serial(5));
     for round in ["one", "two"] {
@@ -285,7 +303,7 @@ fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
         followers.on_change(&member(7), true, true);
         side.set(9, "passes");
         followers.on_change(&member(9), false, true);
-        bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+        bench.step(|cx| followers.flush(cx, &side.0, &side.1));
         side.leave(9);
         followers.on_change(&member(9), true, false);
     }
@@ -295,7 +313,7 @@ fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
     followers.on_change(&member(8), false, true);
     bench.full.clear();
     followers.on_timer(bench.timers()[0]);
-    bench.step(|cx| followers.tell(cx, &side.0, &side.1));
+    bench.step(|cx| followers.flush(cx, &side.0, &side.1));
     let told = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
     let expected = [
         MemberChange::Changed(process(1, 7), value("two")),
@@ -307,7 +325,8 @@ fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
 
 #[test]
 fn members_are_picked_in_turn_and_those_of_this_node_first() {
-    let (mut server, a) = (server(), name("a"));
+    let mut server = server();
+    let a = name("a");
     let turns = |server: &mut Server| {
         let mut last = None;
         [(); 3].map(|()| {
@@ -332,16 +351,17 @@ fn members_are_picked_in_turn_and_those_of_this_node_first() {
 }
 
 #[test]
-fn a_node_with_a_courier_gets_one_copy_and_any_other_one_for_each_member() {
-    let (mut server, a) = (server(), name("a"));
+fn a_node_with_a_forwarder_gets_one_copy_and_any_other_one_for_each_member() {
+    let mut server = server();
+    let a = name("a");
     let members = |node| [7, 8].map(|serial| change("a", process(node, serial), true)).to_vec();
-    let place = courier_name(NodeId::from_u64(3), GroupDigest::of(&a));
+    let place = forwarder_name(NodeId::from_u64(3), GroupDigest::of(&a));
     let announced = Change { place, process: process(3, 9), joined: true };
     tell(&mut server, 2, &members(2));
     tell(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
     let member = |serial| Recipient { process: process(2, serial), members: 1, is_member: true };
-    let courier = Recipient { process: process(3, 9), members: 2, is_member: false };
-    let expected = MemberReply::Recipients(vec![member(7), member(8), courier]);
+    let forwarder = Recipient { process: process(3, 9), members: 2, is_member: false };
+    let expected = MemberReply::Recipients(vec![member(7), member(8), forwarder]);
     assert_eq!(request(&mut server, MemberRequest::Recipients(a.clone())), expected);
     let ended = Change { joined: false, ..announced.clone() };
     tell(&mut server, 3, &[members(3), vec![announced, ended]].concat());
@@ -350,11 +370,15 @@ fn a_node_with_a_courier_gets_one_copy_and_any_other_one_for_each_member() {
 }
 
 #[test]
-fn a_courier_runs_from_the_second_member_to_the_last_within_a_bound() {
-    let (mut couriers, mut bench, two) = (Couriers::default(), Bench::new(), [process(1, 7); 2]);
+fn a_forwarder_runs_from_the_second_member_to_the_last_within_a_bound() {
+    let mut forwarders = Forwarders::default();
+    let mut bench = Bench::new();
+    let two = [process(1, 7); 2];
     let mut change = |group: usize, members: usize| {
-        let change = (&name(&alloc::format!("{group}")), process(1, 7), members > 0);
-        let ended = bench.step(|cx| couriers.on_change(cx, change, two.into_iter().take(members)));
+        let group = name(&alloc::format!("{group}"));
+        let local = two.into_iter().take(members);
+        let ended =
+            bench.step(|cx| forwarders.on_change(cx, &group, process(1, 7), members > 0, local));
         let effects = core::mem::take(&mut bench.effects);
         (effects.iter().any(|effect| matches!(effect, Effect::Spawn { .. })), ended.is_some())
     };
@@ -366,33 +390,36 @@ fn a_courier_runs_from_the_second_member_to_the_last_within_a_bound() {
 }
 
 #[test]
-fn a_courier_waits_for_a_full_member_and_keeps_the_sender() {
-    let (mut bench, from) = (Bench::new(), NodeId::from_u64(9));
-    let mut courier = Courier::new(process(1, 1), name("a"), [Serial(7), Serial(8)].into());
+fn a_forwarder_waits_for_a_full_member_and_keeps_the_sender() {
+    let mut bench = Bench::new();
+    let from = NodeId::from_u64(9);
+    let mut forwarder = Forwarder::new(process(1, 1), name("a"), [Serial(7), Serial(8)].into());
     bench.full.insert(Serial(7));
-    let (channel, payload) = (ChannelId(3), Bytes::from("hello"));
+    let channel = ChannelId(3);
+    let payload = Bytes::from("hello");
     let wake = Some(Bench::ME.serial);
     let copy = |to| vec![Offer { wake, ..Offer::new(Serial(to), from, channel, payload.clone()) }];
-    bench.handle(&mut courier, Input::Message { from, channel, payload: payload.clone() });
-    bench.fire(&mut courier);
-    assert_eq!((courier.is_full(), bench.take(7), bench.take(8)), (true, vec![], copy(8)));
+    bench.handle(&mut forwarder, Input::Message { from, channel, payload: payload.clone() });
+    bench.fire(&mut forwarder);
+    assert_eq!((forwarder.is_full(), bench.take(7), bench.take(8)), (true, vec![], copy(8)));
     bench.full.clear();
-    bench.fire(&mut courier);
-    assert_eq!((courier.is_full(), bench.take(7), bench.take(8)), (false, copy(7), vec![]));
+    bench.fire(&mut forwarder);
+    assert_eq!((forwarder.is_full(), bench.take(7), bench.take(8)), (false, copy(7), vec![]));
 }
 
 #[test]
-fn a_courier_ends_with_its_server() {
-    let (mut bench, mut courier) =
-        (Bench::new(), Courier::new(process(1, 2), name("a"), [].into()));
-    let down = bench.start_watcher(&mut courier);
-    bench.handle(&mut courier, down);
+fn a_forwarder_ends_with_its_server() {
+    let mut bench = Bench::new();
+    let mut forwarder = Forwarder::new(process(1, 2), name("a"), [].into());
+    let down = bench.start_watcher(&mut forwarder);
+    bench.handle(&mut forwarder, down);
     assert!(matches!(bench.effects[..], [Effect::End(_)]));
 }
 
 #[test]
 fn followers_are_bounded() {
-    let (mut server, mut bench) = (GroupServer::default(), Bench::new());
+    let mut server = GroupServer::default();
+    let mut bench = Bench::new();
     server.followers = Followers::idle(&name("a"), MAX_JOINED - 1);
     let mut serve = |request| bench.step(|cx| server.serve_members(cx, request));
     let follow = |serial| MemberRequest::Follow(name("b"), process(1, serial));
@@ -405,7 +432,8 @@ fn followers_are_bounded() {
 
 #[test]
 fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
-    let (mut bench, members) = (Bench::new(), [7, 8, 9].map(|serial| process(1, serial)));
+    let mut bench = Bench::new();
+    let members = [7, 8, 9].map(|serial| process(1, serial));
     bench.full.insert(Serial(8));
     let message = Offer::new(Serial(0), NodeId::from_u64(2), ChannelId::DEFAULT, "hi".into());
     let receipt = bench.step(|cx| offer_to_all(cx, members.into_iter(), &message));
@@ -413,34 +441,41 @@ fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
     outcome.on_sent(&Recipient { process: process(1, 1), members: 3, is_member: false }, false);
     assert!(!outcome.on_message(members[0].node, b"other"));
     assert!(outcome.on_message(members[0].node, &receipt));
-    let (passed_over, unconfirmed) = (vec![members[1]], BTreeSet::new());
+    let passed_over = vec![members[1]];
+    let unconfirmed = BTreeSet::new();
     assert_eq!(outcome, SendOutcome { sent: 2, passed_over, unconfirmed });
 }
 
 /// Nodes of different releases exchange these.
 #[test]
 fn the_messages_between_servers_never_change() {
-    let (a, node) = (name("a"), NodeId::from_u64(0xAB));
+    let a = name("a");
+    let node = NodeId::from_u64(0xAB);
     let server = ServerRun { term: 1, birth: Incarnation(2), serial: Serial(3) };
-    let asked = ValuesAsked { server, known: 300, after: 4 };
+    let asked = ValuesRequest { server, known: 300, after: 4 };
     let member = MemberValue { group: a.clone(), process: Serial(5), joined: 6, value: value("v") };
-    let offer = MemberNews::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
+    let offer =
+        MemberMessage::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
     let news = [
-        MemberNews::AskValues(asked),
-        MemberNews::Values { asked, last: 7, values: vec![member.clone()] },
+        MemberMessage::AskValues(asked),
+        MemberMessage::Values { asked, last: 7, values: vec![member.clone()] },
         offer,
     ];
-    assert!(news.iter().all(|news| MemberNews::read(&news.write()).as_ref() == Some(news)));
+    assert!(news.iter().all(|news| MemberMessage::read(&news.write()).as_ref() == Some(news)));
     let [ask, values, offer] = news.map(|news| news.write());
-    let meant = |payload| news::meaning(payload).map(|it| (it.subject, it.value));
+    let meant = |payload| messages::meaning(payload).map(|it| (it.subject, it.value));
     assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
     let numbered = NodeValues { node, asked, last: 7, values: vec![(9, member)] };
     let state = RecordState { node, server, beat: 10, version: 11 };
-    let beats =
-        MemberNews::Beats { roster: records(1).roster(), numbers: vec![(2, 3)], is_answer: true };
+    let beats = MemberMessage::Heartbeats {
+        roster: records(1).roster(),
+        numbers: vec![(2, 3)],
+        is_answer: true,
+    };
     let mut bench = Bench::new();
     bench.full.insert(Serial(8));
-    let (members, message) = ([7, 8, 9].map(|it| process(1, it)), Bytes::new());
+    let members = [7, 8, 9].map(|it| process(1, it));
+    let message = Bytes::new();
     let message = Offer::new(Serial(0), node, ChannelId::DEFAULT, message);
     let text = |place| match place {
         Place::Name(name) => Bytes::copy_from_slice(name.as_str().as_bytes()),
@@ -451,17 +486,17 @@ fn the_messages_between_servers_never_change() {
         ("values", values),
         ("offer", offer),
         ("receipt", bench.step(|cx| offer_to_all(cx, members.into_iter(), &message))),
-        ("name for offers", text(news::offers_name(node))),
+        ("name for offers", text(messages::offers_name(node))),
         ("name for values", text(values_name(node))),
         // It ends with the first 32 digits of `printf a | sha256sum`.
-        ("name of a courier", text(courier_name(node, GroupDigest::of(&a)))),
-        ("name for passing on", text(news::passes_on_name(node))),
+        ("name of a courier", text(forwarder_name(node, GroupDigest::of(&a)))),
+        ("name for passing on", text(messages::gossip_name(node))),
         ("beats", beats.write()),
-        ("ask values of", MemberNews::AskValuesOf(vec![(node, asked)]).write()),
-        ("values of", MemberNews::ValuesOf(vec![numbered.clone()]).write()),
-        ("new values", MemberNews::NewValues(numbered).write()),
-        ("doubt", MemberNews::Doubt(state).write()),
-        ("seek", MemberNews::Seek { state, greeters: 3 }.write()),
+        ("ask values of", MemberMessage::AskValuesOf(vec![(node, asked)]).write()),
+        ("values of", MemberMessage::ValuesOf(vec![numbered.clone()]).write()),
+        ("new values", MemberMessage::NewValues(numbered).write()),
+        ("doubt", MemberMessage::Challenge(state).write()),
+        ("seek", MemberMessage::Search { state, responders: 3 }.write()),
     ];
     assert_golden(include_str!("../../../../../tests/vectors/presence.txt"), &payloads);
 }

@@ -25,7 +25,8 @@ fn name(text: &str) -> ProcessName {
 }
 
 fn process(node: u64, serial: u64) -> ProcessId {
-    let (node, birth) = (NodeId::from_u64(node), Incarnation(1));
+    let node = NodeId::from_u64(node);
+    let birth = Incarnation(1);
     ProcessId { node, birth, serial: Serial(serial) }
 }
 
@@ -51,7 +52,7 @@ fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
         let (parts, more) = from.newer(&known(to), true);
         for part in parts {
-            assert!(!to.take(now, part).behind);
+            assert!(!to.apply(now, part).is_behind);
         }
         if !more {
             return answers;
@@ -62,23 +63,25 @@ fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
 
 #[test]
 fn changes_are_taken_in_their_order_and_a_gap_is_noticed() {
-    let (mut one, mut other) = (records(1), records(2));
+    let mut one = records(1);
+    let mut other = records(2);
     let me = NodeId::from_u64(1);
     assert!(one.change(at(0), &change("a", process(1, 7), true)));
     assert!(!one.change(at(0), &change("a", process(1, 7), true)), "it is in the group already");
     let first = one.since(me, 0).unwrap();
     one.change(at(0), &change("a", process(1, 7), false));
     let second = one.since(me, 1).unwrap();
-    let early = other.take(at(0), second.clone());
-    assert_eq!(early, Outcome { changes: vec![], behind: true });
-    assert_eq!(other.take(at(0), first.clone()).changes, [change("a", process(1, 7), true)]);
-    assert_eq!(other.take(at(0), second).changes, [change("a", process(1, 7), false)]);
-    assert_eq!(other.take(at(0), first), Outcome::default(), "an old part changes nothing");
+    let early = other.apply(at(0), second.clone());
+    assert_eq!(early, Outcome { changes: vec![], is_behind: true });
+    assert_eq!(other.apply(at(0), first.clone()).changes, [change("a", process(1, 7), true)]);
+    assert_eq!(other.apply(at(0), second).changes, [change("a", process(1, 7), false)]);
+    assert_eq!(other.apply(at(0), first), Outcome::default(), "an old part changes nothing");
 }
 
 #[test]
 fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_term() {
-    let (mut one, mut other) = (records(1), records(2));
+    let mut one = records(1);
+    let mut other = records(2);
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
     // The node starts again, and its clock has gone back.
@@ -88,48 +91,52 @@ fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_t
     again.begin(at(1), own);
     catch_up(at(1), &again, &mut other);
     assert_eq!(other.processes(own.node, name("a")), [process(1, 7)], "the old record is greater");
-    assert!(again.outdo(&other.state(own.node).unwrap()));
+    assert!(again.supersede(&other.state(own.node).unwrap()));
     catch_up(at(1), &again, &mut other);
     assert_eq!(other.processes(own.node, name("a")), []);
 }
 
 #[test]
 fn a_lost_node_comes_back_only_with_new_signs_of_life() {
-    let (mut one, mut other, mut third) = (records(1), records(2), records(3));
+    let mut one = records(1);
+    let mut other = records(2);
+    let mut third = records(3);
     let me = NodeId::from_u64(1);
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
     catch_up(at(0), &one, &mut third);
     let lost = other.state(me).unwrap();
-    assert_eq!(other.lose(at(1), &lost), [change("a", process(1, 7), false)]);
+    assert_eq!(other.mark_dead(at(1), &lost), [change("a", process(1, 7), false)]);
     catch_up(at(1), &third, &mut other);
     assert_eq!(other.processes(me, name("a")), [], "the third node knows no more");
-    assert_eq!(other.lost_among(&known(&third)), [RecordState { version: 0, ..lost }]);
-    one.beat(at(2), me);
+    assert_eq!(other.dead_among(&known(&third)), [RecordState { version: 0, ..lost }]);
+    one.raise_heartbeat(at(2), me);
     catch_up(at(2), &one, &mut other);
     assert_eq!(other.processes(me, name("a")), [process(1, 7)]);
 }
 
 #[test]
 fn a_silent_node_is_lost_after_three_minutes() {
-    let (mut one, mut other) = (records(1), records(2));
+    let mut one = records(1);
+    let mut other = records(2);
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
     let me = NodeId::from_u64(2);
-    assert_eq!(other.tidy(at(180), me), []);
-    assert_eq!(other.tidy(at(181), me), [change("a", process(1, 7), false)]);
+    assert_eq!(other.expire(at(180), me), []);
+    assert_eq!(other.expire(at(181), me), [change("a", process(1, 7), false)]);
 }
 
 #[test]
 fn a_server_that_missed_forgotten_changes_gets_the_whole_record() {
-    let (mut one, mut other) = (records(1), records(2));
+    let mut one = records(1);
+    let mut other = records(2);
     let me = NodeId::from_u64(1);
     one.change(at(0), &change("a", process(1, 7), true));
     one.change(at(0), &change("a", process(1, 8), true));
     catch_up(at(0), &one, &mut other);
     one.change(at(1), &change("a", process(1, 7), false));
     one.change(at(1), &change("b", process(1, 9), true));
-    one.tidy(at(700), me);
+    one.expire(at(700), me);
     let part = &one.newer(&known(&other), true).0[0];
     assert!(part.anew);
     catch_up(at(700), &one, &mut other);
@@ -139,7 +146,8 @@ fn a_server_that_missed_forgotten_changes_gets_the_whole_record() {
 
 #[test]
 fn many_changes_come_in_several_answers() {
-    let (mut one, mut other) = (records(1), records(2));
+    let mut one = records(1);
+    let mut other = records(2);
     let count = MAX_CHANGES as u64 * 5 / 2;
     for serial in 0..count {
         one.change(at(0), &change(&format!("g{}", serial % 3), process(1, serial), true));
@@ -158,7 +166,8 @@ fn the_greatest_numbers_of_a_broken_peer_do_no_harm() {
     let most = ServerRun { term: u64::MAX, birth: Incarnation::MAX, serial: Serial(u64::MAX) };
     for node in [server.me().node, NodeId::from_u64(9)] {
         let state = RecordState { node, server: most, beat: u64::MAX, version: u64::MAX };
-        let (known, from) = (vec![state, state], NodeId::from_u64(9));
+        let known = vec![state, state];
+        let from = NodeId::from_u64(9);
         let change = RecordChange {
             place: Place::Group(name("a")),
             process: Serial(u64::MAX),
@@ -236,7 +245,8 @@ fn a_server_adds_removes_and_tells_its_watchers() {
 #[test]
 fn an_answer_about_a_lost_node_is_corrected_before_more_is_asked_for() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    let (from, mut there) = (NodeId::from_u64(9), records(5));
+    let from = NodeId::from_u64(9);
+    let mut there = records(5);
     there.change(at(0), &change("a", process(5, 1), true));
     let part = there.since(NodeId::from_u64(5), 0).unwrap();
     let lost = GroupNews::Lost(part.state);
@@ -286,9 +296,10 @@ fn few_servers_have_the_first_turn_however_many_notice_an_end() {
     for peers in [5, 30, 1_000] {
         let node = |number: u64| NodeId::from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let firsts = (0..20).map(|dead| {
-            let turn = |me| doubts::turn(exchange::rank(node(100 + me), node(dead)), peers);
-            let turns: Vec<_> = (0..peers as u64).map(turn).collect();
-            turns.iter().filter(|turn| Some(*turn) == turns.iter().min()).count()
+            let time_slot =
+                |me| suspicion::time_slot(exchange::rank(node(100 + me), node(dead)), peers);
+            let turns: Vec<_> = (0..peers as u64).map(time_slot).collect();
+            turns.iter().filter(|time_slot| Some(*time_slot) == turns.iter().min()).count()
         });
         assert!(firsts.sum::<usize>() <= 30, "{peers}");
     }
@@ -297,7 +308,8 @@ fn few_servers_have_the_first_turn_however_many_notice_an_end() {
 #[test]
 fn the_process_with_the_smaller_identifier_keeps_a_name() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    let (other, leader) = (server.other(), name("leader"));
+    let other = server.other();
+    let leader = name("leader");
     let register = GroupCall::Register(leader.clone(), other);
     assert_eq!(ask(&mut server, &GroupCall::Whereis(leader.clone())), GroupReply::Free);
     assert_eq!(ask(&mut server, &register), GroupReply::Done);
@@ -331,7 +343,7 @@ fn a_node_has_as_many_places_and_watches_as_stated() {
     for call in [GroupCall::Join as Call, GroupCall::Watch] {
         let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
         let me = server.me();
-        // The couriers of the groups get the low numbers.
+        // The forwarders of the groups get the low numbers.
         let nth = |number: usize| {
             let process = ProcessId { serial: Serial(10_000 + number as u64 / 1024), ..me };
             call(groups[number % 1024].clone(), process)

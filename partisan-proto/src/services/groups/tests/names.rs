@@ -9,17 +9,18 @@ use crate::types::escape::encode;
 
 #[test]
 fn only_the_names_of_the_library_and_their_escapes_are_escaped() {
-    let courier = format!("partisan.courier.00000000000000a7.{:032x}", 7);
+    let forwarder = format!("partisan.courier.00000000000000a7.{:032x}", 7);
     for (names, own, other) in [
         (GROUP_NAMES, "partisan.topics", "partisan.fans"),
         (CLUSTER_NAMES, "partisan.offers.00000000000000a7", "partisan.offers.today"),
         (CLUSTER_NAMES, "partisan.values.00000000000000a7", "partisan.topics"),
-        (CLUSTER_NAMES, &courier, "partisan.courier"),
+        (CLUSTER_NAMES, &forwarder, "partisan.courier"),
         (Namespace::LEASES, "partisan-keyed-rooms-007", "partisan-keyed-rooms"),
         (Namespace::LEASES, "partisan-keyed-5%-a-255", "partisan-keyed-rooms-256"),
     ] {
         let [own, other] = [own, other].map(|text| ProcessName::new(text).unwrap());
-        let (once, twice) = (encode(own.as_str()), encode(encode(own.as_str()).as_str()));
+        let once = encode(own.as_str());
+        let twice = encode(encode(own.as_str()).as_str());
         for (name, on_wire) in [(&own, &once), (&once, &twice), (&other, &other)] {
             assert_eq!(names.to_wire(name), *on_wire);
             assert_eq!(names.to_application(on_wire), *name);

@@ -1,161 +1,176 @@
-//! How a server meets the other servers, tells them its interests, and gives them up.
+//! The life cycle of links: adding other servers, syncing with them, and removing them.
 //!
-//! One rule tells of the losses that no number shows: when another server learns of a topic that
-//! has a subscriber already, and its node has published anything, the subscriber gets a gap. That
-//! covers a node that was out of touch, and one that a subscription did not wait for. A server that
-//! is gone without a goodbye leaves a gap in every topic, and so does the return of its node
-//! ([`Absent`](super::Absent)).
+//! Sequence numbers cannot reveal publications that were never addressed to this node. One rule
+//! covers those: if another server learns of a topic after the subscription has returned, and its
+//! node has published anything, the subscribers get a gap. This applies to a node that was
+//! unreachable, and to one that a subscription did not wait for. A server that disappears without a
+//! goodbye causes a gap in every topic, and so does the return of its node: see
+//! [`Absent`](super::Absent).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::{TICK, TopicServer, far};
+use super::{TICK, TopicServer, broadcasting};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::services::topics::absent::{Absence, Loss};
-use crate::services::topics::dialing::{Dial, Place};
+use crate::services::topics::dialing::{Dial, NodeAddress};
 use crate::services::topics::directory::{Directory, Found};
-use crate::services::topics::news::{Batch, CourierNews, Details, Link, Run, ServerNews, Stamp};
+use crate::services::topics::messages::{
+    Batch, Details, ForwarderMessage, Link, Run, ServerMessage, Stamp,
+};
 use crate::services::topics::peer::Peer;
-use crate::services::topics::rounds::{LinkDigest, ROUND_MIN};
+use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE};
 use crate::types::{Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial};
 
-/// A server with more unconfirmed feeds to one node says no goodbye to it.
-const MAX_TALLIES: usize = 1 << 14;
-/// The most servers of one node that are kept. A node has one, but the next may be known before the
-/// end of the last, and on a node before 0.1.3 any process can pose as one.
-const MAX_SERVERS_OF_NODE: usize = 4;
-/// The most servers that are kept, apart from those of connected nodes. As many may be gone without
-/// their subscribers being told yet.
+/// The maximum number of watermarks in a goodbye. A node that would need more gets no goodbye, and
+/// reports a gap.
+const MAX_WATERMARKS: usize = 1 << 14;
+/// The maximum number of servers that are tracked per node. A node runs one, but its successor may
+/// be discovered before its end is, and on a node before 0.1.3 any process can pose as one.
+const MAX_SERVERS_PER_NODE: usize = 4;
+/// The maximum number of tracked servers; those on connected nodes may exceed it. The same limit
+/// applies to departed servers whose losses are not reported yet.
 const MAX_SERVERS: usize = 1 << 14;
 
-/// A server that is gone, and whose subscribers on this node were not told yet.
+/// A server that is gone. Its losses are reported after a delay, because its last publications and
+/// its goodbye may still be in flight.
 #[derive(Debug)]
 pub(super) struct Departed {
-    pub(super) peer_number: u64,
+    pub(super) peer_epoch: u64,
     due: Instant,
-    /// The change of this server's interests up to which it knew them.
+    /// The version of the local interests that the server had confirmed.
     confirmed: u64,
-    /// The topics that were added after the first of these changes, up to the second, get a gap.
+    /// The topics that get a gap: those added above the first version, up to the second.
     gaps: (u64, u64),
-    /// The tallies of its goodbye, if it has said one.
-    tallies: Option<Vec<(Serial, Stamp)>>,
+    /// The watermarks of its goodbye, if it has said one.
+    watermarks: Option<Vec<(Serial, Stamp)>>,
 }
 
 impl TopicServer {
-    /// Begins a link to a server, unless there is one, the server has said goodbye, or there are too many.
-    fn meet(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        let has_room = self.peers.range(on(server.node)).count() < MAX_SERVERS_OF_NODE
+    /// Begins a link to a server, unless there is one, the server has said goodbye, or there are
+    /// too many.
+    fn add_peer(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        let has_room = self.peers.range(processes_of(server.node)).count() < MAX_SERVERS_PER_NODE
             && (self.peers.len() < MAX_SERVERS || self.directory.is_connected(server.node));
         if has_room && !self.peers.contains_key(&server) && !self.absent.has_stopped(server) {
             if self.departed.len() >= MAX_SERVERS {
-                self.settle_departed(cx, cx.now() + TICK);
+                self.report_departed(cx, cx.now() + TICK);
             }
-            let mut peer = Peer::new(self.link_numbers.present());
+            let mut peer = Peer::new(self.epochs.current());
             if !self.directory.is_connected(server.node) {
-                peer.attendance.held_until = Some(self.rounds.on_met(cx.now(), server));
+                peer.round_state.held_until = Some(self.rounds.on_peer_added(cx.now(), server));
             }
             self.peers.insert(server, peer);
-            self.on_back(cx, server.node, Some(server));
+            self.on_returned(cx, server.node, Some(server));
         }
     }
 
-    fn on_back(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
+    fn on_returned(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
         let started_in = server.map(|it| it.birth);
-        let Some(run) = self.directory.run_of(node).or(started_in) else { return };
-        let has_gap = match self.absent.on_back(node, run, server) {
-            Loss::UnlessItFollows(last) => self.restarts.doubt(cx.now(), node, last),
+        let Some(run) = self.directory.incarnation_of(node).or(started_in) else { return };
+        let has_gap = match self.absent.on_returned(node, run, server) {
+            Loss::UnlessItFollows(last) => self.restarts.start_check(cx.now(), node, last),
             loss => loss == Loss::Gap,
         };
-        self.subscriptions.tell_gap_if(cx, has_gap);
+        self.subscriptions.report_gap_if(cx, has_gap);
     }
 
     pub(super) fn on_members(&mut self, cx: &mut ActorContext<'_>, members: &[Member]) {
         let members = members.iter().map(|it| (it.spec.id(), it.incarnation)).collect();
-        let is_in_touch = |node| {
+        let is_reachable = |node| {
             node == cx.me().node
                 || self.directory.is_connected(node)
                 || peer_on(&self.peers, node).is_some()
         };
-        self.subscriptions.tell_gap_if(cx, self.absent.on_members(&members, is_in_touch));
+        self.subscriptions.report_gap_if(cx, self.absent.on_members(&members, is_reachable));
     }
 
-    /// Gives up the servers that are gone.
-    fn part(&mut self, now: Instant, is_gone: impl Fn(ProcessId, &Directory) -> bool) {
+    /// Moves the servers that match a predicate from `peers` to `departed`.
+    fn remove_peers(&mut self, now: Instant, is_gone: impl Fn(ProcessId, &Directory) -> bool) {
         self.peers.retain(|server, peer| {
             if !is_gone(*server, &self.directory) {
                 return true;
             }
             self.audiences.forget(*server);
-            self.link_numbers.advance();
-            self.rounds.on_given_up(*server);
-            self.directory.remove_visitor(*server);
-            self.directory.doubt(now, Self::on(server.node));
-            let (server, (number, peer_number), due) = (*server, peer.numbers, now + TICK);
-            let (confirmed, tallies) = (peer.confirmed.unwrap_or(0), None);
-            let gaps = (0, self.subscriptions.interests.version);
-            let departed = Departed { peer_number, due, confirmed, gaps, tallies };
-            self.departed.insert((server, number), departed);
+            self.epochs.advance();
+            self.rounds.on_declared_dead(*server);
+            self.directory.remove_provisional(*server);
+            // The node may already run a new server.
+            self.directory.start_check(now, Self::on(server.node));
+            let departed = Departed {
+                peer_epoch: peer.peer_epoch,
+                due: now + TICK,
+                confirmed: peer.confirmed.unwrap_or(0),
+                gaps: (0, self.subscriptions.interests.version),
+                watermarks: None,
+            };
+            self.departed.insert((*server, peer.epoch), departed);
             false
         });
     }
 
-    /// Gives up the visitors that the group has not listed.
-    pub(super) fn part_visitors(&mut self, now: Instant) {
-        let gone = self.directory.end_visits(now);
+    /// Removes the provisional servers that the group has not listed in time.
+    pub(super) fn remove_unlisted(&mut self, now: Instant) {
+        let gone = self.directory.expire_provisional(now);
         if !gone.is_empty() {
-            self.part(now, |server, _| gone.contains(&server));
+            self.remove_peers(now, |server, _| gone.contains(&server));
         }
     }
 
-    /// Tells the subscribers what they may have missed of the servers that are due by this time.
-    pub(super) fn settle_departed(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
-        self.departed.retain(|(server, _), Departed { due, gaps, tallies, .. }| {
+    /// Reports the losses of the departed servers whose delay ends by `until`.
+    pub(super) fn report_departed(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
+        self.departed.retain(|(server, _), Departed { due, gaps, watermarks, .. }| {
             if until < *due {
                 return true;
             }
-            if tallies.is_none() && peer_on(&self.peers, server.node).is_none() {
-                self.subscriptions.tell_gap_if(cx, self.absent.add(server.node, Absence::Lost));
+            // The node may have returned during the delay, in which case it is not absent.
+            if watermarks.is_none() && peer_on(&self.peers, server.node).is_none() {
+                self.subscriptions.report_gap_if(cx, self.absent.add(server.node, Absence::Lost));
             }
-            let (couriers, tallies) = (self.subscriptions.couriers(), tallies.iter().flatten());
-            for (serial, stamp) in tallies.filter(|(serial, _)| couriers.contains(serial)) {
-                let courier = ProcessId { serial: *serial, ..cx.me() };
-                cx.send(&courier.into(), CourierNews::Tally(*stamp).write());
+            let forwarders = self.subscriptions.forwarders();
+            let watermarks = watermarks.iter().flatten();
+            for (serial, stamp) in watermarks.filter(|(serial, _)| forwarders.contains(serial)) {
+                let forwarder = ProcessId { serial: *serial, ..cx.me() };
+                cx.send(&forwarder.into(), ForwarderMessage::Watermark(*stamp).write());
             }
-            self.subscriptions.tell(cx, *gaps, &CourierNews::Gap);
-            self.subscriptions.tell_all(cx, &CourierNews::Gone(Run::of(*server)));
+            self.subscriptions.notify(cx, *gaps, &ForwarderMessage::Gap);
+            self.subscriptions.notify_all(cx, &ForwarderMessage::Gone(Run::of(*server)));
             false
         });
     }
 
     /// Sends the messages that are due on all links.
     pub(super) fn sync_all(&mut self, cx: &mut ActorContext<'_>) {
-        let (now, interests) = (cx.now(), &self.subscriptions.interests);
-        let (mut alone, mut far, mut is_delayed) = (Vec::new(), Vec::new(), false);
+        let now = cx.now();
+        let interests = &self.subscriptions.interests;
+        let mut pairwise = Vec::new();
+        let mut indirect = Vec::new();
+        let mut is_delayed = false;
         for (server, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_held()) {
             if peer.is_overdue(now) {
-                // The server may have ended while its node goes on.
-                self.directory.doubt(now, ServerRef::new(*server));
+                // The server may have stopped while its node stays connected.
+                self.directory.start_check(now, ServerRef::new(*server));
             }
-            peer.progress.ask_if_due(now);
-            if peer.progress.is_asked() {
-                self.dialing.try_again(cx, *server, &mut peer.progress.dial);
+            peer.progress.probe_if_due(now);
+            if peer.progress.is_probing() {
+                self.dialing.redial(cx, *server, &mut peer.progress.dial);
             }
-            peer.note_lack(now, interests);
-            peer.attendance.end_question_if_due(now);
-            is_delayed |= peer.attendance.delays_next();
+            peer.note_if_behind(now, interests);
+            peer.round_state.end_wait_if_due(now);
+            is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
-                match peer.suits_round() && !self.directory.is_near(server.node) {
-                    true => far.push((peer.confirmed.unwrap_or(0), *server)),
-                    false => alone.push(*server),
+                match peer.can_use_round() && !self.directory.is_direct(server.node) {
+                    true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
+                    false => pairwise.push(*server),
                 }
             }
         }
-        alone.into_iter().for_each(|server| self.sync(cx, server));
+        pairwise.into_iter().for_each(|server| self.sync(cx, server));
         if !is_delayed && !self.search.is_due() {
-            self.sync_far(cx, far);
+            self.sync_indirect(cx, indirect);
         }
     }
 
@@ -164,22 +179,23 @@ impl TopicServer {
         let Some(peer) = self.peers.get_mut(&server) else { return };
         let interests = &self.subscriptions.interests;
         let is_due = peer.is_due(cx.now(), interests);
-        let (batch, choices) =
+        let (batch, policies) =
             is_due.then(|| peer.next_batch(cx.now(), interests)).flatten().unzip();
         let link = peer.link(cx.me(), self.audiences.has_published());
-        let news = if peer.has_details() {
-            let (choices, digest) = (choices.unwrap_or_default(), self.audiences.digest(server));
-            let details = Details { choices, digest };
-            match (batch, self.dialing.place.clone()) {
-                (Some(batch), Some(place)) if batch.after == 0 => {
-                    ServerNews::SyncAt(link, batch, details, place)
+        let message = if peer.has_details() {
+            let policies = policies.unwrap_or_default();
+            let digest = self.audiences.digest(server);
+            let details = Details { policies, digest };
+            match (batch, self.dialing.address.clone()) {
+                (Some(batch), Some(address)) if batch.after == 0 => {
+                    ServerMessage::SyncAt(link, batch, details, address)
                 }
-                (batch, _) => ServerNews::SyncWith(link, batch, details),
+                (batch, _) => ServerMessage::SyncWith(link, batch, details),
             }
         } else {
-            ServerNews::Sync(link, batch)
+            ServerMessage::Sync(link, batch)
         };
-        cx.relay(&server.into(), news.write());
+        cx.relay(&server.into(), message.write());
     }
 
     pub(super) fn on_sync(
@@ -189,105 +205,121 @@ impl TopicServer {
         batch: Option<Batch>,
         details: Option<Details>,
     ) {
-        let needs_answer = self.take_sync(cx, link, batch, details);
+        let needs_answer = self.apply_sync(cx, link, batch, details);
         let is_due = |peer: &Peer| peer.is_due(cx.now(), &self.subscriptions.interests);
         if needs_answer || self.peers.get(&link.from).is_some_and(is_due) {
             self.sync(cx, link.from);
         }
     }
 
-    /// Takes the state of a link. Returns whether the other server needs an answer.
-    pub(super) fn take_sync(
+    /// Applies a sync. Returns whether its sender needs an answer.
+    pub(super) fn apply_sync(
         &mut self,
         cx: &mut ActorContext<'_>,
         link: &Link,
         batch: Option<Batch>,
         details: Option<Details>,
     ) -> bool {
-        let (server, version) = (link.from, self.subscriptions.interests.version);
+        let server = link.from;
+        let version = self.subscriptions.interests.version;
         if !self.peers.contains_key(&server) {
-            self.on_stranger(cx, server);
+            self.on_unknown_server(cx, server);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return false };
         self.directory.on_heard(server);
-        let later = peer.numbers.0 + 1..=self.link_numbers.present();
-        if link.number >= peer.numbers.1 && later.contains(&link.peer_number) {
-            // The other server has begun the link with the number in a round.
-            peer.renew(link.peer_number);
+        let later = peer.epoch + 1..=self.epochs.current();
+        if link.epoch >= peer.peer_epoch && later.contains(&link.peer_epoch) {
+            // The peer has taken this server's epoch from a round, which was sent after this link
+            // was created.
+            peer.reset(link.peer_epoch);
         }
-        let heard = peer.on_sync(cx.now(), (link, batch), version);
-        if heard.is_anew {
+        let outcome = peer.on_sync(cx.now(), link, batch, version);
+        if outcome.is_reset {
             self.audiences.forget(server);
         }
-        peer.is_damaged |= (link.peer_number, link.number) == peer.numbers
+        // At the same epochs and version, both sides must have the same digest.
+        peer.is_corrupt |= (link.peer_epoch, link.epoch) == peer.epochs()
             && link.known == Some(version)
             && details.as_ref().is_some_and(|it| it.digest != self.audiences.digest(cx.me()));
-        if let Some(batch) = heard.batch {
-            self.audiences.take(server, batch, details.unwrap_or_default().choices);
+        if let Some(batch) = outcome.batch {
+            self.audiences.apply(server, batch, details.unwrap_or_default().policies);
         }
-        if let Some(learned) = heard.learned.filter(|_| link.has_published) {
-            self.subscriptions.tell(cx, learned, &CourierNews::Gap);
+        // The peer may have published to these topics before it learned of their subscribers.
+        if let Some(learned) = outcome.learned.filter(|_| link.has_published) {
+            self.subscriptions.notify(cx, learned, &ForwarderMessage::Gap);
         }
-        heard.needs_answer
+        outcome.needs_answer
     }
 
-    pub(super) fn on_place(&mut self, server: ProcessId, place: Option<Place>) {
+    pub(super) fn on_address(&mut self, server: ProcessId, address: Option<NodeAddress>) {
         if let Some(peer) = self.peers.get_mut(&server) {
-            self.dialing.on_place(server, &mut peer.progress.dial, place);
+            self.dialing.on_address(server, &mut peer.progress.dial, address);
         }
     }
 
-    /// A session with a node has failed, so publications are relayed to it while its server answers.
+    /// Falls back to relaying, because a session with a dialable node has failed.
     pub(super) fn on_session_lost(&mut self, now: Instant, node: NodeId) {
         for (server, peer) in
-            self.peers.range_mut(on(node)).filter(|(_, it)| it.progress.can_dial())
+            self.peers.range_mut(processes_of(node)).filter(|(_, it)| it.progress.can_dial())
         {
             peer.progress.dial = Dial::Failed(now);
             if self.audiences.digest(*server) != 0 {
-                peer.progress.on_cut(now);
-                peer.on_other_way();
+                peer.progress.on_disconnected(now);
+                peer.on_route_changed();
             }
         }
     }
 
-    /// A server without a link has sent a message.
-    pub(super) fn on_stranger(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+    /// Handles a message from a server that has no link.
+    pub(super) fn on_unknown_server(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let node = server.node;
+        // This is either a restart or a late message from an old server. The node can tell which.
         if peer_on(&self.peers, node).is_some() || self.absent.has_stopped(server) {
             self.directory.identify(cx, node);
         }
         if self.directory.is_connected(node) || self.directory.is_listed(server) {
-            self.meet(cx, server);
-        } else if !self.rounds.has_given_up(server) && peer_on(&self.peers, node).is_none() {
-            self.meet(cx, server);
-            // Neither the group nor a session would tell of its end.
+            self.add_peer(cx, server);
+        } else if !self.rounds.is_declared_dead(server) && peer_on(&self.peers, node).is_none() {
+            self.add_peer(cx, server);
+            // The message has overtaken the server's join of the group. If the server dies now,
+            // nothing would report that, so its entry must expire.
             if self.peers.contains_key(&server) {
-                self.directory.add_visitor(cx.now(), server);
+                self.directory.add_provisional(cx.now(), server);
             }
         }
     }
 
-    /// Tells the other servers how many publications their couriers must have got.
+    /// Sends the final watermarks, so that the other nodes can count their losses instead of
+    /// reporting a gap.
     pub(super) fn say_goodbye(&self, cx: &mut ActorContext<'_>) {
-        let (from, has_published) = (cx.me(), self.audiences.has_published());
+        let from = cx.me();
+        let has_published = self.audiences.has_published();
         let mut unconfirmed = self.audiences.unconfirmed();
-        unconfirmed.retain(|_, tallies| !tallies.is_empty());
-        let (mut far, mut alone): (Vec<_>, Vec<_>) = self.peers.iter().partition(|(it, peer)| {
-            peer.has_details()
-                && !self.directory.is_connected(it.node)
-                && !unconfirmed.contains_key(*it)
-        });
-        let has_visited = self.search.is_young(cx.now()) && !self.search.is_due();
-        if far.len() < ROUND_MIN && !has_visited {
-            alone.append(&mut far);
+        unconfirmed.retain(|_, watermarks| !watermarks.is_empty());
+        let (mut indirect, mut pairwise): (Vec<_>, Vec<_>) =
+            self.peers.iter().partition(|(it, peer)| {
+                peer.has_details()
+                    && !self.directory.is_connected(it.node)
+                    && !unconfirmed.contains_key(*it)
+            });
+        // Servers that this one does not know may have seen its search. Only a broadcast reaches
+        // those.
+        let may_have_unknown_peers = self.search.may_be_unlisted(cx.now()) && !self.search.is_due();
+        if indirect.len() < MIN_ROUND_SIZE && !may_have_unknown_peers {
+            pairwise.append(&mut indirect);
         } else {
-            let links = far.iter().map(|(it, peer)| LinkDigest::of(**it, peer.numbers)).collect();
-            far::broadcast(cx, &ServerNews::Farewell { from, has_published, links }, Spread::Usual);
+            let links =
+                indirect.iter().map(|(it, peer)| LinkDigest::of(**it, peer.epochs())).collect();
+            broadcasting::broadcast(
+                cx,
+                &ServerMessage::GoodbyeToAll { from, has_published, links },
+                Spread::Usual,
+            );
         }
-        for (server, peer) in alone {
-            let tallies = unconfirmed.remove(server).unwrap_or_default();
-            if tallies.len() <= MAX_TALLIES {
-                let goodbye = ServerNews::Goodbye(peer.link(from, has_published), tallies);
+        for (server, peer) in pairwise {
+            let watermarks = unconfirmed.remove(server).unwrap_or_default();
+            if watermarks.len() <= MAX_WATERMARKS {
+                let goodbye = ServerMessage::Goodbye(peer.link(from, has_published), watermarks);
                 cx.relay(&(*server).into(), goodbye.write());
             }
         }
@@ -297,52 +329,59 @@ impl TopicServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         link: &Link,
-        mut tallies: Vec<(Serial, Stamp)>,
+        mut watermarks: Vec<(Serial, Stamp)>,
     ) {
-        tallies.truncate(MAX_TALLIES);
-        tallies.shrink_to_fit();
+        watermarks.truncate(MAX_WATERMARKS);
+        watermarks.shrink_to_fit();
         self.directory.on_goodbye(link.from.node);
-        self.part(cx.now(), |server, _| server == link.from);
-        if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_number))
-            && departed.peer_number == link.number
+        self.remove_peers(cx.now(), |server, _| server == link.from);
+        // The goodbye counts only if both epochs match. Otherwise the link was reset, and the gap
+        // stands.
+        if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_epoch))
+            && departed.peer_epoch == link.epoch
         {
+            // The watermarks cover the topics that the server knew. Later topics get a gap if it
+            // has ever published.
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.gaps.1 = self.subscriptions.interests.version;
-            departed.tallies = Some(tallies);
-            // Its last messages may have come after its end in the group. It never knew the links that
-            // those have begun.
+            departed.watermarks = Some(watermarks);
+            // The server's last syncs may have arrived after the group reported its end, and opened
+            // new links. It never knew of those links, so they must not cause a gap.
             self.departed
-                .retain(|(server, number), _| *server != link.from || *number <= link.peer_number);
+                .retain(|(server, epoch), _| *server != link.from || *epoch <= link.peer_epoch);
             let ProcessId { node, birth, .. } = link.from;
-            let run = self.directory.run_of(node).unwrap_or(birth);
+            let run = self.directory.incarnation_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
-            self.subscriptions.tell_gap_if(cx, has_gap);
-            // A relayed goodbye may come after the next run of its node.
-            self.on_back(cx, node, peer_on(&self.peers, node));
+            self.subscriptions.report_gap_if(cx, has_gap);
+            // A relayed goodbye may arrive after the node's next incarnation was discovered.
+            self.on_returned(cx, node, peer_on(&self.peers, node));
         }
     }
 
     pub(super) fn on_found(&mut self, cx: &mut ActorContext<'_>, found: Found) {
         match found {
             Found::OnNode(node, present) => {
-                self.part(cx.now(), |server, _| server.node == node && Some(server) != present);
+                self.remove_peers(cx.now(), |server, _| {
+                    server.node == node && Some(server) != present
+                });
                 if let Some(server) = present {
                     if self.absent.has_stopped(server) {
-                        // It has answered after its goodbye, so that was not its own.
-                        self.on_back(cx, node, present);
+                        // The server has answered a call made after its goodbye, so the goodbye was
+                        // not genuine.
+                        self.on_returned(cx, node, present);
                     }
-                    self.meet(cx, server);
-                    // The answer shows whether the two servers still agree.
-                    self.peers.entry(server).and_modify(|peer| peer.progress.ask(cx.now()));
+                    self.add_peer(cx, server);
+                    // Probe the server, to check that both sides still agree on the link.
+                    self.peers.entry(server).and_modify(|peer| peer.progress.probe(cx.now()));
                 }
-                self.on_back(cx, node, None);
+                self.on_returned(cx, node, None);
             }
             Found::Listed(joined, left) => {
-                self.part(cx.now(), |server, _| left.contains(&server));
+                self.remove_peers(cx.now(), |server, _| left.contains(&server));
                 for server in joined {
                     if server.node != cx.me().node && !self.peers.contains_key(&server) {
                         self.directory.identify(cx, server.node);
-                        self.meet(cx, server);
+                        self.add_peer(cx, server);
                     }
                 }
             }
@@ -352,22 +391,24 @@ impl TopicServer {
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         self.directory.on_node_up(cx, instance);
-        self.peers.range_mut(on(instance.node)).for_each(|(_, peer)| peer.on_other_way());
+        self.peers
+            .range_mut(processes_of(instance.node))
+            .for_each(|(_, peer)| peer.on_route_changed());
     }
 
     pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         let Instance { node, incarnation } = instance;
         if peer_on(&self.peers, node).is_none() {
             let has_gap = self.absent.add(node, Absence::WithoutTopics(incarnation));
-            self.subscriptions.tell_gap_if(cx, has_gap);
+            self.subscriptions.report_gap_if(cx, has_gap);
         }
         self.directory.on_node_down(node);
-        self.gathering.remove_child(node);
-        self.part(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
-        for (server, peer) in self.peers.range_mut(on(node)) {
+        self.aggregation.remove_child(node);
+        self.remove_peers(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
+        for (server, peer) in self.peers.range_mut(processes_of(node)) {
             if self.audiences.digest(*server) != 0 {
-                peer.progress.on_cut(cx.now());
-                peer.on_other_way();
+                peer.progress.on_disconnected(cx.now());
+                peer.on_route_changed();
             }
         }
         self.publish_all_queued(cx);
@@ -375,12 +416,12 @@ impl TopicServer {
     }
 }
 
-/// All processes of a node.
-pub(super) const fn on(node: NodeId) -> RangeInclusive<ProcessId> {
+/// The range of all process identifiers of a node.
+pub(super) const fn processes_of(node: NodeId) -> RangeInclusive<ProcessId> {
     let first = ProcessId { node, birth: Incarnation(0), serial: Serial(0) };
     first..=ProcessId { node, birth: Incarnation(u64::MAX), serial: Serial(u64::MAX) }
 }
 
 fn peer_on(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> Option<ProcessId> {
-    peers.range(on(node)).next().map(|(server, _)| *server)
+    peers.range(processes_of(node)).next().map(|(server, _)| *server)
 }

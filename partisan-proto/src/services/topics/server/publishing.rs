@@ -10,9 +10,9 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::services::topics::audiences::Receiver;
 use crate::services::topics::directory::Directory;
-use crate::services::topics::news::Stamp;
+use crate::services::topics::messages::Stamp;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::progress::{CUT_PATIENCE, LOOK, Obstacle};
+use crate::services::topics::progress::{DISCONNECTED_TIMEOUT, Obstacle, POLL_INTERVAL};
 use crate::services::topics::{
     CopyWay, Draft, MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
     WaitingCopy, WhenFull,
@@ -26,8 +26,9 @@ pub(super) struct Queue {
     by_topic: BTreeMap<TopicName, VecDeque<(Publication, Caller<TopicReply>)>>,
     pub(super) count: usize,
     bytes: usize,
-    /// Whether one of them waits for a node that may be passed over.
-    pub(super) is_watched: bool,
+    /// Whether the fast timer must poll the queue, because a publication waits for a node that may
+    /// be skipped.
+    pub(super) needs_polling: bool,
 }
 
 impl Queue {
@@ -35,7 +36,8 @@ impl Queue {
         self.by_topic.get(topic).map_or(0, VecDeque::len)
     }
 
-    /// The first publication of a topic has a reserve, so that a blocked topic keeps no other one out.
+    /// Queues a publication. The first one of a topic has a higher limit, so that a blocked topic
+    /// cannot starve the others.
     pub(super) fn push(
         &mut self,
         publication: Publication,
@@ -46,7 +48,8 @@ impl Queue {
         if bytes > if is_first { 2 * MAX_WAITING_BYTES } else { MAX_WAITING_BYTES } {
             return Err(TopicRefusal::Busy);
         }
-        (self.count, self.bytes) = (self.count + 1, bytes);
+        self.count = self.count + 1;
+        self.bytes = bytes;
         let queue = self.by_topic.entry(publication.topic.clone()).or_default();
         queue.push_back((publication, caller));
         Ok(())
@@ -54,15 +57,15 @@ impl Queue {
 }
 
 impl TopicServer {
-    /// Begins a publication that passes no mailbox on this node; for a driver that keeps its server
-    /// behind a lock. Stamps a copy of the written draft for each courier, and returns their lane.
+    /// Begins a publication that bypasses the server's mailbox, for a driver that keeps the server
+    /// behind a lock. Numbers one copy of the draft for each forwarder, and returns their lane.
     /// Returns `None` if the driver must first call
     /// [`TopicCall::AwaitReady`](crate::processes::topics::TopicCall::AwaitReady).
     ///
     /// The driver sends the copies ([`Draft::send`]), and asks [`TopicServer::way_of`] about those
-    /// that cannot go at once. Then it calls [`TopicServer::end_publication`], also if it gave up, and
-    /// only then begins the next publication of this topic. Subscribers are told of a copy that it did
-    /// not send.
+    /// that cannot go at once. Then it calls [`TopicServer::end_publication`], even if it gave up,
+    /// and only then begins the next publication of this topic. Subscribers are told of a copy that
+    /// it did not send.
     #[inline]
     pub fn begin_publication(
         &mut self,
@@ -80,8 +83,8 @@ impl TopicServer {
     }
 
     /// Decides about a copy that a driver could not send at once. The driver asks again after each
-    /// [`CopyWay::pause`], until the copy is sent or passed over. `idle_since` tells since when the lane of
-    /// the copy is full and has written nothing.
+    /// [`CopyWay::pause`], until the copy is sent or skipped. `idle_since` tells since when the
+    /// lane of the copy is full and has written nothing.
     pub fn way_of(
         &mut self,
         now: Instant,
@@ -89,18 +92,22 @@ impl TopicServer {
         routes: &Routes,
         idle_since: Option<Instant>,
     ) -> CopyWay {
-        let (WaitingCopy { topic, courier, lane, since }, node) = (*copy, copy.courier.node);
-        let receiver = self.audiences.receivers(topic).iter().find(|it| it.process() == courier);
+        let WaitingCopy { topic, forwarder, lane, since } = *copy;
+        let node = copy.forwarder.node;
+        // The forwarder may have stopped while the copy waited.
+        let receiver = self.audiences.receivers(topic).iter().find(|it| it.process() == forwarder);
         let Some(receiver) = receiver else { return CopyWay::PassedOver };
-        // Only this node has a courier and no link.
+        // A forwarder without a link is on this node.
         let Some(peer) = self.peers.get_mut(&receiver.server) else { return CopyWay::Direct };
-        let when_full = choice(receiver, peer);
+        let when_full = policy(receiver, peer);
         let (way, lane) = match routes.lane(node, lane.channel, lane.key, 0, |_| 0) {
             Ok(lane) => {
-                // The lane may take other messages while the courier holds its senders.
-                let is_held = routes.is_held(node, &Destination::of(&courier.into()));
+                // While the forwarder applies backpressure, other traffic on the lane is not
+                // progress.
+                let is_held = routes.is_held(node, &Destination::of(&forwarder.into()));
                 (CopyWay::Direct, (!is_held).then_some((lane, idle_since.unwrap_or(now))))
             }
+            // Let the send fail, so that `CopyWay::after` decides by its error.
             Err(CommandError::NoSuchChannel(_) | CommandError::Partitioned(_)) => {
                 return CopyWay::Direct;
             }
@@ -111,21 +118,23 @@ impl TopicServer {
                 }
                 (peer.progress.relay(now, when_full), None)
             }
-            // The server learns in a moment that the session has ended.
+            // The driver has seen the session end, but the server's `NodeDown` is still in its
+            // mailbox.
             Err(_)
                 if routes.peer(node).is_none()
                     && self.directory.is_connected(node)
-                    && now.since(since) < CUT_PATIENCE =>
+                    && now.since(since) < DISCONNECTED_TIMEOUT =>
             {
                 return CopyWay::Later;
             }
             Err(_) => (peer.progress.relay(now, when_full), None),
         };
-        let obstacle = Obstacle { lane, unseen_bytes: 0, has_waited: now.since(since) >= LOOK };
+        let obstacle =
+            Obstacle { lane, unseen_bytes: 0, has_waited: now.since(since) >= POLL_INTERVAL };
         peer.progress.on_copy(way);
         match way {
             CopyWay::Direct | CopyWay::Relayed
-                if peer.progress.passes_over(now, when_full, obstacle) =>
+                if peer.progress.poll_stall(now, when_full, obstacle) =>
             {
                 CopyWay::PassedOver
             }
@@ -136,12 +145,12 @@ impl TopicServer {
     /// Whether the server may send the next publication of a topic.
     pub(super) fn can_publish(&mut self, cx: &ActorContext<'_>, topic: &TopicName) -> bool {
         let mut can_publish = self.is_ready;
-        // Each node gets its look, so that the times for several do not add up.
+        // Poll every node without an early exit, so that their stall timeouts run concurrently.
         for receiver in self.audiences.receivers(topic) {
-            if way_to(cx.now(), (&mut self.peers, &self.directory), receiver) == CopyWay::Later {
+            if way_to(cx.now(), &mut self.peers, &self.directory, receiver) == CopyWay::Later {
                 can_publish = false;
-                self.queue.is_watched |= self.peers.get(&receiver.server).is_some_and(|peer| {
-                    choice(receiver, peer) == Some(WhenFull::Miss) || peer.progress.is_asked()
+                self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
+                    policy(receiver, peer) == Some(WhenFull::Miss) || peer.progress.is_probing()
                 });
             }
         }
@@ -151,7 +160,7 @@ impl TopicServer {
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
-            let way = way_to(now, (&mut self.peers, &self.directory), receiver);
+            let way = way_to(now, &mut self.peers, &self.directory, receiver);
             let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
             peer.progress.on_copy(way);
             (way, peer.progress.can_dial())
@@ -176,7 +185,7 @@ impl TopicServer {
     }
 
     pub(super) fn publish_all_queued(&mut self, cx: &mut ActorContext<'_>) {
-        self.queue.is_watched = false;
+        self.queue.needs_polling = false;
         for topic in self.queue.by_topic.keys().cloned().collect::<Vec<_>>() {
             self.publish_queued(cx, &topic);
         }
@@ -190,12 +199,14 @@ impl TopicServer {
         stamp: Stamp,
     ) {
         let version = self.subscriptions.interests.version;
-        self.peers.range_mut(links::on(from)).for_each(|(_, peer)| peer.on_confirmed(version));
-        self.audiences.on_confirmed(cx, (from, topic), stamp);
+        self.peers
+            .range_mut(links::processes_of(from))
+            .for_each(|(_, peer)| peer.on_confirmed(version));
+        self.audiences.on_confirmed(cx, from, topic, stamp);
         self.publish_queued(cx, topic);
     }
 
-    /// Takes a step of the sweep for tallies.
+    /// Runs a step of the sweep for watermarks.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         self.audiences.sweep(cx, |server| match self.peers.get_mut(&server) {
@@ -208,30 +219,31 @@ impl TopicServer {
     }
 }
 
-/// The way of a copy that the server sends. It sees no lanes, so its window decides. The window of a
-/// relayed feed does not hold it up.
+/// Decides what to do with a copy that the server sends itself. The server cannot see the lanes, so
+/// it goes by the feed's window. Relayed copies ignore the window.
 fn way_to(
     now: Instant,
-    (peers, directory): (&mut BTreeMap<ProcessId, Peer>, &Directory),
+    peers: &mut BTreeMap<ProcessId, Peer>,
+    directory: &Directory,
     receiver: &Receiver,
 ) -> CopyWay {
     let window = receiver.full_window();
     let Some(peer) = peers.get_mut(&receiver.server) else {
         return window.map_or(CopyWay::Direct, |_| CopyWay::Later);
     };
-    let when_full = choice(receiver, peer);
+    let when_full = policy(receiver, peer);
     if !peer.progress.can_dial() && !directory.is_connected(receiver.server.node) {
         return peer.progress.relay(now, when_full);
     }
     let Some(unseen_bytes) = window else { return CopyWay::Direct };
     let obstacle = Obstacle { lane: None, unseen_bytes, has_waited: true };
-    match peer.progress.passes_over(now, when_full, obstacle) {
+    match peer.progress.poll_stall(now, when_full, obstacle) {
         true => CopyWay::PassedOver,
         false => CopyWay::Later,
     }
 }
 
-/// What the subscribers of a courier chose, if its server tells that.
-fn choice(receiver: &Receiver, peer: &Peer) -> Option<WhenFull> {
+/// A forwarder's overflow policy. `None` if its server does not report one.
+fn policy(receiver: &Receiver, peer: &Peer) -> Option<WhenFull> {
     peer.has_details().then_some(receiver.when_full)
 }

@@ -1,7 +1,7 @@
-//! What servers and couriers tell each other. Variants are appended, and never change.
+//! The messages between servers and forwarders. Variants are only ever appended.
 //!
-//! A server sends these only to a server that has answered [`TopicCall::Identify`] or has joined the
-//! group of topic servers, and to the couriers that such a server has named.
+//! A server sends these only to a server that has answered [`TopicCall::Identify`] or has joined
+//! the group of topic servers, and to the forwarders that such a server has named.
 //!
 //! [`TopicCall::Identify`]: super::TopicCall::Identify
 
@@ -11,7 +11,7 @@ use core::hash::Hasher;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::dialing::Place;
+use super::dialing::NodeAddress;
 use super::rounds::{LinkDigest, Report, Round};
 use super::{TopicName, WhenFull};
 use crate::processes::marked::Mark;
@@ -20,71 +20,73 @@ use crate::wire::StableHasher;
 
 const MARK: Mark = Mark::new(*b"tn");
 
-/// Servers since 0.1.3 number their links from here on, and earlier ones from 1. So the first message
-/// of a server shows whether it reads [`ServerNews::SyncWith`].
-pub(super) const FIRST_LINK: u64 = 1 << 32;
+/// Servers since 0.1.3 count their epochs from here, and earlier ones from 1. So a server's first
+/// message shows whether it can read [`ServerMessage::SyncWith`].
+pub(super) const FIRST_EPOCH: u64 = 1 << 32;
 
-/// A server's number for its new links. It grows when the server gives up a link.
+/// The epoch for a server's new links. It grows whenever the server drops or resets a link.
 #[derive(Debug, Default)]
-pub(super) struct LinkNumbers(u64);
+pub(super) struct Epochs(u64);
 
-impl LinkNumbers {
-    pub(super) const fn present(&self) -> u64 {
-        FIRST_LINK + 1 + self.0
+impl Epochs {
+    pub(super) const fn current(&self) -> u64 {
+        FIRST_EPOCH + 1 + self.0
     }
 
     pub(super) const fn advance(&mut self) -> u64 {
         self.0 += 1;
-        self.present()
+        self.current()
     }
 }
 
-/// What the subscribers of some topics chose.
-pub(super) type Choices = Vec<(TopicName, WhenFull)>;
+/// The overflow policies of some topics.
+pub(super) type Policies = Vec<(TopicName, WhenFull)>;
 
 /// A message to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ServerNews {
+pub(super) enum ServerMessage {
     /// The state of a link, and the next interests of the sender.
     Sync(Link, Option<Batch>),
-    /// The sender ends. The tallies are those that the receiver's couriers have not confirmed.
+    /// The sender is shutting down. Carries the watermarks that the receiver's forwarders have not
+    /// confirmed.
     Goodbye(Link, Vec<(Serial, Stamp)>),
-    /// A feed has reached this stamp at a courier.
+    /// A feed has reached this stamp at a forwarder.
     Confirmed(TopicName, Stamp),
-    /// A courier of the same node has added a subscriber.
+    /// A forwarder of the same node has added a subscriber.
     Added(TopicName, Serial),
-    /// From a courier of the same node, for operators: its subscribers together have missed this many
-    /// publications and had this many gaps.
+    /// Statistics from a local forwarder: the missed publications and the gaps of all its
+    /// subscribers.
     Lost { topic: TopicName, missed: u64, gaps: u64 },
-    /// The sender wants to know the [previous run](super::restarts) of the receiver's node. A server of
-    /// 0.1.2 ignores this.
+    /// The sender wants to know the [previous run](super::restarts) of the receiver's node. A
+    /// server of 0.1.2 ignores this.
     AskPreviousRun,
     /// The answer.
     PreviousRun(Incarnation),
-    /// As `Sync`, for a server whose number for the link is at least [`FIRST_LINK`].
+    /// `Sync` with details, for a server whose epoch is at least [`FIRST_EPOCH`].
     SyncWith(Link, Option<Batch>, Details),
-    /// A broadcast that stands in for a `SyncWith` on each link.
+    /// A broadcast that replaces a `SyncWith` on each link.
     Round(Round),
     /// Answers to a round, for its sender or on their way there.
     Report(Report),
-    /// A broadcast that stands in for a `Goodbye` without tallies on each of these links.
-    Farewell { from: ProcessId, has_published: bool, links: Vec<LinkDigest> },
-    /// As `SyncWith`, with the first interests of a node that opens sessions on demand.
-    SyncAt(Link, Batch, Details, Place),
+    /// A broadcast that replaces a `Goodbye` without watermarks on each of these links.
+    GoodbyeToAll { from: ProcessId, has_published: bool, links: Vec<LinkDigest> },
+    /// `SyncWith` and the sender's address. A node that opens sessions on demand sends its first
+    /// interests so.
+    SyncAt(Link, Batch, Details, NodeAddress),
 }
 
 /// What servers since 0.1.3 add to the state of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Details {
-    /// The changes of the batch about what subscribers chose: [`WhenFull::Wait`] if any of them did.
-    /// They follow its other changes. A new topic begins with [`WhenFull::Miss`].
-    pub(super) choices: Choices,
+    /// The policy changes in the batch, which apply after its other changes. A topic starts with
+    /// [`WhenFull::Miss`], and has [`WhenFull::Wait`] while any of its subscribers does.
+    pub(super) policies: Policies,
     /// A hash of the receiver's interests, as the sender knows them.
     #[serde(with = "postcard::fixint::le")]
     pub(super) digest: u64,
 }
 
-impl ServerNews {
+impl ServerMessage {
     pub(super) fn write(&self) -> Bytes {
         MARK.write(self)
     }
@@ -94,16 +96,16 @@ impl ServerNews {
     }
 }
 
-/// What one server knows of its link to another. A server that gives the other one up and meets it
-/// again takes a greater number, and both begin anew.
+/// One server's view of its link to another. A server that has declared the other dead and meets it
+/// again takes a higher epoch, which makes both sides start over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Link {
     pub(super) from: ProcessId,
-    /// The sender's number for the link.
-    pub(super) number: u64,
-    /// The receiver's number for it, or zero if the sender does not know that.
-    pub(super) peer_number: u64,
-    /// The sender knows the receiver's interests up to this change.
+    /// The sender's epoch.
+    pub(super) epoch: u64,
+    /// The receiver's epoch, or zero if the sender does not know it.
+    pub(super) peer_epoch: u64,
+    /// The version of the receiver's interests that the sender has.
     pub(super) known: Option<u64>,
     /// Whether the sender's node has published anything, to any topic.
     pub(super) has_published: bool,
@@ -115,16 +117,16 @@ pub(super) struct Batch {
     pub(super) after: u64,
     pub(super) last: u64,
     pub(super) has_more: bool,
-    /// Each topic with its courier, or with `None` if it has no subscriber any more.
+    /// Each topic with its forwarder, or with `None` if it has no subscriber any more.
     pub(super) changes: Vec<(TopicName, Option<Serial>)>,
 }
 
-/// A message to a courier, other than [publications](super::record). It has no mark, since a courier
-/// gets no others.
+/// A message to a forwarder, other than [publications](super::record). It has no mark, since a
+/// forwarder gets no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum CourierNews {
-    /// A feed has sent as many publications as the number of this stamp says.
-    Tally(Stamp),
+pub(super) enum ForwarderMessage {
+    /// The next stamp of a feed. Its number is the count of publications sent so far.
+    Watermark(Stamp),
     /// From its own server: a process subscribes.
     Add(Serial, WhenFull),
     /// From its own server: a subscription has ended.
@@ -133,24 +135,25 @@ pub(super) enum CourierNews {
     Gap,
     /// From its own server: a server is gone.
     Gone(Run),
-    /// The courier has confirmed this stamp, which was never sent. A courier of 0.1.2 ignores this.
+    /// The forwarder has confirmed this stamp, which was never sent. A forwarder of 0.1.2 ignores
+    /// this.
     NeverSent(Stamp),
 }
 
-impl CourierNews {
+impl ForwarderMessage {
     pub(super) fn write(&self) -> Bytes {
         postcard::to_allocvec(self).unwrap_or_default().into()
     }
 }
 
-/// The place of a publication among those that one node sends to one courier.
+/// The position of a publication among those that one server sends to one forwarder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     pub(super) run: Run,
-    pub(super) way: Way,
-    /// Grows when the sender begins to count anew.
+    pub(super) path: FeedPath,
+    /// Identifies the feed. It grows when the sender restarts its sequence numbers.
     pub(super) feed: u64,
-    /// Counts from zero.
+    /// The sequence number, which starts at zero.
     pub(super) number: u64,
 }
 
@@ -166,16 +169,16 @@ impl Run {
     }
 }
 
-/// The publications of one node to one courier keep their order if they take the same way.
+/// The path of a feed. Publications from one node to one forwarder are FIFO only within one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Way {
+pub(super) struct FeedPath {
     /// The channel, by its number on the publisher's node.
     pub(super) channel: ChannelId,
     /// If true, the driver sends the publications. If false, the server does.
     pub(super) is_direct: bool,
 }
 
-/// Whether a payload is a [`ServerNews`], without decoding it.
+/// Whether a payload is a [`ServerMessage`], without decoding it.
 #[inline]
 pub(super) fn is_server_message(payload: &[u8]) -> bool {
     MARK.is_prefix_of(payload)

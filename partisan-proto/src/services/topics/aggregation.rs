@@ -1,11 +1,13 @@
-//! How the answers to a [round](super::rounds) travel together.
+//! Aggregates the answers to a [round](super::rounds) along a tree (a convergecast).
 //!
-//! The *parent* of a server is the connected server with the smallest identifier, if that is smaller
-//! than its own. So parents form no circle, and no message is needed to choose them. A server waits for
-//! the answers of its children, and sends them to its parent with its own. Only a server without a
-//! parent needs a relay: one in six, with five neighbors each.
+//! A server's *parent* is its connected server with the smallest node identifier, if that is
+//! smaller than its own. This rule needs no messages and cannot form a cycle. A server waits for
+//! the answers of its children, and sends them to its parent together with its own. Only a server
+//! without a parent needs a relay to reach the round's sender. With five neighbors per node, that
+//! is one server in six.
 //!
-//! A server knows a child by its last report, and forgets it when it has waited in vain.
+//! A server learns of a child from the child's report, and forgets the child when a report times
+//! out.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,15 +17,16 @@ use super::rounds::Report;
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 
 /// How long a server waits for its children.
-const PATIENCE: Duration = Duration::from_millis(100);
-/// Answers of this many bytes go on at once.
-const REPORT_BYTES: usize = 32 << 10;
-/// The most rounds whose answers wait. Those of further ones go on at once.
+const CHILD_TIMEOUT: Duration = Duration::from_millis(100);
+/// A report is sent without further waiting once it has this many bytes.
+const MAX_REPORT_BYTES: usize = 32 << 10;
+/// The maximum number of rounds that are aggregated at once. Answers to further rounds are
+/// forwarded directly.
 const MAX_ROUNDS: usize = 1 << 10;
 
 /// The answers that wait in one server.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct Aggregation {
     children: BTreeSet<NodeId>,
     rounds: BTreeMap<(ProcessId, u64), Waiting>,
 }
@@ -43,11 +46,12 @@ pub(super) struct Arrival {
     pub(super) from: NodeId,
     pub(super) report: Report,
     pub(super) bytes: usize,
-    /// If false, this server has answered the round already, or will not.
+    /// Whether this report may start an aggregation. False if this server has already answered the
+    /// round, or never will.
     pub(super) may_begin: bool,
 }
 
-impl Gathering {
+impl Aggregation {
     pub(super) fn is_waiting(&self) -> bool {
         !self.rounds.is_empty()
     }
@@ -60,7 +64,8 @@ impl Gathering {
         self.children.remove(&node);
     }
 
-    /// Returns the report that must go on now. It may be empty, since the parent waits for one.
+    /// Adds a report, and returns the aggregate if that is ready to send. Even an empty aggregate
+    /// is sent, because the parent waits for it.
     pub(super) fn add(&mut self, now: Instant, me: NodeId, arrival: Arrival) -> Option<Report> {
         let Arrival { from, mut report, bytes, may_begin } = arrival;
         let key = (report.to, report.round);
@@ -71,7 +76,7 @@ impl Gathering {
         let waiting = self.rounds.entry(key).or_insert_with(|| {
             let children = self.children.iter().copied().filter(|child| *child != key.0.node);
             let awaited = children.chain([me]).collect();
-            Waiting { report, bytes: 0, awaited, until: now + PATIENCE }
+            Waiting { report, bytes: 0, awaited, until: now + CHILD_TIMEOUT }
         });
         waiting.awaited.remove(&from);
         waiting.report.answers.extend(answers);
@@ -79,7 +84,7 @@ impl Gathering {
         if waiting.awaited.is_empty() {
             return self.rounds.remove(&key).map(|waiting| waiting.report);
         }
-        (waiting.bytes >= REPORT_BYTES).then(|| {
+        (waiting.bytes >= MAX_REPORT_BYTES).then(|| {
             waiting.bytes = 0;
             Report { answers: mem::take(&mut waiting.report.answers), ..waiting.report }
         })

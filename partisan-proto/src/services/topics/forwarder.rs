@@ -1,4 +1,5 @@
-//! The process that passes the publications of one topic on to its subscribers on one node.
+//! The forwarder: a process that delivers one topic's publications to the subscribers on its node,
+//! and detects losses by their sequence numbers.
 
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -8,8 +9,8 @@ use core::iter;
 
 use bytes::Bytes;
 
-use super::news::{CourierNews, Run, ServerNews, Stamp, Way};
-use super::progress::LOOK;
+use super::messages::{FeedPath, ForwarderMessage, Run, ServerMessage, Stamp};
+use super::progress::POLL_INTERVAL;
 use super::record::EventRun;
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
@@ -23,45 +24,50 @@ use crate::types::{
 };
 use crate::wire::detach;
 
-/// The most feeds that a courier counts. Beyond that it forgets them, and tells of a gap.
+/// The maximum number of feeds that a forwarder counts. Beyond that it forgets them, and reports a
+/// gap.
 pub(super) const MAX_FEEDS: usize = 1 << 16;
-/// A courier keeps the feeds of this many servers that are gone.
+/// A forwarder keeps the feeds of this many servers that are gone.
 pub(super) const MAX_GONE: usize = 1 << 7;
-/// How long a courier collects losses before it reports them to its server.
+/// How long a forwarder collects losses before it reports them to its server.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
-/// A courier shows its progress to a publisher after this many bytes, at most once for each look.
+/// A forwarder confirms its progress to a publisher after this many bytes, at most once per poll
+/// interval.
 const PROGRESS_BYTES: usize = 16 << 10;
-/// A subscriber that has missed a publication gets this many as copies of their own. It may get only one
-/// of each message, which would keep the memory of the whole message.
-const OWN_COPIES: u16 = u16::MAX;
+/// How many publications a subscriber gets in separate buffers after it has missed one. A slow
+/// subscriber may get only one publication of each batch, and a shared buffer would pin the whole
+/// batch in memory.
+const DETACHED_COPIES: u16 = u16::MAX;
 
-/// The courier of one topic.
+/// The forwarder of one topic.
 #[derive(Debug)]
-pub(super) struct Courier {
+pub(super) struct Forwarder {
     server: ProcessId,
-    /// The monitor on the server, which cannot end its couriers when it is killed.
+    /// The monitor on the server. A killed server cannot stop its forwarders, so they stop
+    /// themselves.
     monitor: u64,
     topic: TopicName,
     subscribers: BTreeMap<Serial, Subscriber>,
-    /// The feed on each way of each publishing node.
-    feeds: BTreeMap<(Run, Way), Feed>,
+    /// The current feed for each publishing server and path.
+    feeds: BTreeMap<(Run, FeedPath), Feed>,
     /// The servers that are gone and have a feed, the oldest first.
     gone: VecDeque<Run>,
     /// The copies of the last publication that wait for room.
     blocked: Vec<Offer>,
-    /// The publications that came in the same message behind that one.
+    /// The remainder of the batch that the blocked publication came in.
     rest: Option<((NodeId, ChannelId), Bytes)>,
     retry: Retry,
-    left: ReceiverPoll,
+    poll: ReceiverPoll,
     unreported: Unreported,
 }
 
 #[derive(Debug)]
 struct Feed {
-    /// The number of the feed, and that of its next publication.
+    /// The identifier of the feed, and the sequence number that is expected next.
     next: (u64, u64),
-    /// The bytes since the last confirmation, and the earliest time of the next one.
+    /// The bytes received since the last confirmation.
     bytes: usize,
+    /// The earliest time for the next unrequested confirmation.
     due: Instant,
 }
 
@@ -73,16 +79,16 @@ struct Unreported {
     timer: Option<u64>,
 }
 
-/// A subscriber, and what it must be told before its next publication.
+/// A subscriber, and the losses that it must learn of before its next publication.
 #[derive(Debug, Default)]
 struct Subscriber {
     when_full: WhenFull,
     missed: u64,
     has_gap: bool,
-    own_copies: u16,
+    detached_copies: u16,
 }
 
-impl Courier {
+impl Forwarder {
     pub(super) fn new(server: ProcessId, topic: TopicName) -> Self {
         Self {
             server,
@@ -94,30 +100,34 @@ impl Courier {
             blocked: Vec::new(),
             rest: None,
             retry: Retry::default(),
-            left: ReceiverPoll::default(),
+            poll: ReceiverPoll::default(),
             unreported: Unreported::default(),
         }
     }
 
-    /// Passes a message on as a whole, if it continues a feed and each subscriber has room for all of it.
+    /// The fast path: delivers a whole batch as one mailbox entry. Returns `None` unless the batch
+    /// continues a feed without a loss, and every subscriber has room for all of it.
     fn deliver_run(
         &mut self,
         cx: &mut ActorContext<'_>,
         from: (NodeId, ChannelId),
         message: &Bytes,
     ) -> Option<()> {
-        let (mailboxes, (first, run)) = (cx.runs?, EventRun::read(message)?);
-        let feed = self.feeds.get_mut(&(first.run, first.way));
-        let (feed, load) = (feed.filter(|it| it.next == (first.feed, first.number))?, run.load());
+        let mailboxes = cx.runs?;
+        let (first, run) = EventRun::read(message)?;
+        let feed = self.feeds.get_mut(&(first.run, first.path));
+        let feed = feed.filter(|it| it.next == (first.feed, first.number))?;
+        let load = run.load();
         let is_ready = |(to, it): (&Serial, &Subscriber)| {
-            it.is_told() && it.own_copies == 0 && mailboxes.has_room(*to, load)
+            it.is_up_to_date() && it.detached_copies == 0 && mailboxes.has_room(*to, load)
         };
         self.subscribers.iter().all(is_ready).then_some(())?;
         self.subscribers.keys().for_each(|to| mailboxes.add(*to, from, run.clone()));
-        // The run counts as its last publication, with the bytes of all.
+        // Account for the batch as if it were its last publication, with the size of the whole
+        // batch.
         feed.next.1 += load.messages as u64 - 1;
         let last = Stamp { number: feed.next.1, ..first };
-        self.count(cx, from.0, last, Some(message.len() - record::HEAD));
+        self.advance_feed(cx, from.0, last, Some(message.len() - record::HEAD));
         Some(())
     }
 
@@ -129,7 +139,7 @@ impl Courier {
     ) {
         let mut rest = &payload[..];
         while let Some((stamp, event)) = record::take(&mut rest) {
-            if self.count(cx, from.0, stamp, Some(event.len())) {
+            if self.advance_feed(cx, from.0, stamp, Some(event.len())) {
                 self.deliver(cx, from, payload, event);
             }
             if self.is_full() {
@@ -137,38 +147,47 @@ impl Courier {
                 return;
             }
         }
+        // A payload that holds no publication is a control message.
         if rest.len() == payload.len()
-            && let Ok(news) = read_flat(payload)
+            && let Ok(message) = read_flat(payload)
         {
-            self.on_news(cx, from.0, news);
+            self.on_control_message(cx, from.0, message);
         }
     }
 
-    fn on_news(&mut self, cx: &mut ActorContext<'_>, from: NodeId, news: CourierNews) {
-        match news {
-            CourierNews::Tally(stamp) => _ = self.count(cx, from, stamp, None),
-            CourierNews::NeverSent(Stamp { run, way, feed, number }) => {
-                if self.feeds.get(&(run, way)).is_some_and(|known| known.next == (feed, number)) {
-                    self.feeds.remove(&(run, way));
+    fn on_control_message(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        message: ForwarderMessage,
+    ) {
+        match message {
+            ForwarderMessage::Watermark(stamp) => _ = self.advance_feed(cx, from, stamp, None),
+            ForwarderMessage::NeverSent(Stamp { run, path, feed, number }) => {
+                // A duplicate of this notice may arrive after the feed has recovered.
+                if self.feeds.get(&(run, path)).is_some_and(|known| known.next == (feed, number)) {
+                    self.feeds.remove(&(run, path));
                     self.on_loss(cx, None);
                 }
             }
+            // The remaining messages are only valid from the local server.
             _ if from != cx.me().node => {}
-            CourierNews::Add(process, when_full) => {
+            ForwarderMessage::Add(process, when_full) => {
                 if process != cx.me().serial {
                     self.subscribers.entry(process).or_default().when_full = when_full;
                 }
-                let added = ServerNews::Added(self.topic.clone(), cx.me().serial);
+                let added = ServerMessage::Added(self.topic.clone(), cx.me().serial);
                 cx.send(&self.server.into(), added.write());
             }
-            CourierNews::Remove(process) => _ = self.subscribers.remove(&process),
-            CourierNews::Gap => self.on_loss(cx, None),
-            CourierNews::Gone(run) => self.on_gone(run),
+            ForwarderMessage::Remove(process) => _ = self.subscribers.remove(&process),
+            ForwarderMessage::Gap => self.on_loss(cx, None),
+            ForwarderMessage::Gone(run) => self.on_gone(run),
         }
     }
 
-    /// Keeps the feeds of a server that is gone, so that its late publications are dropped. No time is
-    /// long enough for that: a node that relays them may stand still.
+    /// Marks a server as gone but keeps its feeds, so that its late publications are still dropped.
+    /// Feeds are evicted by count and not by age, because a suspended relay can delay a publication
+    /// indefinitely.
     fn on_gone(&mut self, run: Run) {
         if self.feeds.keys().any(|(other, _)| *other == run) {
             self.gone.retain(|other| *other != run);
@@ -180,23 +199,23 @@ impl Courier {
         }
     }
 
-    /// Notes that a feed has reached a stamp: that of a publication with this length, or of a tally.
-    /// Returns `false` for a stamp that comes late: the subscribers were told that they missed its
-    /// publication.
-    fn count(
+    /// Advances a feed to `stamp`, and reports any loss to the subscribers. `length` is the size of
+    /// the publication, or `None` for a watermark. Returns `false` for a late stamp, whose
+    /// publication must be dropped because it was already reported as missed.
+    fn advance_feed(
         &mut self,
         cx: &mut ActorContext<'_>,
         from: NodeId,
         stamp: Stamp,
         length: Option<usize>,
     ) -> bool {
-        let Stamp { run, way, feed, number } = stamp;
-        let (known, missed) = match self.feeds.get_mut(&(run, way)) {
+        let Stamp { run, path, feed, number } = stamp;
+        let (known, missed) = match self.feeds.get_mut(&(run, path)) {
             Some(known) => {
                 let expected = if known.next.0 == feed { known.next.1 } else { 0 };
                 (known, Some(number.saturating_sub(expected)))
             }
-            // The courier may have forgotten this feed, so the number says nothing.
+            // This feed may have been evicted, so a nonzero number shows a loss of unknown size.
             None => {
                 let is_full = self.feeds.len() >= MAX_FEEDS;
                 if is_full {
@@ -204,7 +223,7 @@ impl Courier {
                 }
                 let new = Feed { next: (feed, number), bytes: 0, due: cx.now() };
                 let missed = (number == 0 && !is_full).then_some(0);
-                (self.feeds.entry((run, way)).or_insert(new), missed)
+                (self.feeds.entry((run, path)).or_insert(new), missed)
             }
         };
         let is_late = (feed, number) < known.next;
@@ -212,13 +231,15 @@ impl Courier {
             known.next = (feed, number.saturating_add(length.is_some().into()));
         }
         known.bytes = known.bytes.saturating_add(record::HEAD + length.unwrap_or(0));
-        // After a late stamp, the publisher checks that the later one was its own.
+        // A late stamp is confirmed too, so that the publisher can check that the newer one was not
+        // corrupt.
         if length.is_none() || ((is_late || known.bytes >= PROGRESS_BYTES) && cx.now() >= known.due)
         {
-            (known.bytes, known.due) = (0, cx.now() + LOOK);
+            known.bytes = 0;
+            known.due = cx.now() + POLL_INTERVAL;
             let (feed, number) = known.next;
             let confirmed =
-                ServerNews::Confirmed(self.topic.clone(), Stamp { feed, number, ..stamp });
+                ServerMessage::Confirmed(self.topic.clone(), Stamp { feed, number, ..stamp });
             cx.relay(TopicServer::on(from).target(), confirmed.write());
         }
         if !is_late && missed != Some(0) {
@@ -227,7 +248,7 @@ impl Courier {
         !is_late
     }
 
-    /// All subscribers have missed this many publications, or an unknown number.
+    /// Reports a loss to all subscribers. `missed` is `None` if its size is unknown.
     fn on_loss(&mut self, cx: &mut ActorContext<'_>, missed: Option<u64>) {
         for subscriber in self.subscribers.values_mut() {
             subscriber.missed = subscriber.missed.saturating_add(missed.unwrap_or(0));
@@ -237,7 +258,7 @@ impl Courier {
         self.catch_up(cx);
     }
 
-    /// `event` is a part of `message`.
+    /// Offers one publication to each subscriber. `event` must be a slice of `message`.
     fn deliver(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -246,20 +267,21 @@ impl Courier {
         event: &[u8],
     ) {
         for (to, subscriber) in &mut self.subscribers {
-            let kept = if subscriber.own_copies > 0 { message.len() } else { 0 };
-            subscriber.own_copies = subscriber.own_copies.saturating_sub(1);
+            let kept = if subscriber.detached_copies > 0 { message.len() } else { 0 };
+            subscriber.detached_copies = subscriber.detached_copies.saturating_sub(1);
             let wake = subscriber.wake(cx);
             let copy = || {
                 let payload = detach(message.slice_ref(event), kept);
                 Offer { wake, ..Offer::new(*to, from.0, from.1, payload) }
             };
-            if subscriber.tell(cx, &self.topic, *to) && cx.offer(copy()) {
+            // A publication must not overtake the notice of an earlier loss.
+            if subscriber.report_losses(cx, &self.topic, *to) && cx.offer(copy()) {
                 continue;
             }
             match subscriber.when_full {
                 WhenFull::Miss => {
                     subscriber.missed = subscriber.missed.saturating_add(1);
-                    subscriber.own_copies = OWN_COPIES;
+                    subscriber.detached_copies = DETACHED_COPIES;
                     self.unreported.add(cx, Some(1));
                 }
                 WhenFull::Wait => {
@@ -275,10 +297,10 @@ impl Courier {
     fn catch_up(&mut self, cx: &mut ActorContext<'_>) {
         let mut is_done = true;
         for (to, subscriber) in &mut self.subscribers {
-            is_done &= subscriber.tell(cx, &self.topic, *to);
+            is_done &= subscriber.report_losses(cx, &self.topic, *to);
         }
-        let is_told = |to| self.subscribers.get(&to).is_none_or(Subscriber::is_told);
-        self.blocked.retain(|copy| !(is_told(copy.to) && cx.offer(copy.clone())));
+        let is_up_to_date = |to| self.subscribers.get(&to).is_none_or(Subscriber::is_up_to_date);
+        self.blocked.retain(|copy| !(is_up_to_date(copy.to) && cx.offer(copy.clone())));
         match is_done && self.blocked.is_empty() {
             true => self.retry.on_progress(),
             false => self.retry.set(cx),
@@ -287,25 +309,26 @@ impl Courier {
 
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
         if self.retry.on_timer(number) {
-            self.go_on(cx);
+            self.resume(cx);
             if number != ROOM_NUMBER && self.retry.is_slow() {
-                self.left.ask(cx, (self.server, self.topic.as_str()), &self.blocked);
+                self.poll.ask(cx, self.server, self.topic.as_str(), &self.blocked);
             }
         } else if self.unreported.timer == Some(number) {
             let Unreported { missed, gaps, .. } = core::mem::take(&mut self.unreported);
-            let lost = ServerNews::Lost { topic: self.topic.clone(), missed, gaps };
+            let lost = ServerMessage::Lost { topic: self.topic.clone(), missed, gaps };
             cx.send(&self.server.into(), lost.write());
         }
     }
 
-    /// These subscribers have left. The server's message about them waits behind the publications.
+    /// Drops the subscribers that a poll has found to be gone. The server's own notice is stuck
+    /// behind the backlog.
     fn on_left(&mut self, cx: &mut ActorContext<'_>, left: &[Serial]) {
         left.iter().for_each(|process| _ = self.subscribers.remove(process));
         self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
-        self.go_on(cx);
+        self.resume(cx);
     }
 
-    fn go_on(&mut self, cx: &mut ActorContext<'_>) {
+    fn resume(&mut self, cx: &mut ActorContext<'_>) {
         self.catch_up(cx);
         if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
             self.on_message(cx, from, &rest);
@@ -321,7 +344,7 @@ impl Courier {
     }
 }
 
-impl Actor for Courier {
+impl Actor for Forwarder {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.monitor = cx.monitor(self.server);
     }
@@ -336,7 +359,7 @@ impl Actor for Courier {
             Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
             Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),
             Input::Signal(signal) => {
-                if let Some(left) = self.left.on_signal(&signal) {
+                if let Some(left) = self.poll.on_signal(&signal) {
                     self.on_left(cx, &left);
                 }
             }
@@ -370,7 +393,7 @@ impl Actor for Courier {
 }
 
 impl Unreported {
-    /// One subscriber has missed this many publications, or an unknown number.
+    /// Counts one subscriber's loss. `missed` is `None` if its size is unknown.
     fn add(&mut self, cx: &mut ActorContext<'_>, missed: Option<u64>) {
         self.missed = self.missed.saturating_add(missed.unwrap_or(0));
         self.gaps += u64::from(missed.is_none());
@@ -379,18 +402,19 @@ impl Unreported {
 }
 
 impl Subscriber {
-    const fn is_told(&self) -> bool {
+    const fn is_up_to_date(&self) -> bool {
         self.missed == 0 && !self.has_gap
     }
 
-    /// The courier, if it waits for room in the mailbox of this subscriber.
+    /// The process to wake when this subscriber's mailbox has room: the forwarder, if it waits for
+    /// that.
     fn wake(&self, cx: &ActorContext<'_>) -> Option<Serial> {
         (self.when_full == WhenFull::Wait).then_some(cx.me().serial)
     }
 
     /// Tells the subscriber what it has missed. Returns `false` if its mailbox is full.
     #[inline]
-    fn tell(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName, to: Serial) -> bool {
+    fn report_losses(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName, to: Serial) -> bool {
         let wake = self.wake(cx);
         let mut offer = |event: TopicEvent<()>| {
             let notice = Offer::new(to, cx.me().node, ChannelId::DEFAULT, topic.notice(&event));
@@ -402,6 +426,6 @@ impl Subscriber {
         if self.has_gap && offer(TopicEvent::Gap) {
             self.has_gap = false;
         }
-        self.is_told()
+        self.is_up_to_date()
     }
 }

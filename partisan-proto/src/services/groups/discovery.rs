@@ -1,0 +1,225 @@
+//! How group servers discover each other, at startup and when a session begins.
+//!
+//! A server that has just started, or whose node was isolated, broadcasts its whole record as a
+//! *greeting*. It fetches the other records from its peers. If a peer runs no group server, there
+//! may be more servers behind it, so the new server also broadcasts a *search*. Its successor on
+//! the ring of node identifiers answers with an *invitation* to compare. The invitation is small
+//! because a relay may have to flood it. The records then travel on the route that the flood has
+//! found.
+//!
+//! Any other new session costs one message each way, and no broadcast.
+
+use alloc::sync::Arc;
+use alloc::vec;
+
+use super::exchange::Task;
+use super::messages::MemberMessage;
+use super::{GroupNews, GroupServer, RecordPart, RecordState};
+use crate::interface::Spread;
+use crate::processes::ActorContext;
+use crate::types::{Duration, Instant, Member, NodeId};
+
+/// How long a server delays its greeting, so that one broadcast covers its first sessions and
+/// members.
+const GREET_DELAY: Duration = Duration::from_millis(200);
+/// How long a server waits for an invitation before it repeats its search.
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(300);
+/// How many servers answer a repeated search, or the greeting of a server before 0.1.3. A server
+/// that catches up asks as many peers for all records.
+pub(super) const MAX_RESPONDERS: usize = 3;
+/// How long a server delays an invitation. Servers that start together learn of each other
+/// meanwhile, so fewer of them take themselves for the successor.
+const INVITATION_DELAY: Duration = Duration::from_millis(50);
+/// The age at which a session with a member counts as [settled](GroupServer::is_settled).
+pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// The age at which any session counts as settled.
+const MAX_SETTLE_TIME: Duration = Duration::from_secs(6);
+/// How long an unknown peer has to greet. Servers before 0.1.3 take 500 ms.
+const GREETING_TIMEOUT: Duration = Duration::from_millis(600);
+/// The minimum interval between comparisons that unsolicited invitations trigger. When a partition
+/// of a full mesh heals, many peers invite at once, and one comparison is enough.
+const MIN_INVITATION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state of one server's discovery.
+#[derive(Debug, Default)]
+pub(super) struct Discovery {
+    pub(super) members: Arc<[Member]>,
+    /// Whether this server has sent a search and has not been invited yet.
+    is_searching: bool,
+    /// When this server last accepted an invitation.
+    accepted_at: Option<Instant>,
+}
+
+impl Discovery {
+    pub(super) fn is_member(&self, node: NodeId) -> bool {
+        self.members.iter().any(|member| member.spec.id() == node)
+    }
+}
+
+impl GroupServer {
+    pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.connected.is_empty() {
+            self.schedule(cx, GREET_DELAY, Task::Greet);
+            if self.catch_up.is_none() {
+                self.begin_catch_up(cx);
+            }
+        }
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.on_node_up(cx.now(), node);
+        }
+        self.connected.insert(node, cx.now());
+        self.probes.on_heard(node);
+        match self.records.state(node) {
+            // The scheduled greeting will reach this peer too.
+            _ if self.is_scheduled(Task::Greet) => {}
+            Some(_) => self.schedule(cx, SETTLE_TIME, Task::SendHeartbeat(node)),
+            None => self.schedule(cx, GREETING_TIMEOUT, Task::InviteUnknown(node)),
+        }
+    }
+
+    /// Whether a session is old enough that its lanes are probably open. An overlay has many short
+    /// sessions that never open one, and a relay would flood a message for such a peer.
+    pub(super) fn is_settled(&self, now: Instant, node: NodeId) -> bool {
+        self.connected.get(&node).map(|began| now.since(*began)).is_some_and(|age| {
+            age >= MAX_SETTLE_TIME || (age >= SETTLE_TIME && self.discovery.is_member(node))
+        })
+    }
+
+    pub(super) fn greet(&mut self, cx: &mut ActorContext<'_>) {
+        self.rewind_broadcasts(cx.me().node);
+        self.broadcast_heartbeat(cx, Spread::Usual);
+        self.discovery.is_searching = self.connected_servers().count() < self.connected.len();
+        if self.discovery.is_searching {
+            self.search(cx, 1);
+            self.schedule(cx, SEARCH_TIMEOUT, Task::RepeatSearch);
+        }
+    }
+
+    pub(super) fn repeat_search(&self, cx: &mut ActorContext<'_>) {
+        if self.discovery.is_searching {
+            self.search(cx, MAX_RESPONDERS as u8);
+        }
+    }
+
+    fn search(&self, cx: &mut ActorContext<'_>, responders: u8) {
+        if let Some(state) = self.records.state(cx.me().node) {
+            self.broadcast_extension(
+                cx,
+                &MemberMessage::Search { state, responders },
+                Spread::Usual,
+            );
+        }
+    }
+
+    /// Answers a search, unless its heartbeat is outdated. Broadcast caches replay old searches to
+    /// a new node.
+    pub(super) fn on_search(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        state: &RecordState,
+        responders: u8,
+    ) {
+        if !self.records.has_fresher(state) {
+            self.schedule_answer(cx, state.node, usize::from(responders).min(MAX_RESPONDERS));
+        }
+    }
+
+    /// Treats the greeting of a server before 0.1.3 as a search, because such a server expects an
+    /// answer to it.
+    pub(super) fn on_new_server(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if !self.records.can_gossip(node) {
+            self.schedule_answer(cx, node, MAX_RESPONDERS);
+        }
+    }
+
+    fn schedule_answer(&mut self, cx: &mut ActorContext<'_>, node: NodeId, responders: usize) {
+        if self.is_responder(cx.me().node, node, responders) {
+            self.schedule(cx, INVITATION_DELAY, Task::AnswerSearch(node, responders));
+        }
+    }
+
+    pub(super) fn answer_search(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        responders: usize,
+    ) {
+        // Check again, because a closer successor may have appeared during the delay.
+        if self.is_responder(cx.me().node, node, responders) && !self.is_scheduled(Task::Greet) {
+            self.invite(cx, node);
+        }
+    }
+
+    fn is_responder(&self, me: NodeId, node: NodeId, responders: usize) -> bool {
+        self.records.state(node).is_some()
+            && self.records.successors(node).take(responders).any(|other| other == me)
+    }
+
+    /// Sends a peer a new heartbeat and the version of this node's record.
+    pub(super) fn send_heartbeat(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.await_settled(cx, node, Task::SendHeartbeat(node))
+            && let Some(state) = self.raise_heartbeat(cx)
+        {
+            Self::send(cx, node, GroupNews::Record(RecordPart::empty(state)).write());
+        }
+    }
+
+    /// Invites a peer whose record is still unknown. It may come from the other side of a healed
+    /// partition.
+    pub(super) fn invite_unknown(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.records.state(node).is_none()
+            && self.await_settled(cx, node, Task::InviteUnknown(node))
+        {
+            self.invite(cx, node);
+        }
+    }
+
+    /// Returns whether a session is settled. If it is still too young, reschedules the task.
+    fn await_settled(&mut self, cx: &mut ActorContext<'_>, node: NodeId, task: Task) -> bool {
+        let is_settled = self.is_settled(cx.now(), node);
+        if !is_settled && self.connected.contains_key(&node) {
+            self.schedule(cx, SETTLE_TIME, task);
+        }
+        is_settled
+    }
+
+    /// Invites a server to request all records from this one. The invitation carries a new
+    /// heartbeat, so that a server before 0.1.3 finds itself behind and reacts in the same way.
+    fn invite(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if let Some(own) = self.raise_heartbeat(cx) {
+            let from = own.node;
+            let known = vec![own];
+            Self::send(
+                cx,
+                node,
+                GroupNews::Compare { from, known, all: false, mutual: true }.write(),
+            );
+        }
+    }
+
+    pub(super) fn on_invitation(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        known: &[RecordState],
+    ) {
+        let now = cx.now();
+        let is_solicited = core::mem::take(&mut self.discovery.is_searching);
+        let is_first = self
+            .discovery
+            .accepted_at
+            .is_none_or(|accepted_at| now.since(accepted_at) >= MIN_INVITATION_INTERVAL);
+        if is_solicited || is_first {
+            self.discovery.accepted_at = Some(now);
+            self.request_all(cx, from, false);
+            // An unsolicited invitation means that the peer lacks this node's record. The nodes
+            // behind it may lack it too, so greet them all.
+            if !is_solicited && self.connected.contains_key(&from) {
+                self.schedule(cx, GREET_DELAY, Task::Greet);
+            }
+        }
+        if let [state] = known {
+            self.apply(cx, RecordPart::empty(*state));
+        }
+    }
+}

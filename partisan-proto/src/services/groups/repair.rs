@@ -1,0 +1,211 @@
+//! Repair: fetches the changes and values that broadcasts have missed.
+//!
+//! A server asks the record's owner if the two are connected. Otherwise it asks its neighbors
+//! round-robin, about all owners in one message. It avoids asking an owner through a relay, because
+//! the relay may flood the request and every node may have the same gap. That is only the fallback
+//! for when a peer cannot serve the data, because it runs no group server or one before 0.1.3.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::exchange::{Task, next_in_turn};
+use super::messages::{MemberMessage, NodeValues, ValuesRequest};
+use super::{GroupServer, RecordState};
+use crate::processes::ActorContext;
+use crate::types::{Duration, Instant, NodeId};
+
+/// The initial backoff between requests, which grows by half of this with each attempt. It is also
+/// how long values may trail their members before they count as missing.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// One request in this many may go to an owner that is not directly connected.
+const RELAY_EVERY: u32 = 4;
+/// The maximum number of owners in one request about values.
+const MAX_OWNERS: usize = 256;
+
+/// The nodes of which this server lacks changes or values.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    by_node: BTreeMap<NodeId, Gap>,
+    /// The neighbor that was asked last.
+    asked: Option<NodeId>,
+}
+
+#[derive(Debug)]
+struct Gap {
+    /// The newest state of the record that this server has heard of.
+    wanted: RecordState,
+    /// When the next request is due.
+    due: Instant,
+    /// The requests since the last progress.
+    attempts: u32,
+}
+
+/// The owners about which one server is asked.
+#[derive(Debug, Default)]
+struct Requests {
+    records: Vec<NodeId>,
+    values: Vec<(NodeId, ValuesRequest)>,
+}
+
+impl Gaps {
+    /// Resets the backoff because some missing data has arrived. If `is_coming`, more is in flight,
+    /// so the next request waits.
+    pub(super) fn on_progress(&mut self, now: Instant, node: NodeId, is_coming: bool) {
+        if let Some(gap) = self.by_node.get_mut(&node) {
+            gap.due = if is_coming { now + MIN_BACKOFF } else { now };
+            gap.attempts = 0;
+        }
+    }
+}
+
+impl GroupServer {
+    /// Schedules a repair if a replica is incomplete after an update. `is_behind` means that the
+    /// update could not be applied, because earlier changes are missing.
+    pub(super) fn note_gap(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        state: RecordState,
+        is_behind: bool,
+    ) {
+        if !is_behind && self.values.request(&self.records, state.node).is_none() {
+            return;
+        }
+        // Values are broadcast right after their changes, so they are probably still in flight.
+        let is_coming = !is_behind && self.records.can_gossip(state.node);
+        let due = if is_coming { cx.now() + MIN_BACKOFF } else { cx.now() };
+        let gap =
+            self.gaps.by_node.entry(state.node).or_insert(Gap { wanted: state, due, attempts: 0 });
+        if (state.server, state.version) > (gap.wanted.server, gap.wanted.version) {
+            gap.wanted = state;
+        }
+        self.schedule(cx, MIN_BACKOFF, Task::Repair);
+    }
+
+    pub(super) fn repair_if_due(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.gaps.by_node.get(&node).is_some_and(|gap| gap.due <= cx.now()) {
+            self.repair(cx, None);
+        }
+    }
+
+    /// Asks the requests that are due. `source` is a server that has just shown that it knows more.
+    pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, source: Option<NodeId>) {
+        for (to, requests) in self.due_requests(cx.me().node, cx.now(), source) {
+            self.send_requests(cx, to, &requests);
+        }
+        if !self.gaps.by_node.is_empty() {
+            self.schedule(cx, MIN_BACKOFF, Task::Repair);
+        }
+    }
+
+    fn due_requests(
+        &mut self,
+        me: NodeId,
+        now: Instant,
+        source: Option<NodeId>,
+    ) -> BTreeMap<NodeId, Requests> {
+        let due = self.gaps.by_node.iter().filter(|(_, gap)| gap.due <= now).map(|(node, _)| *node);
+        let due: Vec<_> = due.collect();
+        let mut all = BTreeMap::<NodeId, Requests>::new();
+        let can_gossip = |node: &NodeId| self.records.can_gossip(*node);
+        let source = source.filter(can_gossip);
+        // Until its greeting a server may not know which releases its peers run, and would relay
+        // needlessly.
+        if due.is_empty() || (source.is_none() && self.is_scheduled(Task::Greet)) {
+            return all;
+        }
+        let has_peer_without_gossip = !self.connected.keys().all(can_gossip);
+        let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
+        self.gaps.asked = neighbor;
+        for node in due {
+            let Some((lacks_changes, values, attempts)) = self.next_attempt(now, node) else {
+                continue;
+            };
+            let can_others_serve = lacks_changes || self.records.can_gossip(node);
+            let connected_owner = self.is_settled(now, node).then_some(node);
+            let to = match (can_others_serve, source.or(connected_owner), neighbor) {
+                // A server that is known to have the data.
+                (true, Some(server), _) => Some(server),
+                // The data may be stuck behind a peer that cannot gossip, so try the owner now and
+                // then.
+                (true, None, Some(_)) if has_peer_without_gossip && attempts % RELAY_EVERY == 1 => {
+                    Some(node)
+                }
+                (true, None, _) if neighbor.is_some() || !has_peer_without_gossip => neighbor,
+                // Only the owner can answer. Ask it rarely if that takes a relay.
+                _ => (connected_owner.is_some() || attempts.is_multiple_of(RELAY_EVERY))
+                    .then_some(node),
+            };
+            if let Some(requests) = to.map(|to| all.entry(to).or_default()) {
+                requests.records.extend(lacks_changes.then_some(node));
+                requests.values.extend(values.map(|asked| (node, asked)));
+            }
+        }
+        all
+    }
+
+    /// Counts an attempt to repair a node's replica. Returns whether changes are missing, the
+    /// request for missing values, and the number of earlier attempts. Returns `None` and removes
+    /// the gap if nothing is missing.
+    fn next_attempt(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+    ) -> Option<(bool, Option<ValuesRequest>, u32)> {
+        let gap = self.gaps.by_node.get_mut(&node)?;
+        let is_behind = |state: RecordState| {
+            state.server == gap.wanted.server && state.version < gap.wanted.version
+        };
+        let lacks_changes = self.records.state(node).is_some_and(is_behind);
+        let values = self.values.request(&self.records, node).filter(|_| !lacks_changes);
+        if !lacks_changes && values.is_none() {
+            self.gaps.by_node.remove(&node);
+            return None;
+        }
+        let attempts = gap.attempts;
+        gap.due = now + (MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts)).min(MAX_BACKOFF);
+        gap.attempts = attempts.wrapping_add(1);
+        Some((lacks_changes, values, attempts))
+    }
+
+    fn send_requests(&self, cx: &mut ActorContext<'_>, to: NodeId, requests: &Requests) {
+        if !requests.records.is_empty() {
+            self.request_records(cx, to, &requests.records);
+        }
+        for part in requests.values.chunks(MAX_OWNERS) {
+            let request = match part {
+                [(_, asked)] if !self.records.can_gossip(to) => MemberMessage::AskValues(*asked),
+                _ => MemberMessage::AskValuesOf(part.to_vec()),
+            };
+            Self::send(cx, to, request.write());
+        }
+    }
+
+    /// Applies the values that their owner has broadcast.
+    pub(super) fn on_new_values(&mut self, now: Instant, values: NodeValues) {
+        let node = values.node;
+        if self.apply_values(values) {
+            self.gaps.on_progress(now, node, true);
+        }
+    }
+
+    /// Handles the answer to a request about values, and asks for the rest.
+    pub(super) fn on_values(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        all: Vec<NodeValues>,
+    ) {
+        let mut has_progress = false;
+        for values in all {
+            let node = values.node;
+            if self.apply_values(values) {
+                self.gaps.on_progress(cx.now(), node, false);
+                has_progress = true;
+            }
+        }
+        if has_progress {
+            self.repair(cx, Some(from));
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Failure detection: decides whether a node has died when its session ends.
+//!
+//! A closed session does not prove that the peer has crashed. As in SWIM, the peer becomes
+//! *suspected*. It is declared dead unless it refutes the suspicion with a higher heartbeat within
+//! [`SUSPICION_TIMEOUT`]. Suspicion is mutual, so this node must raise its own heartbeat too.
+//!
+//! - HyParView and SCAMP routinely disconnect healthy neighbors, so a graceful disconnect raises no
+//!   suspicion: the peer's other neighbors would detect a crash. Other managers may leave the peer
+//!   without any neighbor, so there a graceful disconnect does raise suspicion.
+//! - Under a partial view only a few nodes see the session end, and each broadcasts a heartbeat.
+//!   The peer may have sent its own heartbeat too early, or may suspect nothing. So one of these
+//!   nodes *challenges* it, by a broadcast that demands a heartbeat, before they declare it dead.
+//! - In a full mesh all nodes see the end. They stagger their timers, and the first one challenges
+//!   the peer on behalf of all. A live peer broadcasts a heartbeat, and the nodes that suspect it
+//!   answer with theirs.
+//!
+//! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
+//! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
+//! believe the death of a node to which it is connected.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::discovery::SETTLE_TIME;
+use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
+use super::messages::MemberMessage;
+use super::{GroupNews, GroupServer, RecordState};
+use crate::interface::Spread;
+use crate::processes::ActorContext;
+use crate::types::{CloseReason, Duration, NodeId};
+
+/// How long a server waits for a reconnect before it spends a broadcast on a closed session.
+const RECONNECT_DELAY: Duration = Duration::from_millis(300);
+/// How long a suspected node has to refute the suspicion.
+const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
+/// When a server challenges a suspect that nobody has challenged yet. By then its own heartbeat has
+/// repaired the broadcast tree, so the challenge needs no Plumtree announcements.
+const LAST_CHALLENGE_DELAY: Duration = Duration::from_millis(1_600);
+/// How long a connected node has to refute its death, after another server has declared it.
+const CONNECTED_TIMEOUT: Duration = Duration::from_secs(1);
+/// The length of a time slot. Servers that suspect the same node act in different slots, so that
+/// usually only the first has to broadcast.
+const SLOT: Duration = Duration::from_millis(50);
+/// The number of the last time slot.
+const MAX_SLOT: u32 = 32;
+
+/// The suspected nodes.
+#[derive(Debug, Default)]
+pub(super) struct Suspicions(BTreeMap<NodeId, Suspicion>);
+
+#[derive(Debug)]
+struct Suspicion {
+    /// The record of the node at the end of the session.
+    state: RecordState,
+    /// Whether any server has challenged the node since the session ended.
+    is_challenged: bool,
+    /// Whether this server has broadcast a heartbeat since the session ended.
+    has_sent_heartbeat: bool,
+    /// Whether another server has declared the node dead, perhaps at an older heartbeat.
+    is_declared_dead: bool,
+}
+
+impl Suspicions {
+    pub(super) fn on_heartbeat_sent(&mut self) {
+        self.0.values_mut().for_each(|suspicion| suspicion.has_sent_heartbeat = true);
+    }
+}
+
+impl GroupServer {
+    pub(super) fn on_node_down(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        reason: CloseReason,
+    ) {
+        let began = self.connected.remove(&node);
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.forget(cx, node);
+        }
+        // Another server's death notice may have arrived just before the session ended. It was
+        // deferred only because the node was connected, so it takes effect now.
+        let death_notices = self.timers.values().filter_map(|task| match task {
+            Task::AcceptDeath(lost) if lost.node == node => Some(*lost),
+            _ => None,
+        });
+        death_notices.collect::<Vec<_>>().iter().for_each(|lost| self.mark_dead(cx, lost));
+        let Some(state) = self.records.state(node) else { return };
+        // The overlay has replaced a healthy neighbor. A server before 0.1.3 suspects this node
+        // even then, so it takes the path below.
+        if reason == CloseReason::NotWanted
+            && self.has_neighbor_churn
+            && self.records.can_gossip(node)
+        {
+            if began.is_some_and(|began| cx.now().since(began) >= SETTLE_TIME) {
+                self.schedule(cx, RECONNECT_DELAY, Task::RefreshNeighbor);
+            }
+            return;
+        }
+        self.probes.on_node_down(state);
+        let suspicion = Suspicion {
+            state,
+            is_challenged: false,
+            has_sent_heartbeat: false,
+            is_declared_dead: false,
+        };
+        self.suspicions.0.insert(node, suspicion);
+        let stagger = SLOT * time_slot(rank(cx.me().node, node), self.connected.len());
+        self.schedule(cx, RECONNECT_DELAY, Task::Refute);
+        self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
+        self.schedule(cx, LAST_CHALLENGE_DELAY + stagger, Task::LastChallenge(state));
+        self.schedule(cx, SUSPICION_TIMEOUT + stagger, Task::SuspicionTimeout(state));
+    }
+
+    /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
+    ///
+    /// The former neighbor may be the only node with this node's latest heartbeat. If this node
+    /// crashed now, its neighbors would declare it dead at an older heartbeat, which the former
+    /// neighbor would ignore.
+    pub(super) fn refresh_neighbor(&mut self, cx: &mut ActorContext<'_>) {
+        if let Some(node) = next_in_turn(cx.me().node, self.compared, self.neighbors(cx.now())) {
+            self.send_heartbeat(cx, node);
+        }
+    }
+
+    /// Sends a heartbeat to each server that would believe a former peer's claim that this node is
+    /// dead.
+    pub(super) fn refute(&mut self, cx: &mut ActorContext<'_>) {
+        let me = cx.me().node;
+        let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
+            !suspicion.has_sent_heartbeat && !self.is_settled(cx.now(), *node)
+        };
+        if !self.suspicions.0.iter().any(is_open) {
+            return;
+        }
+        let is_indirect = |node| {
+            node != me
+                && !self.connected.contains_key(&node)
+                && !self.suspicions.0.contains_key(&node)
+        };
+        if self.records.states().any(|state| is_indirect(state.node)) {
+            return self.broadcast_heartbeat(cx, Spread::Thorough);
+        }
+        // All servers are connected to this one. Only those before 0.1.3 believe such a claim at
+        // once.
+        let old_servers = self.connected_servers().filter(|node| !self.records.can_gossip(*node));
+        old_servers.collect::<Vec<_>>().into_iter().for_each(|node| self.send_heartbeat(cx, node));
+    }
+
+    /// Challenges a suspect, unless a challenge or this server's heartbeat is already prompting it
+    /// to answer.
+    pub(super) fn challenge(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
+        let is_due =
+            |suspicion: &Suspicion| !suspicion.is_challenged && !suspicion.has_sent_heartbeat;
+        if self.suspicions.0.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
+            self.broadcast_extension(cx, &MemberMessage::Challenge(state), Spread::Usual);
+            self.broadcast_heartbeat(cx, Spread::Usual);
+        }
+    }
+
+    /// Challenges a suspect that has not reacted to this server's heartbeat.
+    pub(super) fn last_challenge(&self, cx: &mut ActorContext<'_>, state: RecordState) {
+        let is_due =
+            self.suspicions.0.get(&state.node).is_some_and(|suspicion| !suspicion.is_challenged);
+        if is_due && self.is_silent(&state) {
+            self.broadcast_extension(cx, &MemberMessage::Challenge(state), Spread::Unannounced);
+        }
+    }
+
+    /// Answers a challenge to this node, or notes that a suspect needs no second challenge.
+    pub(super) fn on_challenge(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+        if state.node == cx.me().node {
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
+        } else if let Some(suspicion) = self.suspicions.0.get_mut(&state.node) {
+            suspicion.is_challenged = true;
+        }
+    }
+
+    /// Answers a suspect that has proved alive with a heartbeat, because it suspects this node too.
+    pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        let is_owed = |suspicion: &Suspicion| {
+            !suspicion.has_sent_heartbeat && !self.is_silent(&suspicion.state)
+        };
+        if self.suspicions.0.get(&node).is_some_and(is_owed) && !self.is_settled(cx.now(), node) {
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
+        }
+    }
+
+    /// Declares a suspect dead, unless its heartbeat has grown beyond `state`.
+    pub(super) fn on_suspicion_timeout(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
+        self.probes.on_suspicion_ended(&state);
+        // The node may have reconnected and disconnected again. That newer suspicion has its own
+        // timer.
+        let is_current =
+            self.suspicions.0.get(&state.node).is_some_and(|suspicion| suspicion.state == state);
+        let suspicion = is_current.then(|| self.suspicions.0.remove(&state.node)).flatten();
+        if self.is_silent(&state) {
+            self.mark_dead(cx, &state);
+            // If another server has declared the death, its broadcast has just repaired the tree.
+            let is_first = suspicion.is_none_or(|suspicion| !suspicion.is_declared_dead);
+            let spread = if is_first { Spread::Usual } else { Spread::Unannounced };
+            self.broadcast(cx, &GroupNews::Lost(state), spread);
+        }
+    }
+
+    /// Handles another server's declaration that a node is dead.
+    pub(super) fn on_death_notice(&mut self, cx: &mut ActorContext<'_>, lost: RecordState) {
+        let node = lost.node;
+        self.suspicions.0.entry(node).and_modify(|suspicion| suspicion.is_declared_dead = true);
+        if node == cx.me().node {
+            self.on_own_state(cx, &lost);
+            if self.records.state(node).is_some_and(|own| own.server == lost.server) {
+                // The notice is about this very run, so others have dropped its record. Send it
+                // again.
+                self.rewind_broadcasts(node);
+                self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
+            }
+        } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
+            self.mark_dead(cx, &lost);
+        } else if !self.records.has_fresher(&lost) {
+            // The notice may come from a node that was itself isolated. Let the peer refute it
+            // first.
+            self.schedule(cx, CONNECTED_TIMEOUT / 2, Task::ForwardDeathNotice(lost));
+            self.schedule(cx, CONNECTED_TIMEOUT, Task::AcceptDeath(lost));
+        }
+    }
+
+    /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never
+    /// reached it.
+    pub(super) fn forward_death_notice(&self, cx: &mut ActorContext<'_>, lost: RecordState) {
+        if self.connected.contains_key(&lost.node) && !self.records.has_fresher(&lost) {
+            Self::send(cx, lost.node, GroupNews::Lost(lost).write());
+        }
+    }
+
+    pub(super) fn mark_dead(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
+        let left = self.records.mark_dead(cx.now(), lost);
+        self.propagate(cx, left);
+    }
+
+    /// Whether a node is not yet declared dead, and its heartbeat is still the one in this state.
+    fn is_silent(&self, suspected: &RecordState) -> bool {
+        let state = self.records.state(suspected.node);
+        state.is_some_and(|state| (state.server, state.beat) == (suspected.server, suspected.beat))
+    }
+}
+
+/// Maps a server's pseudorandom rank to its time slot. The number of servers per slot doubles every
+/// four slots, so the earliest server is usually alone in its slot, whatever the size of the
+/// cluster.
+pub(super) fn time_slot(rank: u64, peers: usize) -> u32 {
+    let quarters = 4 + (rank >> 32) % (4 * peers.clamp(8, 1 << 12) as u64);
+    (quarters.pow(4).ilog2() - 8).min(MAX_SLOT)
+}

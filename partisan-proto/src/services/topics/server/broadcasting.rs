@@ -1,0 +1,348 @@
+//! How a server sends and answers [rounds](crate::processes::topics::rounds).
+
+use alloc::vec::Vec;
+use core::mem;
+
+use super::{TopicServer, links};
+use crate::interface::{Broadcast, Spread};
+use crate::processes::ActorContext;
+use crate::services::groups::NEWS_HANDLER;
+use crate::services::topics::aggregation::Arrival;
+use crate::services::topics::interests::Changes;
+use crate::services::topics::messages::{Details, Link, ServerMessage};
+use crate::services::topics::peer::Peer;
+use crate::services::topics::rounds::{
+    Answer, HOLD_TIMEOUT, LinkDigest, MIN_ROUND_SIZE, Offer, Receipt, Report, Round,
+};
+use crate::services::topics::search::Search;
+use crate::types::{HandlerId, Instant, NodeId, ProcessId};
+
+/// A round lists its receivers if they are at most one in this many servers. A listed receiver
+/// costs two relayed messages, whereas a round for all costs an answer from every server, plus a
+/// receipt.
+const SELECTIVE_ROUND_RATIO: usize = 4;
+
+pub(super) fn handler() -> HandlerId {
+    HandlerId::of_library(NEWS_HANDLER)
+}
+
+pub(super) fn broadcast(cx: &mut ActorContext<'_>, message: &ServerMessage, spread: Spread) {
+    let key = match message {
+        ServerMessage::Round(_) => spread.fleeting_key(),
+        _ => spread.key(),
+    };
+    cx.broadcast(Broadcast { handler: handler(), key, payload: message.write() });
+}
+
+impl TopicServer {
+    /// Stops waiting for other servers to send first. That happens when the hold expires, when a
+    /// subscription needs their confirmation, or when at least half are unsynced, which suggests
+    /// that this server is the new one.
+    pub(super) fn release_held(&mut self, now: Instant) {
+        let unsynced = self.peers.values().filter(|peer| peer.confirmed.is_none()).count();
+        let is_new = self.rounds.has_newcomers && 2 * unsynced >= self.peers.len();
+        let is_needed = self.subscriptions.has_unconfirmed();
+        self.rounds.has_newcomers = false;
+        for peer in self.peers.values_mut() {
+            let goes_first = is_needed || (is_new && peer.confirmed.is_none());
+            peer.round_state.held_until.take_if(|until| goes_first || *until <= now);
+        }
+    }
+
+    /// Syncs with servers that are not directly connected: by a round if there are many, and
+    /// otherwise pairwise. `due` lists each server after its confirmed version.
+    pub(super) fn sync_indirect(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        mut due: Vec<(u64, ProcessId)>,
+    ) {
+        due.sort_unstable();
+        // The few servers that lag most get pairwise syncs, because they would make the round large
+        // for all.
+        let after = due.get(MIN_ROUND_SIZE - 1).map(|(confirmed, _)| *confirmed);
+        let (pairwise, asked) =
+            due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));
+        for (_, server) in pairwise {
+            let opening = self.directory.opening_since(server.node);
+            let is_new = self.peers.get(server).is_some_and(|peer| peer.confirmed.is_none());
+            // The lanes of a new session may still be opening, and a relay would flood the sync.
+            if !is_new || opening.is_none_or(|since| cx.now().since(since) >= HOLD_TIMEOUT) {
+                self.sync(cx, *server);
+            }
+        }
+        let Some(after) = after else { return };
+        let mut is_repeat = true;
+        for (_, server) in asked {
+            let Some(peer) = self.peers.get_mut(server) else { continue };
+            is_repeat &= peer.round_state.attempts() > 0;
+            peer.round_state.on_asked(cx.now());
+        }
+        let is_selective = is_repeat || SELECTIVE_ROUND_RATIO * asked.len() <= self.peers.len();
+        let only = asked.iter().filter(|_| is_selective).map(|(_, server)| server.node).collect();
+        self.send_round(cx, Some(self.subscriptions.interests.changes(after)), only);
+        if !is_selective {
+            self.rounds.last_for_all = self.rounds.last;
+        }
+    }
+
+    /// Sends the search, if it is due.
+    pub(super) fn send_search(&mut self, cx: &mut ActorContext<'_>) {
+        if !self.search.is_due() || self.directory.is_alone() {
+            return;
+        }
+        for (server, peer) in &mut self.peers {
+            if peer.can_use_round() && !self.directory.is_direct(server.node) {
+                peer.round_state.on_asked(cx.now());
+            }
+        }
+        self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
+        self.send_round(cx, Some(self.subscriptions.interests.changes(0)), Vec::new());
+        self.rounds.last_for_all = self.rounds.last;
+    }
+
+    /// Confirms the offers that no later round has confirmed.
+    pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
+        if self.rounds.is_receipt_due(cx.now()) {
+            self.send_round(cx, None, Vec::new());
+        }
+    }
+
+    pub(super) fn send_round(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        changes: Option<Changes>,
+        only: Vec<NodeId>,
+    ) {
+        let round = self.rounds.last_for_all;
+        let receipt = self.rounds.pending_receipt.take().map(|(_, has_published)| {
+            // Servers that are still unknown will wrongly accept this receipt. A new epoch resets
+            // their links later.
+            self.epochs.advance();
+            let lacking = self
+                .peers
+                .iter()
+                .filter(|(_, peer)| peer.may_read_rounds() && peer.round_state.answered < round);
+            Receipt { round, except: lacking.map(|(it, _)| it.node).collect(), has_published }
+        });
+        self.rounds.last += 1;
+        // Flooding costs four times as much as the broadcast tree, but reaches the nodes that the
+        // tree has missed.
+        let is_second =
+            |peer: &Peer| peer.round_state.is_asked() && peer.round_state.attempts() > 1;
+        let has_missed =
+            self.peers.values().filter(|peer| is_second(peer)).count() >= MIN_ROUND_SIZE;
+        let is_thorough = has_missed || self.search.is_round(self.rounds.last);
+        let spread = if is_thorough { Spread::Thorough } else { Spread::Unannounced };
+        let address = self
+            .dialing
+            .address
+            .clone()
+            .filter(|_| changes.as_ref().is_some_and(|it| it.can_apply_to(0)));
+        let from = cx.me();
+        let number = self.rounds.last;
+        let link = self.epochs.current();
+        broadcast(
+            cx,
+            &ServerMessage::Round(Round { from, number, link, receipt, changes, address, only }),
+            spread,
+        );
+    }
+
+    pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
+        let Round { from, number, link, receipt, changes, address, only } = round;
+        let me = cx.me();
+        if from.node != me.node && changes.is_some() && !self.peers.contains_key(&from) {
+            self.on_unknown_server(cx, from);
+        }
+        // Ignore a round that a later one has overtaken.
+        let peer = self.peers.get_mut(&from).filter(|peer| peer.round_state.heard.0 < number);
+        let Some(peer) = peer else { return };
+        let is_addressed = only.is_empty() || only.contains(&me.node);
+        let changes = changes.filter(|it| is_addressed && it.can_apply_to(peer.known.unwrap_or(0)));
+        if changes.is_some() && !peer.is_linked() {
+            // Two rounds may have crossed, so the sender may already hold this server's current
+            // epoch.
+            peer.reset(self.epochs.current());
+            peer.on_peer_epoch(link);
+            self.audiences.forget(from);
+        }
+        peer.round_state.heard = (number, cx.now());
+        if let Some(Receipt { round, except, has_published }) = receipt
+            && let Some((first, last)) = peer.round_state.offered
+            && peer.confirmed.is_none()
+            && first <= round
+            && !except.contains(&me.node)
+        {
+            // The receipt covers this server's offer, so treat it as a sync that confirms that
+            // version.
+            let link = Link {
+                from,
+                epoch: peer.peer_epoch,
+                peer_epoch: peer.epoch,
+                known: Some(last),
+                has_published,
+            };
+            self.apply_sync(cx, &link, None, None);
+            self.sync_all(cx);
+        }
+        let Some(changes) = changes else { return };
+        self.apply_changes(from, changes);
+        self.on_address(from, address);
+        let mut answers = Vec::from_iter(self.answer(cx, from, number));
+        let is_first = answers.iter().any(|it| it.offer.is_some());
+        // Bypass the aggregation if few servers answer, or if the sender may not know this server
+        // yet and so would not retry after a lost answer.
+        if !only.is_empty() || (is_first && self.search.may_be_unlisted(cx.now())) {
+            let report = Report { to: from, round: number, answers: mem::take(&mut answers) };
+            cx.relay(&from.into(), ServerMessage::Report(report).write());
+        }
+        let bytes = answers.iter().flat_map(|it| &it.offer).map(|it| it.changes.bytes()).sum();
+        let report = Report { to: from, round: number, answers };
+        if only.is_empty() {
+            self.aggregate(cx, Arrival { from: me.node, report, bytes, may_begin: true });
+        }
+    }
+
+    fn answer(&mut self, cx: &ActorContext<'_>, to: ProcessId, round: u64) -> Option<Answer> {
+        let peer = self.peers.get_mut(&to)?;
+        let offer = peer.confirmed.is_none().then(|| {
+            let changes = self.subscriptions.interests.changes(0);
+            if peer.round_state.offered.is_none() {
+                peer.round_state.offered = Some((round, changes.last));
+                let can_wait = !self.subscriptions.has_unconfirmed();
+                peer.round_state.held_until = can_wait.then(|| cx.now() + HOLD_TIMEOUT);
+            }
+            Offer {
+                changes,
+                digest: self.audiences.digest(cx.me()),
+                address: self.dialing.address.clone(),
+            }
+        });
+        let link = peer.link(cx.me(), self.audiences.has_published());
+        Some(Answer { link, digest: self.audiences.digest(to), offer })
+    }
+
+    /// Applies those changes of a server's interests that this one lacks.
+    fn apply_changes(&mut self, server: ProcessId, changes: Changes) {
+        if let Some(peer) = self.peers.get_mut(&server)
+            && let Some((batch, policies)) = changes.after(peer.known.unwrap_or(0))
+        {
+            peer.on_batch(&batch);
+            self.audiences.apply(server, batch, policies);
+        }
+    }
+
+    pub(super) fn on_report(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        bytes: usize,
+        report: Report,
+    ) {
+        if report.to == cx.me() {
+            report.answers.into_iter().for_each(|it| self.on_answer(cx, report.round, it));
+            return self.sync_all(cx);
+        }
+        if self.directory.is_connected(from) {
+            self.aggregation.add_child(from);
+        }
+        let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
+        // A child's answer may arrive before the round itself reaches this server.
+        let may_begin = heard.is_some_and(|(round, _)| round < report.round);
+        if may_begin || heard.is_none_or(|(_, at)| cx.now().since(at) < HOLD_TIMEOUT) {
+            self.aggregate(cx, Arrival { from, report, bytes, may_begin });
+        }
+    }
+
+    fn on_answer(&mut self, cx: &mut ActorContext<'_>, round: u64, answer: Answer) {
+        let Answer { link, digest, offer } = answer;
+        let server = link.from;
+        let details = Details { policies: Vec::new(), digest };
+        let is_found = self.search.is_round(round) && server.node != cx.me().node;
+        if is_found && !self.peers.contains_key(&server) {
+            self.on_unknown_server(cx, server);
+        }
+        let is_expected =
+            |peer: &Peer| peer.round_state.expects_answer(round) || (is_found && !peer.is_linked());
+        if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
+            return;
+        }
+        if self.apply_sync(cx, &link, None, Some(details)) {
+            return self.sync(cx, server);
+        }
+        // The link may have been reset while the answer was in flight.
+        let is_current = |peer: &Peer| peer.epochs() == (link.peer_epoch, link.epoch);
+        if !self.peers.get(&server).is_some_and(is_current) {
+            return;
+        }
+        let has_offer = offer.is_some();
+        if let Some(offer) = offer {
+            self.apply_offer(server, offer);
+        }
+        let Some(peer) = self.peers.get_mut(&server) else { return };
+        peer.round_state.answered = peer.round_state.answered.max(round);
+        if round >= self.rounds.last_for_all {
+            peer.round_state.end_wait();
+        }
+        if has_offer && round > self.rounds.last_for_all {
+            // Confirm pairwise, because a receipt would have to list every server that this round
+            // did not ask.
+            self.sync(cx, server);
+        } else if has_offer {
+            self.rounds.pending_receipt = Some((cx.now(), self.audiences.has_published()));
+        }
+    }
+
+    fn apply_offer(&mut self, server: ProcessId, offer: Offer) {
+        let Offer { changes, digest, address } = offer;
+        let all = Some(changes.last).filter(|_| !changes.has_more);
+        self.apply_changes(server, changes);
+        self.on_address(server, address);
+        if let Some(peer) =
+            self.peers.get_mut(&server).filter(|it| all.is_some() && it.known == all)
+        {
+            peer.is_corrupt |= digest != self.audiences.digest(server);
+        }
+    }
+
+    fn aggregate(&mut self, cx: &mut ActorContext<'_>, arrival: Arrival) {
+        if let Some(report) = self.aggregation.add(cx.now(), cx.me().node, arrival) {
+            self.forward_report(cx, report);
+        }
+    }
+
+    /// Sends answers to the parent, or else to the sender of their round.
+    pub(super) fn forward_report(&self, cx: &mut ActorContext<'_>, report: Report) {
+        let me = cx.me().node;
+        let smaller = self.directory.direct_peers().take_while(|node| *node < me);
+        let mut servers = smaller.flat_map(|node| self.peers.range(links::processes_of(node)));
+        let parent = servers.find(|(_, peer)| peer.has_details() && !peer.is_silent);
+        // The round's sender may have died meanwhile, and a relay would then flood the cluster.
+        let can_relay = !report.answers.is_empty() && self.peers.contains_key(&report.to);
+        if let Some(to) = parent.map(|(it, _)| *it).or_else(|| can_relay.then_some(report.to)) {
+            cx.relay(&to.into(), ServerMessage::Report(report).write());
+        }
+    }
+
+    /// Handles a broadcast goodbye. It applies only to the listed links, unless the server has
+    /// never published and so nothing can be lost.
+    pub(super) fn on_goodbye_to_all(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: ProcessId,
+        has_published: bool,
+        links: &[LinkDigest],
+    ) {
+        // The group may have reported the server's end before its goodbye arrived.
+        let departed = self.departed.range((from, 0)..=(from, u64::MAX));
+        let mut own: Vec<_> = departed.map(|((_, epoch), it)| (*epoch, it.peer_epoch)).collect();
+        own.extend(self.peers.get(&from).map(Peer::epochs));
+        let is_named =
+            |(own, other): &(u64, u64)| links.contains(&LinkDigest::of(cx.me(), (*other, *own)));
+        own.retain(|numbers| !has_published || is_named(numbers));
+        if let Some((peer_epoch, epoch)) = own.pop() {
+            let link = Link { from, epoch, peer_epoch, known: None, has_published };
+            self.on_goodbye(cx, &link, Vec::new());
+        }
+    }
+}
