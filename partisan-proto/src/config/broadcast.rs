@@ -15,6 +15,7 @@ pub const MAX_HANDLERS: usize = 256;
 /// (Leitão et al. 2007).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[doc(alias("plumtree", "gossip"))]
 pub struct BroadcastConfig {
     /// The broadcast handlers, by name. `default` always exists. A node also relays the messages of
     /// handlers that it does not have. (Partisan's `broadcast_mods`.)

@@ -15,6 +15,7 @@ use crate::types::{ConfigError, Tag};
 /// HyParView, DSN 2007). The default intervals are those of Partisan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[doc(alias("partial view", "peer sampling"))]
 pub struct HyParViewConfig {
     /// The greatest number of neighbors, at least 2. Default 5. (Partisan's `active_max_size` of 6
     /// includes the node itself.)

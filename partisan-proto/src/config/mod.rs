@@ -135,6 +135,7 @@ impl Config {
 /// A shared secret. Its `Debug` output does not contain the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
+#[doc(alias("cookie", "psk"))]
 pub struct Secret(pub String);
 
 impl Secret {
@@ -237,6 +238,7 @@ impl ConnectionsConfig {
 /// The other lanes have their own limit, `lane_timeout`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[doc(alias("heartbeat", "failure detector"))]
 pub struct KeepAliveConfig {
     /// Whether the node sends pings. It always answers them. Default true.
     pub enabled: bool,
@@ -282,6 +284,7 @@ impl KeepAliveConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
+#[doc(alias("topology", "overlay"))]
 pub enum ManagerConfig {
     /// The pluggable manager with a choice of strategies. The default strategy is a full mesh, in
     /// which every member is connected to every other.
@@ -336,6 +339,7 @@ impl Default for ManagerConfig {
 /// full mesh (`partisan_full_membership_strategy`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[doc(alias = "full mesh")]
 pub struct PluggableConfig {
     /// The membership strategy. Default: full mesh.
     pub strategy: StrategyConfig,

@@ -10,6 +10,7 @@ use crate::wire::MAX_RELAY_TTL;
 /// [`relay`](crate::messaging::relay).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[doc(alias("multi-hop", "routing"))]
 pub struct RelayConfig {
     /// The greatest number of hops of a message before its last hop to the target, 1 to
     /// [`MAX_RELAY_TTL`]. So a message can reach a target that is `ttl + 1` hops away. Default 16,

@@ -62,6 +62,7 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// The nodes are connected before the input is read, since a fuzzer does not find a handshake by
 /// chance. For the same reason the calls and casts of a server are drawn as values of its types.
 #[derive(Default)]
+#[doc(alias = "fuzzing")]
 pub struct Harness {
     programs: Vec<Program>,
     options: Option<Box<ChangeOptions>>,

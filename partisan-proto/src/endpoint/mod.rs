@@ -117,6 +117,7 @@ const STOP_TICKET: Ticket = Ticket(0);
 
 /// A whole node for one thread. The [module](self) says how to drive it.
 #[derive(Debug)]
+#[doc(alias("sans-io", "event loop"))]
 pub struct Endpoint {
     now: Instant,
     clocks: Option<DriverClocks>,

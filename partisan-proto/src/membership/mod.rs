@@ -116,6 +116,7 @@ pub struct ViewCounters {
 ///
 /// Every method runs to completion and leaves its results in the context. It must not panic,
 /// whatever a peer has sent.
+#[doc(alias("peer service", "topology", "overlay"))]
 pub trait Manager: fmt::Debug + Send {
     /// The node starts. The manager sets its timers and asks to stay connected to the members it
     /// knows from before.

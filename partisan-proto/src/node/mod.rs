@@ -73,6 +73,7 @@ impl NodeOptions {
 // cache lines. That counts in processes with very many nodes.
 #[derive(Debug)]
 #[repr(C)]
+#[doc(alias("sans-io", "state machine"))]
 pub struct Node {
     now: Instant,
     config: Arc<Config>,

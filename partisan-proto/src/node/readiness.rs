@@ -23,6 +23,7 @@ use crate::types::{CloseReason, Duration, Incarnation, Instant};
 /// The driver passes every notification to [`Readiness::on_notification`], and the result of every
 /// lookup to [`Readiness::on_finding`].
 #[derive(Clone, Debug)]
+#[doc(alias = "health check")]
 pub struct Readiness {
     has_met_peer: bool,
     is_stopping: bool,

@@ -360,6 +360,7 @@ hashed_name! {
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(try_from = "u64")]
+#[doc(alias = "generation")]
 pub struct Incarnation(pub u64);
 
 impl Incarnation {

@@ -27,6 +27,7 @@ impl Serial {
 /// identifiers. After a restart of the node, new processes get new identifiers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[doc(alias = "pid")]
 pub struct ProcessId {
     /// The node on which the process runs.
     pub node: NodeId,

@@ -66,6 +66,7 @@ use self::trouble::Faults;
 
 /// One run of a test: its seed, and the network that follows from it.
 #[derive(Clone, Debug)]
+#[doc(alias("dst", "deterministic simulation"))]
 pub struct Simulation(Arc<Inner>);
 
 #[derive(Debug)]

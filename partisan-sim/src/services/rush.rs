@@ -67,6 +67,7 @@ type Request = dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + S
 /// }
 /// ```
 #[derive(Clone)]
+#[doc(alias("load spike", "load test"))]
 pub struct Rush {
     name: Arc<str>,
     capacity: u32,

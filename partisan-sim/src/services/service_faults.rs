@@ -24,6 +24,7 @@ pub(super) const BULK_SINK: &str = "simulation.bulk";
 /// A class of faults for [`Simulation::trouble_with`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
+#[doc(alias("fault injection", "chaos"))]
 pub enum ServiceFault {
     /// A node and its program do not run for a while, as after `SIGSTOP`.
     Pause,

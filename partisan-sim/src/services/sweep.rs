@@ -41,6 +41,7 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// an order from elsewhere than the simulation. The sweep then shows the first message that
 /// differs. It reports any other failure first, of whichever run and seed.
 #[derive(Clone, Debug)]
+#[doc(alias = "seeds")]
 pub struct Sweep {
     seeds: Range<u64>,
     deadline: Duration,

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::{Step, World};
 
 /// Watches a run.
+#[doc(alias = "invariant")]
 pub trait Checker: fmt::Debug {
     /// A node has handled an event. The actions that it requests are not performed yet.
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>);

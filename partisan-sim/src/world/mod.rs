@@ -152,6 +152,7 @@ pub fn node_name(number: usize) -> NodeName {
 }
 
 /// A simulated cluster. See the [crate's documentation](crate) for an example.
+#[doc(alias("protocol simulator", "discrete event"))]
 pub struct World {
     options: WorldOptions,
     now: Instant,

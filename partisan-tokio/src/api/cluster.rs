@@ -14,6 +14,7 @@ use crate::types::error::{NodeError, StartError};
 /// Several real nodes on this machine, each on a free port. Their names are `n1@127.0.0.1`,
 /// `n2@127.0.0.1` and so on. The names count from 1, the methods of this type from 0.
 #[derive(Debug)]
+#[doc(alias = "test cluster")]
 pub struct LocalCluster {
     nodes: Vec<Node>,
     settings: Vec<Settings>,

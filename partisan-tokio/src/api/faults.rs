@@ -37,6 +37,7 @@ impl Node {
     /// assert!(node.remove_interposer("lose every third"));
     /// # }
     /// ```
+    #[doc(alias("middleware", "interceptor"))]
     pub fn interpose(&self, name: &str, interposer: impl Interposer + 'static) {
         self.driver.interception.add(name, interposer);
     }
@@ -58,6 +59,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::TooManyPartitions`].
+    #[doc(alias("netsplit", "fault injection"))]
     pub async fn inject_partition(&self, ttl: u8) -> Result<PartitionId, NodeError> {
         match self.command(Command::InjectPartition { ttl }).await? {
             Answer::Partition(id) => Ok(id),

@@ -57,6 +57,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
 /// # }
 /// ```
 #[derive(Clone, Debug)]
+#[doc(alias("pg", "presence", "process group"))]
 pub struct Group {
     server: ServerHandle<GroupServer>,
     name: ProcessName,
@@ -151,6 +152,7 @@ impl Node {
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
     /// [`GroupError`].
+    #[doc(alias("global", "registry"))]
     pub async fn register_in_cluster(
         &self,
         name: &str,

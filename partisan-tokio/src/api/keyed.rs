@@ -59,6 +59,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("virtual actor", "grain", "entity", "sharding"))]
 pub struct Keyed<P> {
     servers: Servers<P>,
     counts: KeyedCounts,

@@ -37,6 +37,7 @@ impl Node {
     ///
     /// # Errors
     /// [`SendError::Command`], with the reason why the message is not known to have arrived.
+    #[doc(alias("at least once", "ack"))]
     pub async fn send_reliable(&self, send: SendReliable) -> Result<(), SendError> {
         self.begin_reliable(send).await?.await
     }

@@ -27,6 +27,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] if the node has stopped without leaving. [Remove](Node::remove) it on another node then.
+    #[doc(alias = "decommission")]
     pub async fn retire(&self) -> Result<(), NodeError> {
         let left = self.ask_loop(LoopRequest::Retire).await;
         self.stopped().await;

@@ -48,6 +48,7 @@ use crate::{
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("pubsub", "pub/sub"))]
 pub struct Topic<T> {
     server: ServerHandle<TopicServer>,
     turn: Arc<Turn>,
@@ -56,6 +57,7 @@ pub struct Topic<T> {
 }
 
 /// The events of a topic, as a [`Stream`]. Dropping it ends the subscription.
+#[doc(alias = "consumer")]
 pub struct Subscriber<T> {
     id: ProcessId,
     /// `None` once the subscription has ended.

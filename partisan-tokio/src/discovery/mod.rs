@@ -79,6 +79,7 @@ pub struct Found {
 pub type Discovering<'a> = Pin<Box<dyn Future<Output = Result<Found, DiscoveryError>> + Send + 'a>>;
 
 /// A provider: it finds the nodes of a cluster.
+#[doc(alias("service discovery", "seed nodes", "bootstrap"))]
 pub trait Discover: Send {
     /// Finds the nodes that exist at present.
     ///

@@ -15,6 +15,7 @@ use crate::types::{ChannelId, NameError, NodeId, ProcessId, ProcessName, read_wh
 
 /// A [group](crate::processes::groups) of processes that all nodes know.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(alias("pg", "presence", "process group"))]
 pub struct Group {
     name: ProcessName,
     channel: ChannelId,
@@ -22,6 +23,7 @@ pub struct Group {
 
 /// A [cluster name](crate::processes::groups): a name that all nodes know, for one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias("global", "registry"))]
 pub struct GlobalName(ProcessName);
 
 impl Group {
@@ -111,6 +113,7 @@ impl Group {
 
     /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
     /// are known to be [down](super::Downs).
+    #[doc(alias("round robin", "load balancing"))]
     pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
         of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {
             Reply::Member(MemberReply::Picked(next)) => Some(Ok(next)),
@@ -161,6 +164,7 @@ impl GlobalName {
     }
 
     /// Gets the process that has the name, as far as this node knows.
+    #[doc(alias = "lookup")]
     pub fn whereis(&self) -> Request<Option<ProcessId>> {
         of_group(GroupCall::Whereis(self.0.clone()), holder)
     }

@@ -20,6 +20,7 @@ const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 ///
 /// A call fails with [`ServiceError::Keyed`], which says whether it [may have
 /// run](KeyedError::may_have_run).
+#[doc(alias("virtual actor", "grain", "sharding"))]
 pub struct Keyed<P> {
     router: ProcessId,
     protocol: PhantomData<fn() -> P>,

@@ -12,6 +12,7 @@ use crate::types::{Duration, Instant, ProcessId, ProcessName};
 /// The [leases](crate::processes::leases) of the cluster, for the processes of one node: see
 /// [`Endpoint::leases`](crate::Endpoint::leases).
 #[derive(Clone, Debug)]
+#[doc(alias("distributed lock", "leader election"))]
 pub struct Leases {
     times: Times,
     number: u64,
@@ -25,6 +26,7 @@ pub struct Leases {
 /// Call [`Endpoint::check_lease`](crate::Endpoint::check_lease) before each step that must not
 /// happen twice.
 #[derive(Debug)]
+#[doc(alias = "lock")]
 pub struct Lease {
     pub(super) bid: Bid,
     times: Times,
@@ -60,6 +62,7 @@ impl Leases {
     ///
     /// A request that fails or is canceled leaves no lease behind. It does not affect a lease that
     /// the process has acquired through another request.
+    #[doc(alias("acquire", "lock"))]
     pub fn hold(&self, name: &str, process: ProcessId) -> Request<Lease> {
         let number = (self.number, self.bids.fetch_add(1, Ordering::Relaxed));
         let bid = ProcessName::new(name).map(|name| Bid { name, process, number });
@@ -87,6 +90,7 @@ impl Lease {
     }
 
     /// Gets a fencing token. It is greater than every earlier token of this lease, whoever held it.
+    #[doc(alias = "fencing token")]
     pub fn fence(&self) -> Request<u64> {
         let call = Call::Fence(self.bid.name.clone(), self.holder());
         Request::new(Ok(call), self.times.working, |_, reply| match reply {

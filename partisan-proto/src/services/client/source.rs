@@ -11,6 +11,7 @@ use crate::types::{ChannelId, ProcessId};
 ///
 /// Give it to [`Endpoint::listen`](crate::Endpoint::listen).
 #[must_use = "a source does nothing until a process listens to it"]
+#[doc(alias = "subscription")]
 pub struct Source<E> {
     pub(super) origin: Origin,
     pub(super) read: fn(&[u8]) -> Option<Result<E, ServiceError>>,

@@ -15,6 +15,7 @@ use crate::services::topics::{
 use crate::types::ChannelId;
 
 /// A [topic](crate::processes::topics) whose messages have the type `T`.
+#[doc(alias("pubsub", "pub/sub"))]
 pub struct Topic<T> {
     name: TopicName,
     channel: ChannelId,
@@ -51,6 +52,7 @@ impl<T> Topic<T> {
 
     /// The publications, and the losses among them. The process that listens to them is a
     /// subscriber.
+    #[doc(alias = "subscribe")]
     pub fn events(&self, when_full: WhenFull) -> Source<TopicEvent<T>>
     where
         T: DeserializeOwned,

@@ -16,6 +16,7 @@ use crate::types::{Duration, Incarnation, Instant, NodeId, Serial};
 
 /// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
 /// would during a network partition.
+#[doc(alias = "name timeout")]
 pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a server waits if a peer runs no group server. By then the servers behind that peer
 /// have answered its search.

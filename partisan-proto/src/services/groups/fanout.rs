@@ -8,6 +8,7 @@ use super::{MemberReply, MemberRequest, Recipient, SendOutcome};
 use crate::types::{Duration, NodeId, ProcessId, ProcessName};
 
 /// How long a sender waits for the receipts of an offer, unless it has a deadline of its own.
+#[doc(alias = "offer timeout")]
 pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The sender's side of one message for a group; for drivers and actors.
@@ -19,6 +20,7 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 /// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the
 ///    deadline.
 #[derive(Clone, Debug)]
+#[doc(alias = "multicast")]
 pub struct Fanout {
     group: ProcessName,
     payload: Bytes,

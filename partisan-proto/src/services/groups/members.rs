@@ -144,6 +144,7 @@ pub enum MemberReply {
 
 /// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("presence", "metadata"))]
 pub struct Value(Bounded<u8, MAX_VALUE>);
 
 /// Why a [`Value`] could not be created.
@@ -186,6 +187,7 @@ impl Value {
 
 /// A presence update for the follower of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias = "presence diff")]
 pub enum MemberChange {
     /// The process is a member. The value of a member on another node may follow as `Changed`.
     Joined(ProcessId, Option<Value>),

@@ -262,6 +262,7 @@ pub enum GroupNews {
 
 /// How up to date a replica of one node's record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[doc(alias = "heartbeat")]
 pub struct RecordState {
     /// The node.
     pub node: NodeId,

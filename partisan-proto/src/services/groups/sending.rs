@@ -29,6 +29,7 @@ use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
 
 /// The maximum number of groups that have a forwarder on one node. Forwarders count as processes of
 /// the node. The members of further groups get one copy each.
+#[doc(alias = "max forwarders")]
 pub const MAX_COURIERS: usize = 1 << 14;
 
 const RECEIPT_MARK: Mark = Mark::new(*b"gr");

@@ -40,6 +40,7 @@ use crate::types::{
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
 #[derive(Debug, Default)]
+#[doc(alias("pg", "global", "registry"))]
 pub struct GroupServer {
     /// This node, once the server has started.
     pub(super) node: Option<NodeId>,

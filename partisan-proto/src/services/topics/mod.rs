@@ -163,6 +163,7 @@ pub const MAX_WAITING_BYTES: usize = 64 << 20;
 
 /// The timeout of the library's own [`TopicCall`]s. A subscription waits while a subscriber with
 /// [`WhenFull::Wait`] blocks its topic on the same node.
+#[doc(alias = "request timeout")]
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
 const EVENT_MARK: Mark = Mark::new(*b"te");
@@ -172,6 +173,7 @@ const MESSAGE: u8 = 0;
 /// The name of a topic: any text of at most [`MAX_TOPIC_NAME`] bytes. Cloning it is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
+#[doc(alias = "subject")]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
@@ -235,6 +237,7 @@ impl fmt::Display for TopicName {
 /// What a subscriber gets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias("lagged", "message loss"))]
 pub enum TopicEvent<T> {
     /// A publication.
     Message(T),
@@ -284,6 +287,7 @@ fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
 
 /// What happens to a publication while the mailbox of a subscriber is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("backpressure", "overflow policy", "slow consumer"))]
 pub enum WhenFull {
     /// The subscriber misses it, and gets [`TopicEvent::Missed`] later.
     #[default]

@@ -16,6 +16,7 @@ use super::{CopyWay, WhenFull};
 use crate::types::{ConnectionId, Duration, Instant};
 
 /// How long publications and subscriptions wait for a node that makes no progress.
+#[doc(alias = "stall timeout")]
 pub const NODE_PATIENCE: Duration = Duration::from_millis(700);
 
 /// How often a publisher checks a subscriber's node for progress.

@@ -66,6 +66,7 @@ pub(super) fn take<'a>(message: &mut &'a [u8]) -> Option<(Stamp, &'a [u8])> {
 /// Publications that follow each other in one feed, and enter a mailbox as one entry. For drivers:
 /// see [`RunMailboxes`](crate::processes::offer::RunMailboxes).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "batch")]
 pub struct EventRun {
     records: Bytes,
     /// Where the next record begins, and how many are left.

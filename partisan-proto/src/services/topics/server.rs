@@ -51,6 +51,7 @@ const TOPIC_RESERVE: usize = 1 << 6;
 
 /// Keeps the topics of the cluster for the processes of one node. See the [module](super).
 #[derive(Debug, Default)]
+#[doc(alias("pubsub", "broker"))]
 pub struct TopicServer {
     audiences: Audiences,
     subscriptions: Subscriptions,

@@ -31,6 +31,7 @@ use crate::types::payloads;
 ///
 /// It is cheap to clone. It holds a handle of the node that makes the calls, and so keeps that node
 /// running.
+#[doc(alias = "actor ref")]
 pub struct ServerHandle<P> {
     node: Node,
     server: ServerRef<P>,

@@ -158,6 +158,7 @@ impl Node {
     /// all (`gen_server:multi_call/4`).
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
+    #[doc(alias = "scatter gather")]
     pub async fn multi_call<T: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,

@@ -44,6 +44,7 @@ use crate::types::error::{NodeError, SendError};
 /// A process holds a handle of its node, and so keeps the node running. A process that blocks its
 /// thread delays others; use [`spawn_blocking`](crate::behaviour::spawn_blocking) for such work.
 #[derive(Debug)]
+#[doc(alias = "actor")]
 pub struct Process {
     node: Node,
     state: Arc<ProcessState>,

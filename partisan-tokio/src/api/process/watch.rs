@@ -25,6 +25,7 @@ pub struct Down {
 /// Monitors a process until this is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it ends the monitor"]
+#[doc(alias = "death watch")]
 pub struct Monitor {
     node: Node,
     target: Target,

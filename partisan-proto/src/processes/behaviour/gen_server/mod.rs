@@ -74,6 +74,7 @@ use crate::types::{Duration, ExitReason, Instant, ReplyTo};
 
 /// A server: its state, and how it handles calls, casts and other inputs. See the [module](self)
 /// for an example and the rules.
+#[doc(alias = "gen_server")]
 pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
     /// The content of [`Next::Continue`]; `()` if it is not used.
     type Continue: fmt::Debug + Send;

@@ -147,6 +147,7 @@ use crate::types::ExitReason;
 
 /// A state machine: its data, and how it handles each event in each state. See the [module](self)
 /// for an example and the rules.
+#[doc(alias("gen_statem", "fsm"))]
 pub trait GenStatem: Protocol + fmt::Debug + Send + Sized {
     /// The states. Going to a state that is not equal to the current one is a change of state.
     type State: PartialEq + fmt::Debug + Send;

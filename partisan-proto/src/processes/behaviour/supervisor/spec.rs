@@ -229,6 +229,7 @@ impl ChildSpec {
 
 /// The specification of a supervisor. By default it allows one restart within five seconds.
 #[derive(Clone)]
+#[doc(alias = "supervision tree")]
 pub struct Supervisor {
     pub(super) strategy: Strategy,
     pub(super) intensity: usize,
