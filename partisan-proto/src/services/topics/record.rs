@@ -17,7 +17,7 @@ use crate::types::ChannelId;
 
 /// The length of all that precedes the event, in bytes.
 pub(super) const HEAD: usize = 31;
-/// The first byte. No [`ForwarderMessage`](super::messages::ForwarderNews) begins with it.
+/// The first byte. No [`ForwarderMessage`](super::messages::ForwarderMessage) begins with it.
 const MARK: u8 = 0x70;
 
 /// Whether an arbitrary message begins with a publication: a record that holds a marked event.
