@@ -428,6 +428,10 @@ pub struct Embedding;
 pub struct ErlangClusters;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/membership.md")]
+pub struct Membership;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/messages-and-upgrades.md")]
 pub struct MessagesAndUpgrades;
 
