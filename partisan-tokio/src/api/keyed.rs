@@ -175,10 +175,18 @@ impl<P: Protocol> Keyed<P> {
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
         let locations = &locations.0[Locations::part_of(key)];
-        let found = locations.lock().handle(key, |server| node.server::<P>(server));
+        let (found, is_nested) = {
+            let mut locations = locations.lock();
+            let is_nested = is_in_keyed_server() && locations.takes_nested(key);
+            (locations.handle(key, |server| node.server::<P>(server)), is_nested)
+        };
         if let Some((server, handle)) = found {
             let began = node.driver.clock();
-            match handle.call_with(call, timeout).await {
+            let outcome = match is_nested {
+                true => Box::pin(handle.call_nested(call, timeout.into())).await,
+                false => handle.call_with(call, timeout).await,
+            };
+            match outcome {
                 Ok(reply) => return Ok(reply),
                 Err(error) => locations.lock().on_failure(key, server, of_call(error)?)?,
             }

@@ -21,6 +21,7 @@
 
 #[cfg(any(test, feature = "std"))]
 pub mod async_server;
+mod class;
 mod engine;
 pub(super) mod envelope;
 pub mod gen_event;
@@ -41,6 +42,7 @@ mod time_of_day;
 
 #[cfg(any(test, feature = "std"))]
 pub use async_server::{AsyncContext, AsyncEngine, AsyncServer, AsyncServerProcess};
+pub(crate) use class::CallClass;
 pub use engine::{Beginning, Engine, Flow, Info};
 pub use gen_event::EventManagerProcess;
 pub use gen_server::{CallResult, GenServer, Init, Next, ServerProcess};

@@ -156,6 +156,30 @@ pub enum Report {
         /// What is missing.
         error: KeyedError,
     },
+    /// A shutdown, a drain or a move is over, and has killed keyed servers at the end of their grace.
+    KeysKilled {
+        /// The kind of the servers.
+        kind: String,
+        /// How many were killed since the last such report. Their final writes may be lost.
+        servers: usize,
+    },
+    /// Keyed servers get more work than their threads or their database can do, and shed load. One report
+    /// stands for ten seconds.
+    KeysOverloaded {
+        /// The kind of the servers.
+        kind: String,
+        /// How many starts and handlers wait for admission.
+        waiting: usize,
+        /// Whether handlers block their threads for so long that the runtime would lag.
+        are_threads_busy: bool,
+    },
+    /// A node stops before it could restart all keys that had a timer set.
+    TimersDropped {
+        /// The kind of the servers.
+        kind: String,
+        /// How many keys start again only at their next call.
+        keys: usize,
+    },
 }
 
 impl Report {
@@ -173,6 +197,8 @@ impl Report {
             | Self::OutputLost { .. }
             | Self::OutputFailed { .. }
             | Self::KeyHangs { .. }
+            | Self::KeysOverloaded { .. }
+            | Self::TimersDropped { .. }
             | Self::ShardWaits { .. } => Severity::Warning,
             Self::ChildEnded { reason, .. } if reason.is_orderly() => Severity::Warning,
             _ => Severity::Error,
@@ -196,6 +222,9 @@ impl Report {
             Self::OutputFailed { .. } => "output_failed",
             Self::KeyCrashed { .. } => "key_crashed",
             Self::KeyHangs { .. } => "key_hangs",
+            Self::KeysKilled { .. } => "keys_killed",
+            Self::KeysOverloaded { .. } => "keys_overloaded",
+            Self::TimersDropped { .. } => "timers_dropped",
             Self::ShardMoved { .. } => "shard_moved",
             Self::ShardWaits { .. } => "shard_waits",
         }
@@ -213,6 +242,9 @@ impl Report {
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
             Self::KeyCrashed { kind, .. }
             | Self::KeyHangs { kind, .. }
+            | Self::KeysKilled { kind, .. }
+            | Self::KeysOverloaded { kind, .. }
+            | Self::TimersDropped { kind, .. }
             | Self::ShardMoved { kind, .. }
             | Self::ShardWaits { kind, .. } => Some(kind),
             _ => None,
@@ -290,6 +322,23 @@ impl fmt::Display for Report {
                 f,
                 "a handler of {key:?} in `{kind}` has run for {waited:.1?} without a caller, and \
                  blocks its key; `KeyedOptions::hang_limit` ends such handlers"
+            ),
+            Self::KeysKilled { kind, servers } => write!(
+                f,
+                "{servers} servers of `{kind}` were killed before they had stopped, and may have lost \
+                 their final writes; raise `KeyedOptions::grace`, or drain the host before a shutdown"
+            ),
+            Self::KeysOverloaded { kind, waiting, are_threads_busy } => {
+                let cause = match are_threads_busy {
+                    true => "they block their threads; add threads, or use `spawn_blocking`",
+                    false => "what they await is saturated, such as a database",
+                };
+                write!(f, "`{kind}` sheds load while {waiting} starts and handlers wait: {cause}")
+            }
+            Self::TimersDropped { kind, keys } => write!(
+                f,
+                "no other host took {keys} keys of `{kind}` that had a timer set; they start again \
+                 at their next call"
             ),
             Self::ShardMoved { kind, shard, waited } => {
                 write!(f, "shard {shard} of `{kind}` was handed over after {waited:.1?}")

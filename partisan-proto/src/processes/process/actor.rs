@@ -13,7 +13,7 @@ use crate::interface::{
     SpawnOptions,
 };
 use crate::processes::Offer;
-use crate::processes::behaviour::{Report, TimeOfDay};
+use crate::processes::behaviour::{CallClass, Report, TimeOfDay};
 use crate::processes::call::Callers;
 use crate::processes::description::Description;
 use crate::processes::offer::RunMailboxes;
@@ -196,6 +196,8 @@ pub struct ActorContext<'a> {
     pub(crate) clock: Option<&'a TimeOfDay>,
     /// When the caller of the request that is being handled gives up.
     pub(crate) deadline: Option<Instant>,
+    /// The class of the call for which this step has begun an async handler.
+    pub(crate) call_class: Option<CallClass>,
     /// The requests that this step has dropped without an answer.
     pub(crate) skipped: Vec<ReplyTo>,
 }
@@ -232,6 +234,7 @@ impl<'a> ActorContext<'a> {
             callers,
             clock: None,
             deadline,
+            call_class: None,
             skipped,
         }
     }

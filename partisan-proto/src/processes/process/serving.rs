@@ -22,6 +22,11 @@ impl<'a> ActorContext<'a> {
         }
     }
 
+    /// Whether this process has called [`ActorContext::carry_out_late_requests`].
+    pub(crate) fn carries_out_late_requests(&self) -> bool {
+        self.callers.as_ref().is_some_and(|callers| callers.serving.begins_all)
+    }
+
     #[inline]
     pub(crate) const fn serving(mut self, callers: &'a mut Callers) -> Self {
         self.callers = Some(callers);

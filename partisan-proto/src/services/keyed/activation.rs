@@ -1,5 +1,7 @@
 //! The process of one keyed server: the behavior of the application, and the rules around it.
 
+mod pacing;
+
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -7,7 +9,9 @@ use alloc::format;
 use alloc::sync::Arc;
 use core::task::Context;
 
-use super::local::{LOOK, RENEW, as_nested, is_look, nested_request};
+use self::pacing::Pacing;
+use super::admission::Ticket;
+use super::local::{ADMITTED, LOOK, RENEW, as_nested, is_look, nested_request};
 use super::messages::{STARTED, STOP, unserved};
 use super::shared::{Activity, Gate, Hosted, Kind, Permit};
 use super::work::Work;
@@ -25,7 +29,7 @@ use crate::types::{
 use crate::wire::Destination;
 
 /// How often a server looks at unfinished work.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// As [`LOOK_PAUSE`], while its shard waits for that work, or the server for a renewal.
 pub(super) const SHORT_LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// For this long after the check of its lease, a server begins handlers in the same step.
@@ -46,6 +50,7 @@ pub(super) struct KeyedProcess {
     /// Created in a step, so that a panic of the application ends only this process.
     server: Option<Box<dyn Hosted>>,
     phase: Phase,
+    pacing: Pacing,
     shard: ProcessId,
     /// The monitor of the shard.
     monitor: u64,
@@ -82,6 +87,7 @@ impl KeyedProcess {
     ) -> Self {
         Self {
             kind,
+            pacing: Pacing::new(super::mix(activation.fence)),
             activation,
             server: None,
             phase: Phase::Starting,
@@ -130,7 +136,7 @@ impl KeyedProcess {
     /// same step only if the clocks show that the check of the lease is still good.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
-        while self.has_due_input() {
+        while self.can_take_input(cx) {
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
                 reading.0 < Duration::from_nanos(self.checked_at) + STEP_TIME
@@ -140,13 +146,18 @@ impl KeyedProcess {
             if !is_checked {
                 return self.look_within(cx, Duration::ZERO);
             }
-            self.step(cx, |server, cx| server.take_due_input(cx));
+            self.begin_due_input(cx);
         }
     }
 
     #[inline]
+    fn can_take_input(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        self.has_due_input() && (!self.is_paced() || self.can_begin(cx))
+    }
+
+    #[inline]
     fn has_due_input(&self) -> bool {
-        !self.is_over() && self.server.as_ref().is_some_and(|server| server.has_due_input())
+        !self.is_over() && self.server.as_ref().is_some_and(|server| server.due_input().is_some())
     }
 
     fn create(&mut self, cx: &mut ActorContext<'_>) {
@@ -170,16 +181,26 @@ impl KeyedProcess {
         if self.server.is_none() {
             self.create(cx);
         }
+        let inputs = self.suspended.take().unwrap_or_default();
+        self.replay(cx, inputs, Self::take);
+    }
+
+    /// Passes on inputs that have waited here, except those that an earlier one revokes.
+    fn replay(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        mut inputs: VecDeque<Input>,
+        take: fn(&mut Self, &mut ActorContext<'_>, Input),
+    ) {
         while !self.is_over()
-            && let Some(input) = self.suspended.as_mut().and_then(VecDeque::pop_front)
+            && let Some(input) = inputs.pop_front()
         {
             let mark = cx.mark();
-            self.take(cx, input);
+            take(self, cx, input);
             for number in cx.revoked(mark) {
-                self.suspended.iter_mut().for_each(|all| all.retain(|it| !it.is_about(number)));
+                inputs.retain(|input| !input.is_about(number));
             }
         }
-        self.suspended = None;
     }
 
     #[inline]
@@ -187,10 +208,11 @@ impl KeyedProcess {
         match &mut input {
             Input::Request { reply_to, payload } => {
                 let nested = as_nested(payload).map(|it| payload.slice_ref(it));
+                // Also for a refused request: its caller locates the key again, so the shard need not wait for it.
+                self.activity().on_arrival(reply_to.node);
                 if !self.activity().gate().admits(nested.is_some()) {
                     return cx.refuse_request(*reply_to, Failure::NoProcess);
                 }
-                self.activity().on_arrival(reply_to.node);
                 self.work.on_request(*reply_to, nested.is_some());
                 nested.into_iter().for_each(|request| *payload = request);
             }
@@ -199,6 +221,8 @@ impl KeyedProcess {
             {
                 return self.look(cx);
             }
+            // The end of each step checks whether a wait is over.
+            Input::Message { payload, .. } if ADMITTED.read::<u64>(payload).is_some() => return,
             Input::Message { .. } => self.activity().set_used(cx.now()),
             Input::Signal(Signal::Answer { number, result }) if self.question == Some(*number) => {
                 self.question = None;
@@ -210,6 +234,9 @@ impl KeyedProcess {
             }
             Input::Signal(_) => {}
         }
+        if self.is_paced() {
+            return self.take_paced(cx, input);
+        }
         self.step(cx, |server, cx| server.handle(cx, input));
     }
 
@@ -220,19 +247,41 @@ impl KeyedProcess {
         cx: &mut ActorContext<'_>,
         run: impl FnOnce(&mut dyn Hosted, &mut ActorContext<'_>),
     ) {
-        let (Some(server), mark, me) = (&mut self.server, cx.mark(), cx.me()) else { return };
+        self.step_with(cx, None, run);
+    }
+
+    /// As [`KeyedProcess::step`]. If the step begins a handler, that gets the ticket.
+    #[inline]
+    fn step_with(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        ticket: Option<Ticket>,
+        run: impl FnOnce(&mut dyn Hosted, &mut ActorContext<'_>),
+    ) {
+        let stopwatch = self.start_stopwatch();
+        let Some(server) = &mut self.server else { return };
+        let mark = cx.mark();
+        let now = cx.now();
         run(&mut **server, cx);
-        let ((handler, held), now) = (server.progress(), cx.now());
-        if self.phase != Phase::Ending {
+        let (handler, held) = server.progress();
+        // A timer that `terminate` sets is no reason for a restart.
+        if !server.is_ending() && (self.phase != Phase::Ending || server.due_input().is_some()) {
             self.activation.activity.set_kept(now, server.is_kept());
         }
-        let end = self.read_effects(me, now, cx.effects_since(mark));
+        let end = self.read_effects(cx.me(), now, cx.effects_since(mark));
+        if let Some((place, _)) = end {
+            // Effects behind the first end are ignored.
+            cx.drop_effects_since(mark + place);
+        }
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
-        self.work.on_step(now, held, handler);
+        let is_new = handler != self.work.handler.map(|handler| handler.number);
+        let begun = self.work.on_step(now, held, handler);
         self.publish(now);
-        let Some((place, reason)) = end else { return };
-        // Effects behind the first end are ignored.
-        cx.drop_effects_since(mark + place);
+        self.track_handler(cx, ticket, is_new, begun);
+        if let Some(began) = stopwatch {
+            self.stop_stopwatch(cx, began);
+        }
+        let Some((_, reason)) = end else { return };
         // A failed start or a crash must reach the shard, and the links and monitors of the application.
         if self.phase == Phase::Starting {
             self.phase = Phase::Ended;
@@ -313,6 +362,11 @@ impl KeyedProcess {
     /// Does what follows from a step: ends the server if it is time, and watches unfinished work.
     #[inline]
     fn settle(&mut self, cx: &mut ActorContext<'_>) {
+        self.update_wait(cx);
+        if self.activity().stop_cause().is_some() && self.activity().is_overdue() {
+            // They would use up the grace of the final write.
+            self.server.iter_mut().for_each(|server| server.drop_held_timers());
+        }
         self.take_due_inputs(cx);
         let is_aborted = self.activity().is_aborted();
         if self.activity().stop_cause().is_some()
@@ -416,8 +470,8 @@ impl Actor for KeyedProcess {
             }
             (None, Some(input)) => self.take(cx, input),
             (None, None) => {
-                if self.has_due_input() {
-                    self.step(cx, |server, cx| server.take_due_input(cx));
+                if self.can_take_input(cx) {
+                    self.begin_due_input(cx);
                 }
                 self.look(cx);
             }
@@ -426,13 +480,15 @@ impl Actor for KeyedProcess {
     }
 
     fn is_waiting(&self) -> bool {
-        let may_run = self.suspended.is_none() && !self.is_over();
+        let may_run = self.suspended.is_none() && !self.is_over() && !self.is_preempted();
         may_run && self.server.as_ref().is_some_and(|server| server.is_waiting())
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         if self.is_waiting() && self.check_tenure(cx) {
-            self.step(cx, |server, cx| server.resume(cx, task));
+            if self.can_continue(cx) {
+                self.step(cx, |server, cx| server.resume(cx, task));
+            }
             self.settle(cx);
         }
     }

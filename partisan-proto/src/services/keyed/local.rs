@@ -16,6 +16,11 @@ pub(super) const LOOK: Mark = Mark::new(*b"kl");
 pub(super) const MOVE: Mark = Mark::new(*b"km");
 /// Marks the message with which a server tells its shard that it waits for a renewal. Nothing follows.
 pub(super) const RENEW: Mark = Mark::new(*b"kr");
+/// Marks the message that tells a process that it is [admitted](super::admission). The number of its ticket
+/// follows.
+pub(super) const ADMITTED: Mark = Mark::new(*b"ka");
+/// Marks the message with which a shard tells its router to [restart](super::restarts) a key. The key follows.
+pub(super) const RESTART: Mark = Mark::new(*b"kt");
 /// Marks a nested request. The request follows.
 const NESTED: Mark = Mark::new(*b"kn");
 

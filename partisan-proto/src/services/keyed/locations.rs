@@ -34,6 +34,7 @@ pub struct Locations {
 #[derive(Debug)]
 struct Location {
     server: ProcessId,
+    takes_nested: bool,
     handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -67,9 +68,16 @@ impl Locations {
         key: &str,
         create: impl FnOnce(ProcessId) -> H,
     ) -> Option<(ProcessId, Arc<H>)> {
-        let Location { server, handle } = self.servers.get_mut(key)?;
+        let Location { server, handle, .. } = self.servers.get_mut(key)?;
         let handle = handle.get_or_insert_with(|| Arc::new(create(*server)));
         Some((*server, Arc::clone(handle).downcast().ok()?))
+    }
+
+    /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, a direct call
+    /// from a handler of a keyed server must have that mark, or it may wait for the admission that its caller holds.
+    #[must_use]
+    pub fn takes_nested(&self, key: &str) -> bool {
+        self.servers.get(key).is_some_and(|location| location.takes_nested)
     }
 
     /// Notes that a call to this server of a key has failed. `Ok` says that the request was not carried out,
@@ -99,12 +107,12 @@ impl Locations {
         self.servers.get(key).map(|location| location.server)
     }
 
-    pub(super) fn insert(&mut self, key: &str, server: ProcessId) {
+    pub(super) fn insert(&mut self, key: &str, server: ProcessId, takes_nested: bool) {
         // No node hears of servers that stop when they are idle. This removes their locations.
         if self.servers.len() >= MAX_PER_PART {
             self.servers.clear();
         }
-        self.servers.insert(key.into(), Location { server, handle: None });
+        self.servers.insert(key.into(), Location { server, takes_nested, handle: None });
     }
 
     pub(super) fn forget(&mut self, key: &str, server: ProcessId) {

@@ -5,6 +5,7 @@
 //!         | 00  key  timeout  call          a `KeyedCall`, to a router
 //!         | 02  `Question`                  to a router or a shard
 //!         | 03  `HostRequest`               to a router, since 0.1.3
+//!         | 04  keys                        to a router, since 0.1.4: "restart these"; the answer is a `bool`
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -27,13 +28,17 @@ use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
 use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
 use crate::types::{
-    CallError, Duration, ExitReason, ProcessId, ReplyTo, read_whole, write_behind, write_whole,
+    Bounded, CallError, Duration, ExitReason, ProcessId, ReplyTo, read_whole, write_behind,
+    write_whole,
 };
 
 /// The first byte of a call to any behavior.
 const CALL: u8 = 0;
 const QUESTION: u8 = 2;
 const HOST: u8 = 3;
+const RESTART: u8 = 4;
+/// The most keys in one request to restart them.
+pub(super) const MAX_RESTART_BATCH: usize = 128;
 /// The first byte of an `Ok`.
 const OK: u8 = 0;
 /// How long a router waits for the answer to a [`Question`] before it asks again.
@@ -79,6 +84,8 @@ pub(super) enum Request {
     Call(KeyedCall<Bytes>),
     Question(Question),
     Host(HostRequest),
+    /// Keys that a leaving router had no time to [restart](super::restarts).
+    Restart(Bounded<String, MAX_RESTART_BATCH>),
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,6 +162,7 @@ impl Request {
             }
             [QUESTION, rest @ ..] => Self::Question(read_whole(rest).ok()?),
             [HOST, rest @ ..] => Self::Host(read_whole(rest).ok()?),
+            [RESTART, rest @ ..] => Self::Restart(read_whole(rest).ok()?),
             _ => return None,
         })
     }
@@ -174,7 +182,12 @@ impl Question {
 /// Whether a request of a router is its own, and no call of the application that it passes on.
 #[inline]
 pub(crate) fn is_question(request: &[u8]) -> bool {
-    matches!(super::local::as_nested(request).unwrap_or(request), [] | [QUESTION, ..])
+    matches!(super::local::as_nested(request).unwrap_or(request), [] | [QUESTION | RESTART, ..])
+}
+
+/// Encodes a [`Request::Restart`].
+pub(super) fn write_restart(keys: &[String]) -> Bytes {
+    write_behind(&[RESTART], &keys).unwrap_or_default()
 }
 
 pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {

@@ -88,6 +88,7 @@
 //! cast to a server that has stopped would be lost untold. The price is an answer for each request.
 
 mod activation;
+mod admission;
 mod agenda;
 mod directory;
 mod error;
@@ -98,6 +99,7 @@ mod moving;
 mod peers;
 mod placement;
 mod requests;
+mod restarts;
 mod router;
 mod shard;
 mod shared;
@@ -144,7 +146,7 @@ pub const MAX_KEY: usize = 255;
 pub const MAX_WAITING: usize = 1 << 14;
 /// As [`MAX_WAITING`], in bytes. A single request may be longer.
 pub const MAX_WAITING_BYTES: usize = 16 << 20;
-/// A server whose start takes this long is killed.
+/// A server whose start takes this long from its admission is killed.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`KeyedOptions::grace`].
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -165,6 +167,7 @@ pub struct KeyedOptions {
     kept: Vec<String>,
     grace: Duration,
     hang_limit: Option<Duration>,
+    restarts_for_timers: bool,
     clocks: ReadClocks,
 }
 
@@ -247,16 +250,24 @@ impl KeyedOptions {
     pub fn new(kind: &str) -> Result<Self, NameError> {
         ProcessName::new(kind)?;
         let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
-        let idle = Duration::from_secs(120);
-        let (grace, clocks, kept) = (STOP_TIMEOUT, ReadClocks::default(), Vec::new());
-        let options =
-            Self { router, idle, max_servers: 1 << 17, kept, grace, hang_limit: None, clocks };
+        let options = Self {
+            router,
+            idle: Duration::from_secs(120),
+            max_servers: 1 << 17,
+            kept: Vec::new(),
+            grace: STOP_TIMEOUT,
+            hang_limit: None,
+            restarts_for_timers: false,
+            clocks: ReadClocks::default(),
+        };
         options.lease_name(ShardId::MAX)?;
         Ok(options)
     }
 
-    /// Stops a server that has had no request, no message, no unfinished work and no timer of
-    /// `AsyncContext::set_timer` for this long, at least 10 ms. A server also waits for each caller that has just located it, for up to five seconds.
+    /// Stops a server that has had no request, no message and no timer of `AsyncContext::set_timer` for this
+    /// long, at least 10 ms. A handler that still runs then may finish, but no background timer begins another.
+    /// A server also waits for each caller that has just located it, for up to five seconds.
+    #[doc(alias = "passivation")]
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.idle = idle.max(Duration::from_millis(10));
@@ -266,11 +277,24 @@ impl KeyedOptions {
     /// Sets how long a server may take to end, at least 10 ms: for the requests that it has begun, and for its
     /// `terminate`. Then it is killed. The default is [`STOP_TIMEOUT`].
     ///
-    /// When the node stops or leaves, the grace counts from then. Otherwise it counts from when the caller of no
-    /// begun request waits any more. Other keys of the shard may wait for as long.
+    /// When the node stops or leaves, all servers share one grace, which counts from then. So it must cover the
+    /// final writes of all of them. Otherwise stops are paced, and each server has a grace of its own. That counts
+    /// from its turn, or from when the caller of its last begun request has gone.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));
+        self
+    }
+
+    /// Restarts a key on its next host if it had a timer set when its shard moved, so that `before_start` can
+    /// set the timer again. This covers joins, drains and graceful shutdowns, but no crash. Background timers
+    /// do not count.
+    ///
+    /// Without this option, such a key starts again only at its next call.
+    #[doc(alias("reminder", "remember_entities"))]
+    #[must_use]
+    pub const fn restart_for_timers(mut self) -> Self {
+        self.restarts_for_timers = true;
         self
     }
 
@@ -286,7 +310,8 @@ impl KeyedOptions {
 
     /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for
     /// [`Clocks`](super::leases::Clocks).
-    /// After a suspend, a server takes no step until the lease of its shard is renewed.
+    /// After a suspend, a server takes no step until the lease of its shard is renewed. The servers also time
+    /// their steps with these clocks, so that handlers that block their thread leave time for the node.
     #[must_use]
     pub fn clocks(
         mut self,
@@ -328,6 +353,12 @@ impl KeyedOptions {
 
     fn kind(&self) -> &str {
         &self.router.as_str()[KEYED_PREFIX.len()..]
+    }
+
+    /// For how long after the start of a shutdown a shard may serve while it waits for its turn. In the last
+    /// [`STOP_TIMEOUT`] all callers wait for the next host, which the default timeout of a call outlasts.
+    const fn serving_time(&self) -> Duration {
+        self.grace.saturating_sub(STOP_TIMEOUT)
     }
 
     fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {

@@ -50,7 +50,8 @@ impl Move {
     /// Looks at the servers. Returns `None` if the shard can move.
     pub(super) fn plan(&mut self, now: Instant, servers: &BTreeMap<Serial, Slot>) -> Option<Plan> {
         let since = |(serial, slot): (&Serial, &Slot)| Some((*serial, slot.activity.busy_since()?));
-        let mut busy: Vec<_> = servers.iter().filter_map(since).collect();
+        let mut busy: Vec<_> =
+            servers.iter().filter(|(_, slot)| !slot.is_saving()).filter_map(since).collect();
         let gate = self.poll(now, busy.iter().map(|(_, since)| *since).min())?;
         busy.retain(|(_, since)| gate != Gate::Open || self.is_old(now, *since));
         let late: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();

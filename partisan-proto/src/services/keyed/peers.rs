@@ -128,7 +128,7 @@ impl Peers {
                     self.calls.insert(call, (*node, false));
                 }
             }
-            for node in core::mem::take(&mut self.callers) {
+            for node in self.callers.extract_if(.., |_| role == Role::Leaving) {
                 let router = Server::Process((node, self.name.clone()).into());
                 let call = cx.call(router, Question::Tell(self.me).write(), Some(QUESTION_TIMEOUT));
                 self.calls.insert(call, (node, false));

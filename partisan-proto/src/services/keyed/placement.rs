@@ -12,6 +12,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::agenda::Alarm;
 use super::local::set_moving;
 use super::messages::{Found, Presence};
 use super::peers::Peers;
@@ -41,6 +42,9 @@ pub(super) struct Placement {
     asked: BTreeMap<ShardId, (Instant, Instant)>,
     is_drained: bool,
     is_leaving: bool,
+    /// In a shutdown, until when the shards that wait for their turn take calls.
+    serves_until: Option<Instant>,
+    alarm: Alarm,
 }
 
 impl Placement {
@@ -59,6 +63,8 @@ impl Placement {
             asked: BTreeMap::new(),
             is_drained: false,
             is_leaving: false,
+            serves_until: None,
+            alarm: Alarm::default(),
         }
     }
 
@@ -98,14 +104,21 @@ impl Placement {
 
     /// Gives up all shards within their grace, and takes no more.
     pub(super) fn leave(&mut self, cx: &mut ActorContext<'_>) {
-        if !mem::replace(&mut self.is_leaving, true) {
+        if !mem::replace(&mut self.is_leaving, true)
+            && let Some(kind) = &self.kind
+        {
+            kind.admission.set_shutdown(true);
+            self.serves_until = Some(cx.now() + kind.options.serving_time());
             self.shards.values().for_each(|shard| cx.exit(*shard, ExitReason::Shutdown));
         }
     }
 
     /// Takes shards again as soon as the voters answer.
     pub(super) fn on_left(&mut self) {
-        (self.is_leaving, self.standing) = (false, Standing::default());
+        self.is_leaving = false;
+        self.serves_until = None;
+        self.standing = Standing::default();
+        self.kind.iter().for_each(|kind| kind.admission.set_shutdown(false));
     }
 
     /// Returns the process to ask first about a shard.
@@ -175,7 +188,9 @@ impl Placement {
         if let Some(kind) = self.kind.as_ref().filter(|_| !self.is_leaving) {
             self.standing.run(cx, kind.options.router_name());
         }
-        let (before, role) = (self.peers.me.role, self.role());
+        self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.is_due(cx, *at));
+        let before = self.peers.me.role;
+        let role = self.role();
         self.peers.set_role(cx, role);
         self.peers.tell(cx);
         let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
@@ -199,6 +214,7 @@ impl Placement {
     /// A drained host counts as a client. Unlike a node that leaves, it still gets calls for its servers.
     const fn role(&self) -> Role {
         match self.kind {
+            _ if self.serves_until.is_some() => Role::Client,
             _ if self.is_leaving => Role::Leaving,
             Some(_) if !self.is_drained && self.standing.is_good() => Role::Host,
             Some(_) if !self.is_drained => Role::CutOff,

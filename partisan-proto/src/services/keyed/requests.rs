@@ -3,7 +3,7 @@
 mod route;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -18,8 +18,8 @@ use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
 use super::{
-    KeyedError, KeyedOptions, Locations, MAX_WAITING, MAX_WAITING_BYTES, ShardId, SharedLocations,
-    check_key, shard_of,
+    KeyedError, KeyedOptions, Locations, MAX_WAITING, MAX_WAITING_BYTES, START_PAUSE, ShardId,
+    SharedLocations, check_key, shard_of,
 };
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
@@ -30,6 +30,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(2);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before a key that is kept running is looked for again.
 const KEEP_PAUSE: Duration = Duration::from_millis(100);
+/// How often the restart of a key may fail, [`START_PAUSE`] apart.
+const MAX_RESTART_TRIES: u32 = 10;
 
 /// How often the router looks for calls whose callers have gone.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
@@ -46,6 +48,8 @@ pub(super) struct Requests {
     gauge: Gauge,
     entries: BTreeMap<u64, Entry>,
     last_entry: u64,
+    /// The entries that only start their server, once.
+    restarts: BTreeSet<u64>,
     calls: usize,
     bytes: usize,
     routes: BTreeMap<ShardId, Route>,
@@ -61,7 +65,7 @@ pub(super) struct Requests {
 #[derive(Debug)]
 struct Entry {
     key: String,
-    /// `None` if the entry only keeps the server running.
+    /// `None` if the entry only starts the server, or keeps it running.
     call: Option<Call>,
     tries: u32,
     /// Whether the call is [nested](super::local).
@@ -103,6 +107,7 @@ impl Requests {
             gauge,
             entries: BTreeMap::new(),
             last_entry: 0,
+            restarts: BTreeSet::new(),
             calls: 0,
             bytes: 0,
             routes: BTreeMap::new(),
@@ -157,6 +162,24 @@ impl Requests {
     /// Keeps the server of a key running from now on.
     pub(super) fn keep(&mut self, now: Instant, key: String) {
         self.add(now, Entry { key, call: None, tries: 0, is_nested: false });
+    }
+
+    /// Starts the server of a key whose last server has ended.
+    pub(super) fn restart(&mut self, now: Instant, key: String) {
+        self.keep(now, key);
+        self.restarts.insert(self.last_entry);
+    }
+
+    /// The number of restarts in flight.
+    pub(super) fn restarts(&self) -> usize {
+        self.restarts.len()
+    }
+
+    /// Cancels the restarts in flight, and returns their keys.
+    pub(super) fn take_restarts(&mut self) -> Vec<String> {
+        let restarts = core::mem::take(&mut self.restarts);
+        restarts.iter().for_each(|id| self.stop_waiting(*id));
+        restarts.iter().filter_map(|id| Some(self.entries.remove(id)?.key)).collect()
     }
 
     pub(super) fn forget_node(&mut self, node: NodeId) {
@@ -245,7 +268,8 @@ impl Requests {
         let Some(Entry { key, is_nested, .. }) = self.entries.get(&id) else { return };
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
-        if let Some(server) = server {
+        // For a restart, the location may be that of the server that has ended.
+        if let Some(server) = server.filter(|_| !self.restarts.contains(&id)) {
             return self.send(cx, peers, id, server);
         }
         let shard = shard_of(key);
@@ -357,16 +381,31 @@ impl Requests {
         }
         route.tries = 0;
         if let Ok(server) = found {
-            self.locations.at(key, |locations| locations.insert(key, server));
+            self.locations.at(key, |locations| {
+                locations.insert(key, server, peers.takes_nested(server.node))
+            });
         }
         for id in waiting.entries {
             match &found {
+                _ if self.restarts.contains(&id) => self.on_restarted(cx.now(), id, found.is_ok()),
                 Ok(server) => self.send(cx, peers, id, *server),
                 Err(_) if self.entries.get(&id).is_some_and(|entry| entry.call.is_none()) => {
                     self.agenda.add(cx.now() + KEEP_PAUSE, Task::Dispatch(id));
                 }
                 Err(error) => self.finish(cx, id, Err(error.clone())),
             }
+        }
+    }
+
+    fn on_restarted(&mut self, now: Instant, id: u64, has_started: bool) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        entry.tries += 1;
+        // The host reports each failed start.
+        if has_started || entry.tries == MAX_RESTART_TRIES {
+            self.entries.remove(&id);
+            self.restarts.remove(&id);
+        } else {
+            self.agenda.add(now + START_PAUSE, Task::Dispatch(id));
         }
     }
 
@@ -380,9 +419,7 @@ impl Requests {
             Some(Call { reply_to, payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
-                // Only a server that has refused the call needs the mark, or one whose node leaves.
-                let needs_mark = entry.tries > 0 || peers.is_leaving(server.node);
-                let is_marked = entry.is_nested && needs_mark && peers.takes_nested(server.node);
+                let is_marked = entry.is_nested && peers.takes_nested(server.node);
                 let payload = if is_marked { nested_request(payload) } else { payload.clone() };
                 cx.set_trace(cx.trace_of(reply_to));
                 let number = cx.call(Server::Process(server.into()), payload, timeout);

@@ -7,15 +7,17 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
+use super::admission::Admission;
 use super::agenda::Alarm;
-use super::local::as_nested;
+use super::local::{RESTART, as_nested};
 use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
-use super::shared::{Hosted, KeyedCounts, Kind};
-use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations};
+use super::restarts::Restarts;
+use super::shared::{Hosted, KeyedCounts, Kind, WAIT_REPORT_PAUSE};
+use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations, check_key};
 use crate::interface::Signal;
-use crate::processes::behaviour::{Behaviour, Engine};
+use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
 use crate::processes::host::Notice;
 use crate::processes::overview::{self, KeyedDetails, Overview};
@@ -52,6 +54,11 @@ pub struct KeyRouter {
     notice: Option<(Notice, Instant)>,
     /// The requests that wait for the end of a drain.
     drains: VecDeque<ReplyTo>,
+    restarts: Restarts,
+    /// The counts of killed servers and of shed requests that reports have covered.
+    reported_kills: usize,
+    reported_shed: usize,
+    next_overload_report: Instant,
     alarm: Alarm,
 }
 
@@ -63,7 +70,8 @@ impl KeyRouter {
             Box::<Behaviour<E>>::new(create(activation).into()) as Box<dyn Hosted>
         });
         let describe = Description::of_protocol::<E::Protocol>;
-        let kind = Kind { options, counts: router.counts(), create, describe };
+        let admission = Admission::new(&options);
+        let kind = Kind { options, counts: router.counts(), admission, create, describe };
         Self { kind: Some(Arc::new(kind)), ..router }
     }
 
@@ -81,6 +89,10 @@ impl KeyRouter {
             ending_since: None,
             notice: None,
             drains: VecDeque::new(),
+            restarts: Restarts::default(),
+            reported_kills: 0,
+            reported_shed: 0,
+            next_overload_report: Instant::ZERO,
             alarm: Alarm::default(),
         }
     }
@@ -133,6 +145,13 @@ impl KeyRouter {
                     cx.reply(oldest, Err(Failure::Overloaded));
                 }
             }
+            Some(Request::Restart(keys)) => {
+                let is_taken = !placement.is_leaving() && self.restarts.has_room();
+                if is_taken {
+                    self.restarts.add(keys.iter().filter(|key| check_key(key).is_ok()).cloned());
+                }
+                answer(cx, reply_to, &is_taken);
+            }
             _ => cx.reply(reply_to, Err(Failure::NotUnderstood)),
         }
     }
@@ -144,6 +163,7 @@ impl KeyRouter {
             self.ending_since.get_or_insert_with(|| cx.now());
         }
         placement.on_signal(cx, &signal);
+        self.restarts.on_signal(&signal);
         self.requests.on_signal(cx, placement, signal);
     }
 
@@ -165,9 +185,15 @@ impl KeyRouter {
             self.requests.forget_node(node);
         }
         placement.run(cx);
+        self.restarts.run(cx, placement, &mut self.requests);
         self.requests.run(cx, placement);
         self.requests.report_wait(cx, &self.options, &self.counts);
-        if placement.has_shards() {
+        let has_shards = placement.has_shards();
+        if !has_shards || (!placement.is_leaving() && self.counts.moving() == 0) {
+            self.report_kills(cx);
+        }
+        self.poll_admission(cx);
+        if has_shards {
             return;
         }
         self.drains.drain(..).for_each(|reply_to| answer(cx, reply_to, &true));
@@ -178,8 +204,36 @@ impl KeyRouter {
             Notice::confirm(cx);
         }
         if self.ending_since.is_some_and(|since| self.can_go(cx, since)) {
+            let keys = self.restarts.count() + self.requests.restarts();
+            if keys > 0 {
+                cx.report(Report::TimersDropped { kind: self.options.kind().into(), keys });
+            }
             self.requests.fail_waiting(cx);
             cx.end(ExitReason::Shutdown);
+        }
+    }
+
+    fn poll_admission(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(admission) = self.kind.as_ref().map(|kind| &kind.admission) else { return };
+        let Some(next_poll) = admission.poll(cx) else { return };
+        self.alarm.is_due(cx, next_poll);
+        let shed = self.counts.shed();
+        if mem::replace(&mut self.reported_shed, shed) != shed
+            && self.next_overload_report <= cx.now()
+        {
+            self.next_overload_report = cx.now() + Duration::from_secs(WAIT_REPORT_PAUSE as u64);
+            let (waiting, are_threads_busy) = admission.backlog();
+            let kind = self.options.kind().into();
+            cx.report(Report::KeysOverloaded { kind, waiting, are_threads_busy });
+        }
+    }
+
+    /// Sums up the servers that a hand-over has killed, once it is over.
+    fn report_kills(&mut self, cx: &mut ActorContext<'_>) {
+        let killed = self.counts.killed();
+        let servers = killed.wrapping_sub(mem::replace(&mut self.reported_kills, killed));
+        if servers > 0 {
+            cx.report(Report::KeysKilled { kind: self.options.kind().into(), servers });
         }
     }
 
@@ -188,7 +242,9 @@ impl KeyRouter {
         let Some(placement) = &self.placement else { return true };
         let latest = since + PEERS_TIME;
         let known = placement.peers.settled().map_or(latest, |at| latest.min(at + LINGER));
+        let has_restarts = self.restarts.count() + self.requests.restarts() > 0;
         let for_calls = match (self.requests.has_calls(), placement.has_hosts()) {
+            (_, true) if has_restarts => CALLS_TIME,
             (false, _) => Duration::ZERO,
             (true, true) => CALLS_TIME,
             (true, false) => LAST_CALLS_TIME,
@@ -213,6 +269,8 @@ impl Actor for KeyRouter {
             Input::Message { from, payload, .. } => {
                 if let Some(notice) = Notice::read(cx, from, &payload) {
                     self.on_notice(cx, notice);
+                } else if let Some(key) = RESTART.read(&payload).filter(|_| from == cx.me().node) {
+                    self.restarts.add([key]);
                 } else if let Some(placement) = &mut self.placement {
                     placement.peers.on_message(cx.now(), &payload);
                 }

@@ -1,26 +1,35 @@
 //! The process that holds the lease of one shard, and starts and stops its servers.
+//!
+//! ```text
+//! Acquiring --lease--> Fencing --token--> Serving --move, shutdown or no use--> Draining --> end
+//! ```
+//!
+//! A key never has two servers, because only the holder of the lease starts any, the next server of a key
+//! starts after the end of the last, and the shard keeps the lease until all of them have ended.
+
+mod hand_over;
+mod starts;
+mod stops;
 
 use alloc::borrow::Cow;
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::mem;
 
-use super::activation::KeyedProcess;
+use self::starts::PendingStart;
+use self::stops::Purpose;
+use super::admission::Ticket;
 use super::agenda::Agenda;
-use super::local::{LOOK, MOVE, RENEW, as_nested};
-use super::messages::{Found, Question, Request, STARTED, STOP, answer, unserved};
-use super::moving::{Move, Plan};
-use super::shared::{Activity, Gate, Kind, Permit, Tenure};
-use super::slot::{Asking, Slot, State};
-use super::{
-    Activation, KEYED_PREFIX, KeyedError, START_PAUSE, START_TIMEOUT, ShardId, StopCause, check_key,
-};
+use super::local::{ADMITTED, MOVE, RENEW, as_nested};
+use super::messages::{Found, Question, Request, STARTED, answer, unserved};
+use super::moving::Move;
+use super::shared::{Gate, Kind, Permit, Tenure};
+use super::slot::{Asking, Slot};
+use super::{KEYED_PREFIX, KeyedError, ShardId};
 use crate::interface::Signal;
-use crate::processes::behaviour::{Pending, Report};
+use crate::processes::behaviour::Pending;
 use crate::processes::description::Description;
 use crate::processes::names::call_as_library;
 use crate::processes::{Actor, ActorContext, Input};
@@ -69,17 +78,23 @@ pub(super) struct Shard {
     activations: u64,
     servers: BTreeMap<Serial, Slot>,
     keys: BTreeMap<String, Serial>,
+    pending: BTreeMap<String, PendingStart>,
+    queued: QueuedTickets,
     failures: BTreeMap<String, KeyedError>,
     /// Whether a question has come since the last look at the lease.
     was_asked: bool,
     /// `Some` while the shard is wanted elsewhere.
     moving: Option<Move>,
-    /// The time of its [`Task::LookAtMove`].
+    /// The time of its [`Task::CheckMove`].
     move_due: Instant,
+    /// Its place among the shards that want to drain.
+    turn: Option<Ticket>,
     /// For which requests the shard starts a server while it serves.
     gate: Gate,
     /// The end of the grace, once the node stops or leaves.
     deadline: Option<Instant>,
+    /// `Shutdown` tells the router that the node stops.
+    exit_reason: ExitReason,
     agenda: Agenda<Task>,
     permit: Option<Permit>,
 }
@@ -89,19 +104,37 @@ enum Phase {
     Acquiring,
     Fencing,
     Serving,
-    /// The process ends with this reason when its servers have.
-    Draining(ExitReason),
+    /// The process ends when its servers have.
+    Draining,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     LookAtLease,
-    LookAtMove,
+    CheckMove,
     /// Stops a server that runs and is idle. Ends one that takes too long to start or to stop.
-    LookAtServer(Serial),
+    CheckServer(Serial),
     /// Tells the routers that wait for a server why they do.
     Explain(Serial),
+    CheckPending(String),
     ForgetFailure(String),
+    /// Ends the wait for a turn, because the deadline of a shutdown is near.
+    Drain,
+}
+
+/// What the tickets are for that wait for admission, by their numbers.
+#[derive(Debug, Default)]
+struct QueuedTickets {
+    purposes: BTreeMap<u64, Queued>,
+    /// Whether this step has dropped a ticket, which may have made room for another.
+    has_dropped: bool,
+}
+
+#[derive(Debug)]
+enum Queued {
+    Start(String),
+    Stop(Serial, Purpose),
+    Turn,
 }
 
 impl Shard {
@@ -127,12 +160,16 @@ impl Shard {
             activations: 0,
             servers: BTreeMap::new(),
             keys: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            queued: QueuedTickets::default(),
             failures: BTreeMap::new(),
             was_asked: true,
             moving: None,
             move_due: now,
+            turn: None,
             gate: Gate::Open,
             deadline: None,
+            exit_reason: ExitReason::Normal,
             agenda: Agenda::new(),
             permit: None,
         }
@@ -200,87 +237,6 @@ impl Shard {
         self.drain(cx);
     }
 
-    fn set_moving(&mut self, cx: &mut ActorContext<'_>, is_moving: bool) {
-        match self.phase {
-            Phase::Acquiring | Phase::Fencing if is_moving => self.drain(cx),
-            Phase::Serving if is_moving && self.moving.is_none() => {
-                self.moving = Some(Move::new(cx.now(), self.kind.counts.moving.take(usize::MAX)));
-                self.look_at_move(cx);
-            }
-            Phase::Serving if !is_moving && self.moving.take().is_some() => {
-                self.set_gates(cx, Gate::Open, None);
-            }
-            _ => {}
-        }
-    }
-
-    /// Drains the shard if no server works. Otherwise helps the servers to get there.
-    fn look_at_move(&mut self, cx: &mut ActorContext<'_>) {
-        let (Some(moving), Phase::Serving, now) = (&mut self.moving, &self.phase, cx.now()) else {
-            return;
-        };
-        let Some(Plan { gate, last, to_stop }) = moving.plan(now, &self.servers) else {
-            return self.drain(cx);
-        };
-        to_stop.into_iter().for_each(|serial| self.stop(cx, serial, StopCause::Move));
-        self.set_gates(cx, gate, last);
-        let pause = if gate == Gate::Open { SLOW_LOOK } else { MIN_LOOK };
-        self.agenda.reschedule(&mut self.move_due, now + pause, || Task::LookAtMove);
-    }
-
-    /// Gives all servers this gate. `last` begins only nested requests, or none.
-    fn set_gates(&mut self, cx: &mut ActorContext<'_>, gate: Gate, last: Option<Serial>) {
-        self.gate = gate;
-        for (&serial, slot) in &mut self.servers {
-            let gate = if last == Some(serial) { gate.max(Gate::Nested) } else { gate };
-            let (before, server) = (slot.activity.gate(), ProcessId { serial, ..cx.me() });
-            if slot.state != State::Running || before == gate || before == Gate::Final {
-                continue;
-            }
-            slot.activity.set_gate(gate);
-            if gate == Gate::Open {
-                slot.announce(cx, server);
-            } else if slot.activity.busy_since().is_some() {
-                cx.send(&server.into(), LOOK.write(&()));
-            }
-        }
-    }
-
-    /// Drains the shard within the grace, because its node stops or leaves.
-    fn hurry(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
-        self.deadline.get_or_insert_with(|| cx.now() + self.kind.options.grace);
-        if self.phase != Phase::Draining(ExitReason::Shutdown) {
-            self.phase = Phase::Draining(reason);
-        }
-        self.drain(cx);
-    }
-
-    /// Stops all servers. The lease is held until the last has ended.
-    fn drain(&mut self, cx: &mut ActorContext<'_>) {
-        if !matches!(self.phase, Phase::Draining(_)) {
-            self.phase = Phase::Draining(ExitReason::Normal);
-        }
-        let moves = Err(KeyedError::NotRunning);
-        self.asking.answer(cx, &moves);
-        self.servers.values_mut().for_each(|slot| slot.asking.answer(cx, &moves));
-        for serial in self.servers.keys().copied().collect::<Vec<_>>() {
-            self.stop(cx, serial, self.cause_of_drain());
-        }
-    }
-
-    const fn cause_of_drain(&self) -> StopCause {
-        if self.deadline.is_some() { StopCause::Shutdown } else { StopCause::Move }
-    }
-
-    /// Whether a server of a shard that drains may still wait for a nested request.
-    fn serves_nested(&self, now: Instant) -> bool {
-        match self.deadline {
-            Some(deadline) => now < deadline,
-            // Handlers of other shards go on, and would keep this one forever.
-            None => self.servers.values().any(|slot| !slot.is_extra),
-        }
-    }
-
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
         let nested = as_nested(payload);
@@ -290,7 +246,7 @@ impl Shard {
         let serves = match self.phase {
             Phase::Acquiring | Phase::Fencing => false,
             Phase::Serving => true,
-            Phase::Draining(_) => nested.is_some() && self.serves_nested(cx.now()),
+            Phase::Draining => nested.is_some() && self.serves_nested(cx.now()),
         };
         let found = match (question, &self.phase) {
             (Question::Find(_), Phase::Acquiring | Phase::Fencing) => {
@@ -305,153 +261,6 @@ impl Shard {
         }
     }
 
-    /// Returns the answer, unless the router has to wait for it.
-    fn locate(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        key: String,
-        from: ReplyTo,
-        is_nested: bool,
-    ) -> Option<Found> {
-        let serial = match self.keys.get(&key) {
-            Some(serial) => *serial,
-            None if self.phase == Phase::Serving && !self.gate.admits(is_nested) => {
-                return Some(Err(KeyedError::NotRunning));
-            }
-            None => match self.activate(cx, key) {
-                Ok(serial) => serial,
-                Err(error) => return Some(Err(error)),
-            },
-        };
-        let slot = self.servers.get_mut(&serial)?;
-        if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
-            return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, from));
-        }
-        if slot.asking.is_empty() {
-            self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
-        }
-        (!slot.asking.add(from)).then_some(Err(KeyedError::NotRunning))
-    }
-
-    fn activate(&mut self, cx: &mut ActorContext<'_>, key: String) -> Result<Serial, KeyedError> {
-        check_key(&key)?;
-        if let Some(error) = self.failures.get(&key) {
-            return Err(error.clone());
-        }
-        let (Kind { options, counts, .. }, now) = (&*self.kind, cx.now());
-        let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
-        if self.activations == 1 << ACTIVATION_BITS {
-            // The next holder gets new numbers.
-            self.drain(cx);
-            return Err(KeyedError::NotRunning);
-        }
-        let fence = (self.fence << ACTIVATION_BITS) + self.activations;
-        self.activations += 1;
-        let is_extra = self.phase != Phase::Serving;
-        let activity = Arc::new(Activity::new(Arc::clone(&self.tenure), now));
-        activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
-        let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
-        let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
-        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
-        let (state, asking) = (State::Starting, Asking::default());
-        self.keys.insert(key.clone(), serial);
-        let slot = Slot { key, state, activity, due: now, is_extra, asking, located_at: now };
-        self.servers.insert(serial, slot);
-        self.look_at(serial, now + if is_extra { self.kind.options.grace } else { START_TIMEOUT });
-        Ok(serial)
-    }
-
-    fn on_started(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
-        let Some(slot) = self.servers.get_mut(&serial) else { return };
-        if slot.state == State::Starting {
-            slot.state = State::Running;
-            slot.announce(cx, ProcessId { serial, ..cx.me() });
-            let pause = if slot.is_extra { MIN_LOOK } else { self.kind.options.idle };
-            self.look_at(serial, cx.now() + pause);
-        }
-    }
-
-    /// Moves the next look at a server to another time, or to the end of the grace.
-    fn look_at(&mut self, serial: Serial, at: Instant) {
-        let Some(slot) = self.servers.get_mut(&serial) else { return };
-        let deadline = self.deadline.filter(|_| slot.state != State::Aborted);
-        let at = deadline.map_or(at, |deadline| deadline.min(at));
-        self.agenda.reschedule(&mut slot.due, at, || Task::LookAtServer(serial));
-    }
-
-    fn look_at_server(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
-        let Some(slot) = self.servers.get_mut(&serial) else { return };
-        let (now, options) = (cx.now(), &self.kind.options);
-        let (server, has_time) =
-            (ProcessId { serial, ..cx.me() }, self.deadline.is_none_or(|it| now < it));
-        let idle_at = slot.activity.idle_since().unwrap_or(now) + options.idle;
-        let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
-        match slot.state {
-            State::Running if has_time && slot.expects_callers(now) => {
-                let pause = if slot.is_extra { MIN_LOOK } else { options.idle.max(SLOW_LOOK) };
-                self.look_at(serial, now + pause);
-            }
-            State::Running if slot.is_extra => self.stop(cx, serial, self.cause_of_drain()),
-            State::Running if options.kept.contains(&slot.key) => {}
-            State::Running if now < idle_at => self.look_at(serial, idle_at),
-            State::Running => self.stop(cx, serial, StopCause::Idle),
-            State::Stopping if has_time && now < grace_end => self.look_at(serial, grace_end),
-            State::Stopping => {
-                slot.state = State::Aborted;
-                slot.activity.abort();
-                cx.send(&server.into(), STOP.write(&()));
-                self.look_at(serial, now + ABORT_TIMEOUT);
-            }
-            State::Starting | State::Aborted => cx.exit(server, ExitReason::Kill),
-        }
-    }
-
-    fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
-        let Some(slot) = self.servers.get_mut(&serial) else { return };
-        if matches!(slot.state, State::Starting | State::Running) {
-            slot.state = State::Stopping;
-            // In a shutdown the server may still work, and so may handlers that call it.
-            let is_shutdown = cause == StopCause::Shutdown;
-            slot.activity.set_gate(if is_shutdown { Gate::Nested } else { Gate::Final });
-            slot.activity.stop(cause);
-            cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
-            self.look_at(serial, cx.now() + self.kind.options.grace);
-        }
-    }
-
-    /// Forgets a server that has ended. `error` is for its callers if it was starting.
-    fn on_ended(&mut self, cx: &mut ActorContext<'_>, serial: Serial, error: KeyedError) {
-        let Some(mut slot) = self.servers.remove(&serial) else { return };
-        self.agenda.remove(slot.due, Task::LookAtServer(serial));
-        self.keys.remove(&slot.key);
-        if let Some(reason) = slot.crash(&error) {
-            self.kind.counts.note_crash();
-            let (kind, key) = (self.kind.options.kind().into(), slot.key.clone());
-            cx.report(Report::KeyCrashed { kind, key, reason });
-        }
-        if self.moving.is_some() {
-            // Before its callers start the next server here.
-            self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::LookAtMove);
-        }
-        // A handler has set a timer at the moment at which this process found the server idle. The next server
-        // can set it again.
-        if slot.activity.is_kept()
-            && slot.activity.stop_cause() == Some(StopCause::Idle)
-            && (&self.phase, self.gate) == (&Phase::Serving, Gate::Open)
-        {
-            _ = self.activate(cx, slot.key.clone());
-        }
-        if slot.state != State::Starting || error == KeyedError::NotRunning {
-            // The routers ask again, which starts the next server.
-            return slot.asking.answer(cx, &Err(KeyedError::NotRunning));
-        }
-        slot.asking.answer(cx, &Err(error.clone()));
-        if self.failures.len() < MAX_FAILURES {
-            self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
-            self.failures.insert(slot.key, error);
-        }
-    }
-
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) {
         if let Some(reply) = self.lease_call.and_then(|call| call.answer(&signal)) {
             self.lease_call = None;
@@ -459,7 +268,7 @@ impl Shard {
         }
         match signal {
             Signal::Down { target, .. } if target == self.router.into() => {
-                self.hurry(cx, ExitReason::Normal);
+                self.shut_down(cx, ExitReason::Normal);
             }
             Signal::Down { target: Target::Process(server), reason, .. } => {
                 let error = match reason == unserved(server) {
@@ -475,9 +284,9 @@ impl Shard {
                 self.on_ended(cx, process.serial, KeyedError::TooManyServers);
             }
             Signal::Exit { from, .. } if from.serial == Serial::NODE => {
-                self.hurry(cx, ExitReason::Shutdown);
+                self.shut_down(cx, ExitReason::Shutdown);
             }
-            Signal::Exit { .. } => self.hurry(cx, ExitReason::Normal),
+            Signal::Exit { .. } => self.shut_down(cx, ExitReason::Normal),
             _ => {}
         }
     }
@@ -485,6 +294,14 @@ impl Shard {
     fn on_message(&mut self, cx: &mut ActorContext<'_>, payload: &[u8]) {
         if let Some(serial) = STARTED.read(payload) {
             self.on_started(cx, serial);
+        } else if let Some(ticket) = ADMITTED.read::<u64>(payload) {
+            match self.queued.purposes.remove(&ticket) {
+                Some(Queued::Start(key)) => self.on_start_admitted(cx, key),
+                Some(Queued::Stop(serial, purpose)) => self.on_stop_admitted(cx, serial, purpose),
+                Some(Queued::Turn) => self.continue_hand_over(cx),
+                // The ticket was used or dropped while this message was on its way.
+                None => {}
+            }
         } else if let Some(is_moving) = MOVE.read(payload) {
             self.set_moving(cx, is_moving);
         } else if RENEW.read(payload) == Some(()) && self.lease_call.is_none() {
@@ -502,34 +319,41 @@ impl Shard {
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
-            Task::LookAtMove => self.look_at_move(cx),
-            Task::LookAtServer(serial) => self.look_at_server(cx, serial),
+            Task::CheckMove => self.continue_hand_over(cx),
+            Task::CheckServer(serial) => self.on_server_timer(cx, serial),
             Task::Explain(serial) => {
                 if let Some(slot) = self.servers.get_mut(&serial) {
                     slot.asking.answer(cx, &Err(slot.cause_of_wait()));
                 }
             }
+            Task::CheckPending(key) => self.on_pending_timer(cx, &key),
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
+            Task::Drain if self.phase == Phase::Serving => self.drain(cx),
+            Task::Drain => {}
         }
-    }
-
-    /// Reports and counts the end of a shard that another host is to take.
-    fn report_move(&self, cx: &mut ActorContext<'_>) {
-        let (now, grace) = (cx.now(), self.kind.options.grace);
-        let waited = match (&self.moving, self.deadline) {
-            _ if self.permit.is_none() || self.kind.counts.is_alone() => return,
-            (Some(moving), _) => now.since(moving.began),
-            (None, Some(deadline)) => (now + grace).since(deadline),
-            (None, None) => return,
-        };
-        self.kind.counts.note_move();
-        let kind = self.kind.options.kind().into();
-        cx.report(Report::ShardMoved { kind, shard: self.number(), waited });
     }
 
     /// Returns the number of the shard, with which the name of its lease ends.
     fn number(&self) -> ShardId {
         self.lease.as_str().rsplit('-').next().and_then(|it| it.parse().ok()).unwrap_or_default()
+    }
+}
+
+impl QueuedTickets {
+    /// Returns whether a ticket is admitted. If not, notes what to do when it is.
+    fn enter(&mut self, ticket: &Ticket, purpose: impl FnOnce() -> Queued) -> bool {
+        let is_admitted = ticket.is_admitted();
+        if !is_admitted {
+            self.purposes.insert(ticket.id(), purpose());
+        }
+        is_admitted
+    }
+
+    fn cancel(&mut self, ticket: &mut Option<Ticket>) {
+        if let Some(ticket) = ticket.take() {
+            self.purposes.remove(&ticket.id());
+            self.has_dropped = true;
+        }
     }
 }
 
@@ -548,10 +372,13 @@ impl Actor for Shard {
         while let Some(task) = self.agenda.take(cx) {
             self.perform(cx, task);
         }
-        if let (Phase::Draining(reason), true) = (&self.phase, self.servers.is_empty()) {
+        if mem::take(&mut self.queued.has_dropped) {
+            self.kind.admission.dispatch(cx);
+        }
+        if self.phase == Phase::Draining && self.servers.is_empty() {
             self.tenure.end();
             self.report_move(cx);
-            cx.end(reason.clone());
+            cx.end(self.exit_reason.clone());
         }
     }
 

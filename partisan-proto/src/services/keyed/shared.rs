@@ -11,16 +11,17 @@ use core::fmt;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 
+use super::admission::Admission;
 use super::error::undecodable;
 use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
-use crate::processes::behaviour::{Behaviour, Engine, Report};
+use crate::processes::behaviour::{Behaviour, CallClass, Engine, Report};
 use crate::processes::description::Description;
-use crate::processes::{Actor, ActorContext};
+use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::Offset;
 use crate::types::{Duration, Instant, NodeId, ReplyTo};
 
-/// The shortest time between two reports of shards that wait for votes, in seconds.
-const WAIT_REPORT_PAUSE: usize = 10;
+/// The shortest time between two reports of a lasting condition, in seconds.
+pub(super) const WAIT_REPORT_PAUSE: usize = 10;
 /// Stands for no time, among milliseconds.
 const NO_TIME: usize = usize::MAX;
 
@@ -41,6 +42,8 @@ struct Totals {
     /// Whether no other host could take a shard.
     is_alone: AtomicBool,
     crashes: AtomicUsize,
+    killed: AtomicUsize,
+    shed: AtomicUsize,
     /// The earliest second for the next report of a wait.
     next_wait_report: AtomicUsize,
 }
@@ -56,6 +59,7 @@ pub(super) struct Permit(Gauge);
 pub(super) struct Kind {
     pub(super) options: KeyedOptions,
     pub(super) counts: KeyedCounts,
+    pub(super) admission: Arc<Admission>,
     pub(super) create: Box<dyn Fn(Activation) -> Box<dyn Hosted> + Send + Sync>,
     pub(super) describe: fn() -> Description,
 }
@@ -80,8 +84,17 @@ pub(super) trait Hosted: Actor {
     /// See [`Behaviour::pace`].
     fn pace(&mut self);
 
-    /// Whether the behavior can handle an input that it has put aside.
-    fn has_due_input(&self) -> bool;
+    /// See [`Behaviour::handle_later`].
+    fn handle_later(&mut self, cx: &mut ActorContext<'_>, input: Input);
+
+    /// See [`Behaviour::drop_held_timers`].
+    fn drop_held_timers(&mut self);
+
+    /// The first input that the behavior has put aside, if it can handle one now.
+    fn due_input(&self) -> Option<&Input>;
+
+    /// See [`Behaviour::class_of_due_input`].
+    fn class_of_due_input(&self) -> Option<CallClass>;
 
     /// Handles that input.
     fn take_due_input(&mut self, cx: &mut ActorContext<'_>);
@@ -104,6 +117,8 @@ pub(super) struct Tenure {
 pub(super) struct Activity {
     pub(super) tenure: Arc<Tenure>,
     used_at: AtomicUsize,
+    /// The `used_at` for which the shard has found the idle time to be over. A later use makes it stale.
+    overdue_for: AtomicUsize,
     busy_since: AtomicUsize,
     /// [`NO_TIME`] while the caller of a begun request waits.
     awaited_until: AtomicUsize,
@@ -170,6 +185,20 @@ impl KeyedCounts {
         self.totals.crashes.load(Relaxed)
     }
 
+    /// Returns how many of the [crashes](Self::crashes) were kills at the end of the
+    /// [grace](KeyedOptions::grace), in a shutdown, a move or an idle stop. Each may have lost a final write.
+    #[must_use]
+    pub fn killed(&self) -> usize {
+        self.totals.killed.load(Relaxed)
+    }
+
+    /// Returns how many requests were refused because the servers together overloaded their threads or
+    /// their database.
+    #[must_use]
+    pub fn shed(&self) -> usize {
+        self.totals.shed.load(Relaxed)
+    }
+
     pub(super) fn is_alone(&self) -> bool {
         self.totals.is_alone.load(Relaxed)
     }
@@ -189,8 +218,13 @@ impl KeyedCounts {
         self.totals.moves.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn note_crash(&self) {
+    pub(super) fn note_crash(&self, is_after_grace: bool) {
         self.totals.crashes.fetch_add(1, Relaxed);
+        self.totals.killed.fetch_add(usize::from(is_after_grace), Relaxed);
+    }
+
+    pub(super) fn note_shed(&self) {
+        self.totals.shed.fetch_add(1, Relaxed);
     }
 
     /// Counts a wait for votes. One report stands for all shards, which try several times a second.
@@ -259,8 +293,20 @@ impl<E: Engine> Hosted for Behaviour<E> {
         Self::pace(self);
     }
 
-    fn has_due_input(&self) -> bool {
-        Self::has_due_input(self)
+    fn handle_later(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        Self::handle_later(self, cx, input);
+    }
+
+    fn drop_held_timers(&mut self) {
+        Self::drop_held_timers(self);
+    }
+
+    fn due_input(&self) -> Option<&Input> {
+        Self::due_input(self)
+    }
+
+    fn class_of_due_input(&self) -> Option<CallClass> {
+        Self::class_of_due_input(self)
     }
 
     fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
@@ -320,6 +366,7 @@ impl Activity {
         Self {
             tenure,
             used_at: AtomicUsize::new(now),
+            overdue_for: AtomicUsize::new(NO_TIME),
             busy_since: AtomicUsize::new(now),
             awaited_until: AtomicUsize::new(now),
             expected: AtomicUsize::new(0),
@@ -331,12 +378,22 @@ impl Activity {
         }
     }
 
-    /// Returns when the server was last used. `None` while it has unfinished work, or a timer keeps it.
-    pub(super) fn idle_since(&self) -> Option<Instant> {
-        if self.is_kept() {
+    /// Returns when the server was last used. `None` while a caller waits for it, or a timer keeps it.
+    pub(super) fn last_used(&self) -> Option<Instant> {
+        if self.is_kept() || self.awaited_until().is_none() {
             return None;
         }
-        self.tenure.time(&self.used_at).filter(|_| self.busy_since().is_none())
+        self.tenure.time(&self.used_at)
+    }
+
+    /// Notes that the idle time after this use is over, while background work goes on.
+    pub(super) fn set_overdue(&self, last_used: Instant) {
+        self.overdue_for.store(self.tenure.millis(last_used), Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn is_overdue(&self) -> bool {
+        self.overdue_for.load(Relaxed) == self.used_at.load(Relaxed)
     }
 
     /// Whether a timer keeps the server from ending as idle.

@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::KeyedError;
+use super::admission::Ticket;
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
 use super::shared::Activity;
 use crate::processes::ActorContext;
-use crate::types::{ExitReason, Instant, ProcessId, ReplyTo};
+use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo};
 
-/// The most questions that wait for the lease, or for one server.
+/// The most questions that wait for the lease, or for one server, and the most pending starts of a shard.
 pub(super) const MAX_ASKING: usize = 4_096;
 
 /// One server of a shard.
@@ -27,7 +28,9 @@ pub(super) struct Slot {
     /// The routers that wait for this server, or for the next if it stops.
     pub(super) asking: Asking,
     /// When a router last learned of the server.
-    pub(super) located_at: Instant,
+    located_at: Instant,
+    /// The ticket of its start or its stop. While the server runs, that of a stop that is queued.
+    pub(super) ticket: Option<Ticket>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +47,32 @@ pub(super) enum State {
 pub(super) struct Asking(Vec<ReplyTo>);
 
 impl Slot {
+    /// The slot of a server that starts now.
+    pub(super) fn new(now: Instant, key: String, activity: Arc<Activity>, is_extra: bool) -> Self {
+        Self {
+            key,
+            state: State::Starting,
+            activity,
+            due: now,
+            is_extra,
+            asking: Asking::default(),
+            located_at: now,
+            ticket: None,
+        }
+    }
+
+    /// Whether the server has no work, and nothing has needed it for this long.
+    pub(super) fn is_unused_for(&self, now: Instant, span: Duration) -> bool {
+        self.activity.last_used().is_some_and(|used| now.since(used) >= span)
+            && self.activity.busy_since().is_none()
+            && !self.expects_callers(now)
+    }
+
+    /// Whether only the final write of an admitted stop is left, which is known to be short.
+    pub(super) fn is_saving(&self) -> bool {
+        self.state == State::Stopping && self.ticket.is_some() && !self.is_awaited()
+    }
+
     /// Returns the answer for a router that will call this server. The server waits for that call.
     pub(super) fn found(&mut self, now: Instant, server: ProcessId, router: ReplyTo) -> Found {
         self.activity.expect(router.node);

@@ -23,7 +23,7 @@ pub(super) struct Work {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Handler {
     /// Tells it from the other handlers of its server.
-    number: u64,
+    pub(super) number: u64,
     pub(super) began: Instant,
     pub(super) was_reported: bool,
 }
@@ -57,12 +57,19 @@ impl Work {
     }
 
     /// Notes the state after a step: how many requests the behavior holds back, and the number of its handler
-    /// that waits.
+    /// that waits. Returns the request that the step has begun and not answered, and whether that is nested.
     #[inline]
-    pub(super) fn on_step(&mut self, now: Instant, held: usize, handler: Option<u64>) {
+    pub(super) fn on_step(
+        &mut self,
+        now: Instant,
+        held: usize,
+        handler: Option<u64>,
+    ) -> Option<(ReplyTo, bool)> {
+        let mut last = None;
         while self.queued.len() > held
-            && let Some((request, _)) = self.queued.pop_front()
+            && let Some((request, is_nested)) = self.queued.pop_front()
         {
+            last = Some((request, is_nested));
             self.begun.insert(request, now);
             self.by_age.insert((now, request));
         }
@@ -70,6 +77,7 @@ impl Work {
             self.handler =
                 handler.map(|number| Handler { number, began: now, was_reported: false });
         }
+        last
     }
 
     /// Returns when the oldest unfinished work began.
@@ -87,6 +95,11 @@ impl Work {
 
     pub(super) fn has_requests(&self) -> bool {
         self.is_awaited() || !self.queued.is_empty()
+    }
+
+    /// Whether a nested request is among those that the behavior has not begun.
+    pub(super) fn has_nested(&self) -> bool {
+        self.queued.iter().any(|(_, is_nested)| *is_nested)
     }
 
     pub(super) fn begun(&self) -> Vec<ReplyTo> {

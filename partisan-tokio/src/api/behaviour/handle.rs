@@ -11,6 +11,7 @@ use partisan_proto::interface::Lane;
 use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
+use partisan_proto::processes::keyed::nested_request;
 use partisan_proto::types::write_whole;
 use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, ExitReason, ProcessId, Target};
@@ -139,6 +140,16 @@ impl<P: Protocol> ServerHandle<P> {
     ) -> Result<RequestHandle<P::Reply>, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         self.ask(payload, options.into()).await
+    }
+
+    /// As [`Self::call_with`], for a call from the handler of one keyed server to another.
+    pub(crate) async fn call_nested(
+        &self,
+        call: &P::Call,
+        options: CallOptions,
+    ) -> Result<P::Reply, RequestError> {
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        self.ask(nested_request(&payload), options).await?.answer().await
     }
 
     async fn ask<R: DeserializeOwned>(

@@ -19,7 +19,7 @@ use super::{AsyncContext, AsyncServer};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
-    Beginning, Caller, Engine, Flow, Info, Protocol, Started, envelope,
+    Beginning, CallClass, Caller, Engine, Flow, Info, Protocol, Started, envelope,
 };
 use crate::types::{ExitReason, ReplyTo};
 
@@ -160,6 +160,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
         let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
+        cx.call_class = Some(CallClass::of::<S::Call>(&call));
         Ok(self.handle(cx, move |mut server: S, cx| async move {
             let reply = server.handle_call(call, &cx).await;
             (server, Some((from, reply)))

@@ -1,7 +1,10 @@
 //! When a behaviour takes the inputs that it has put aside.
 
 use super::{Behaviour, Engine, Phase, bytes_of};
-use crate::processes::{ActorContext, Input};
+use crate::interface::Signal;
+use crate::processes::behaviour::envelope::{self, RequestKind};
+use crate::processes::behaviour::{CallClass, Protocol};
+use crate::processes::{Actor, ActorContext, Input};
 
 impl<E: Engine> Behaviour<E> {
     /// Leaves it to the caller to give the behaviour its held inputs, by [`Behaviour::take_due_input`].
@@ -14,6 +17,35 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     pub(crate) fn has_due_input(&self) -> bool {
         !self.held.is_empty() && self.phase == Phase::Running && !self.engine.is_busy()
+    }
+
+    /// The input that [`Behaviour::take_due_input`] would handle.
+    #[inline]
+    pub(crate) fn due_input(&self) -> Option<&Input> {
+        self.held.front().filter(|_| self.has_due_input())
+    }
+
+    /// Decodes the due input to find its class. `None` if no handler would get it.
+    pub(crate) fn class_of_due_input(&self) -> Option<CallClass> {
+        let Input::Request { payload, .. } = self.due_input()? else {
+            return Some(CallClass::NO_CALL);
+        };
+        let RequestKind::Call(call) = envelope::request_kind(payload) else { return None };
+        envelope::read::<<E::Protocol as Protocol>::Call>(call).ok().as_ref().map(CallClass::of)
+    }
+
+    /// As [`Actor::handle`], but an input that would begin a handler only becomes due.
+    pub(crate) fn handle_later(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        if self.phase == Phase::Running && !self.engine.is_busy() && !self.holds_most() {
+            self.hold(cx, input);
+        } else {
+            self.handle(cx, input);
+        }
+    }
+
+    /// Forgets the timers that have fired and are not handled yet.
+    pub(crate) fn drop_held_timers(&mut self) {
+        self.held.retain(|input| !matches!(input, Input::Signal(Signal::Timer { .. })));
     }
 
     /// Handles the first held input, which must be due.

@@ -76,6 +76,7 @@ fn options() -> KeyedOptions {
 fn kind(options: KeyedOptions) -> Arc<Kind> {
     let create = Box::new(|activation| Box::new(ServerProcess::new(Echo(activation))) as _);
     Arc::new(Kind {
+        admission: admission::Admission::new(&options),
         options,
         counts: KeyedCounts::default(),
         create,
@@ -165,7 +166,7 @@ fn only_a_request_that_no_server_has_begun_is_repeated() {
         (CallError::NoConnection, false),
     ] {
         let mut locations = Locations::default();
-        locations.insert("a", server);
+        locations.insert("a", server, true);
         let verdict = locations.on_failure("a", server, error);
         assert_eq!(verdict.is_ok(), is_repeated);
         assert!(verdict.err().is_none_or(|error| error.may_have_run()));
@@ -195,7 +196,7 @@ fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
 fn a_node_remembers_a_bounded_number_of_keys() {
     let mut locations = Locations::default();
     for number in 0..=MAX_PER_PART {
-        locations.insert(&format!("{number}"), process(2, 7));
+        locations.insert(&format!("{number}"), process(2, 7), true);
         assert!(locations.get(&format!("{number}")).is_some());
         assert_eq!(locations.get("0").is_some(), number < MAX_PER_PART);
     }
@@ -206,7 +207,7 @@ fn a_handle_is_made_once_for_each_location() {
     let mut locations = Locations::default();
     assert_eq!(locations.handle("a", |_| 0_u64), None);
     for server in [process(2, 7), process(2, 8)] {
-        locations.insert("a", server);
+        locations.insert("a", server, true);
         let expected = Some((server, Arc::new(server.serial.0)));
         assert_eq!(locations.handle("a", |server| server.serial.0), expected);
         assert_eq!(locations.handle("a", |_| 0_u64), expected);
@@ -222,4 +223,13 @@ fn a_router_passes_on_the_call_that_a_server_expects() {
     let expected = Request::Call(KeyedCall { key: "a".into(), timeout: SECOND, call });
     assert_eq!(Request::read(&written), Some(expected));
     assert_eq!([&[0, 5, b'a'][..], &[2, 9], &[3]].map(Request::read), [None, None, None]);
+}
+
+#[test]
+fn a_request_to_restart_keys_keeps_its_bytes_and_is_bounded() {
+    let request = messages::write_restart(&["a".into(), "bc".into()]);
+    assert_eq!(request[..], *b"\x04\x02\x01a\x02bc");
+    assert!(matches!(Request::read(&request), Some(Request::Restart(keys)) if keys.len() == 2));
+    let too_many = vec![String::new(); messages::MAX_RESTART_BATCH + 1];
+    assert_eq!(Request::read(&messages::write_restart(&too_many)), None);
 }

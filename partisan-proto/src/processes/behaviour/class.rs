@@ -1,0 +1,20 @@
+//! Classes of calls, so that load shedding can tell cheap calls from expensive ones.
+
+use core::hash::BuildHasher;
+use core::mem;
+
+use foldhash::fast::FixedState;
+
+/// The variant of a call. If the calls of a server are no enum, all have the same class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CallClass(u64);
+
+impl CallClass {
+    /// The class of messages, timers and other signals.
+    pub(crate) const NO_CALL: Self = Self(u64::MAX);
+
+    #[inline]
+    pub(super) fn of<T>(call: &T) -> Self {
+        Self(FixedState::default().hash_one(mem::discriminant(call)))
+    }
+}

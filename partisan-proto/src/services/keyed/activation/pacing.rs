@@ -1,0 +1,283 @@
+//! When a server may run a handler: its side of [admission control](crate::services::keyed::admission).
+//!
+//! Usually nothing is limited, and the server only reports the handlers that await something or
+//! block their thread. Under a limit it leaves its inputs with the behavior's held inputs, and takes
+//! the first of them once it has a ticket and the time slice has room.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec;
+use core::mem;
+
+use super::{KeyedProcess, LOOK_PAUSE, Phase, SHORT_LOOK_PAUSE};
+use crate::interface::Signal;
+use crate::processes::behaviour::CallClass;
+use crate::processes::{ActorContext, Input};
+use crate::services::keyed::admission::{MIN_CHARGE, Outcome, Place, Priority, Stage, Ticket};
+use crate::types::{Duration, Failure, Instant, ReplyTo};
+
+/// One in so many steps is timed while all seem to be short, because reading the clocks costs as much
+/// as a short step. It is a prime, so that it does not always miss the same step of a handler.
+const SAMPLING: u8 = 7;
+/// In an overload, a request is shed once it has waited for this part of its timeout.
+const SHED_DIVISOR: u32 = 4;
+
+#[derive(Debug)]
+pub(super) struct Pacing {
+    job: Option<Box<Job>>,
+    wait: Option<Box<Wait>>,
+    /// Whether the next poll of the handler belongs to a turn that the server has got already.
+    has_turn: bool,
+    /// The steps until the next one that is timed.
+    countdown: u8,
+}
+
+/// The handler that is in the window.
+#[derive(Debug)]
+struct Job {
+    ticket: Ticket,
+    handler: u64,
+    class: CallClass,
+    request: Option<ReplyTo>,
+}
+
+/// What the next input waits for, or the handler that wants to go on.
+#[derive(Debug, Default)]
+struct Wait {
+    since: Instant,
+    ticket: Option<Ticket>,
+    /// The place in the queue of the time slice.
+    place: Option<Place>,
+    /// The signals that would let the handler go on.
+    signals: VecDeque<Input>,
+}
+
+impl Pacing {
+    /// Servers with different seeds time different steps.
+    pub(super) const fn new(seed: u64) -> Self {
+        Self { job: None, wait: None, has_turn: false, countdown: (seed % SAMPLING as u64) as u8 }
+    }
+
+    fn wait(&mut self, now: Instant) -> &mut Wait {
+        self.wait.get_or_insert_with(|| Box::new(Wait { since: now, ..Wait::default() }))
+    }
+}
+
+impl KeyedProcess {
+    /// Whether inputs must pass [`KeyedProcess::can_begin`].
+    #[inline]
+    pub(super) fn is_paced(&self) -> bool {
+        self.kind.admission.is_active()
+            || self.pacing.wait.is_some()
+            || self.activity().is_overdue()
+    }
+
+    /// Whether a handler that has begun waits for the next time slice.
+    #[inline]
+    pub(super) const fn is_preempted(&self) -> bool {
+        self.pacing.wait.is_some() && self.work.handler.is_some()
+    }
+
+    /// Gives the behavior an input without running a handler that is not admitted.
+    #[cold]
+    pub(super) fn take_paced(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        let number = if let Input::Signal(signal) = &input { signal.number() } else { None };
+        let is_awaited = self.server.as_ref().zip(number).is_some_and(|(it, n)| it.awaits(n));
+        if is_awaited && !self.can_continue(cx) {
+            self.pacing.wait(cx.now()).signals.push_back(input);
+        } else {
+            self.step(cx, |server, cx| server.handle_later(cx, input));
+        }
+    }
+
+    /// Whether the behavior may take its due input now. If not, something wakes the server later.
+    #[cold]
+    pub(super) fn can_begin(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        // Starts and stops have been admitted as a whole.
+        if self.phase != Phase::Running || self.activity().stop_cause().is_some() {
+            self.end_wait(cx);
+            return true;
+        }
+        let request = match self.server.as_ref().and_then(|server| server.due_input()) {
+            Some(Input::Request { reply_to, .. }) => Some(*reply_to),
+            // The shard is about to stop the server as idle.
+            Some(Input::Signal(Signal::Timer { .. }))
+                if self.activity().is_overdue() && !self.work.has_requests() =>
+            {
+                self.end_wait(cx);
+                return false;
+            }
+            _ => None,
+        };
+        let now = cx.now();
+        let waited = now.since(self.pacing.wait(now).since);
+        let sheddable = request.filter(|_| !cx.carries_out_late_requests());
+        let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
+        if time_left == Some(Duration::ZERO) {
+            if waited >= SHORT_LOOK_PAUSE {
+                self.kind.admission.on_expired(Stage::Handler);
+            }
+            // The behavior skips the request.
+            self.end_wait(cx);
+            return true;
+        }
+        if self.is_admitted(cx, request.is_some()) {
+            return true;
+        }
+        if request.is_some() {
+            self.activity().set_used(now);
+        }
+        let max_wait = time_left.map(|left| left.saturating_add(waited) / SHED_DIVISOR);
+        match request.zip(max_wait) {
+            Some((request, max)) if waited >= max && self.kind.admission.is_overloaded() => {
+                self.shed(cx, request);
+            }
+            // No message reaches a server that is full, so it has to poll.
+            _ if self.server.as_ref().is_some_and(|server| server.is_full()) => {
+                self.look_within(cx, super::STEP_TIME);
+            }
+            _ => self.look_within(cx, max_wait.unwrap_or(LOOK_PAUSE).max(SHORT_LOOK_PAUSE)),
+        }
+        false
+    }
+
+    /// Gets a ticket for the due input if it needs one, and then a turn in the time slice.
+    fn is_admitted(&mut self, cx: &mut ActorContext<'_>, is_request: bool) -> bool {
+        let admission = &self.kind.admission;
+        let wait = self.pacing.wait(cx.now());
+        // A nested request passes its exemption on to the inputs that are ahead of it.
+        let has_nested = self.work.has_nested();
+        let mut priority =
+            if is_request && !has_nested { Priority::Normal } else { Priority::High };
+        if has_nested {
+            wait.ticket.take_if(|ticket| !ticket.is_admitted());
+        } else if wait.ticket.is_none()
+            && admission.limits_handlers()
+            && let Some(class) = self.server.as_ref().and_then(|server| server.class_of_due_input())
+            && admission.is_slow(class)
+        {
+            wait.ticket = Some(admission.request(cx, Stage::Handler, priority, wait.since));
+        }
+        if let Some(ticket) = &wait.ticket {
+            if !ticket.is_admitted() {
+                return false;
+            }
+            priority = Priority::High;
+        }
+        self.pacing.has_turn = admission.can_run(cx, priority, &mut wait.place);
+        self.pacing.has_turn
+    }
+
+    fn shed(&mut self, cx: &mut ActorContext<'_>, request: ReplyTo) {
+        self.end_wait(cx);
+        self.server.iter_mut().for_each(|server| _ = server.take_held_requests(vec![request]));
+        self.work.close(request);
+        self.kind.counts.note_shed();
+        cx.refuse_request(request, Failure::Overloaded);
+        if self.has_due_input() {
+            self.look_within(cx, Duration::ZERO);
+        }
+    }
+
+    /// Whether a handler that has begun may use the thread now.
+    #[inline]
+    pub(super) fn can_continue(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        if self.is_preempted() {
+            return false;
+        }
+        let admission = &self.kind.admission;
+        let is_free = mem::take(&mut self.pacing.has_turn) || !admission.is_slice_in_use();
+        let mut place = None;
+        if is_free
+            || self.work.handler.is_none()
+            || admission.can_run(cx, Priority::High, &mut place)
+        {
+            return true;
+        }
+        self.pacing.wait(cx.now()).place = place;
+        false
+    }
+
+    /// Lets a preempted handler go on if its turn has come. Ends a wait whose input was refused.
+    #[inline]
+    pub(super) fn update_wait(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(wait) = &mut self.pacing.wait else { return };
+        if self.work.handler.is_none() {
+            if !self.has_due_input() {
+                self.end_wait(cx);
+            }
+        } else if self.kind.admission.can_run(cx, Priority::High, &mut wait.place) {
+            let signals = mem::take(&mut wait.signals);
+            self.pacing.wait = None;
+            self.pacing.has_turn = true;
+            self.replay(cx, signals, |process, cx, signal| {
+                process.step(cx, |server, cx| server.handle_later(cx, signal));
+            });
+        } else if self.server.as_ref().is_some_and(|server| server.is_full()) {
+            self.look_within(cx, super::STEP_TIME);
+        }
+    }
+
+    fn end_wait(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(wait) = self.pacing.wait.take() else { return };
+        let admission = &self.kind.admission;
+        wait.place.into_iter().for_each(|place| admission.cancel_run(place));
+        if let Some(ticket) = wait.ticket {
+            drop(ticket);
+            admission.dispatch(cx);
+        }
+    }
+
+    /// Lets the behavior take its due input, with the ticket that it has waited for.
+    #[inline]
+    pub(super) fn begin_due_input(&mut self, cx: &mut ActorContext<'_>) {
+        let ticket = self.pacing.wait.take().and_then(|wait| wait.ticket);
+        self.step_with(cx, ticket, |server, cx| server.take_due_input(cx));
+    }
+
+    /// Reads the steady clock if the next step is to be timed.
+    #[inline]
+    pub(super) fn start_stopwatch(&mut self) -> Option<Duration> {
+        let is_sampled = self.pacing.countdown == 0;
+        self.pacing.countdown = if is_sampled { SAMPLING } else { self.pacing.countdown } - 1;
+        let is_timed = is_sampled || self.kind.admission.is_slice_in_use();
+        is_timed.then(|| self.kind.options.clocks.read())?.map(|(steady, _)| steady)
+    }
+
+    /// Charges the time slice for a step that began at this reading of the steady clock.
+    pub(super) fn stop_stopwatch(&mut self, cx: &mut ActorContext<'_>, began: Duration) {
+        let Some((steady, _)) = self.kind.options.clocks.read() else { return };
+        let time = steady.saturating_sub(began);
+        if time >= MIN_CHARGE {
+            self.pacing.countdown = 0;
+            self.kind.admission.charge(cx, time);
+        }
+    }
+
+    /// Tells the window which handler a step has ended or begun. `begun` is the request that the step
+    /// has begun and not answered, and whether that is nested.
+    #[inline]
+    pub(super) fn track_handler(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        ticket: Option<Ticket>,
+        is_new: bool,
+        begun: Option<(ReplyTo, bool)>,
+    ) {
+        let handler = self.work.handler.map(|handler| handler.number);
+        let call_class = cx.call_class.take();
+        if let Some(job) = self.pacing.job.take_if(|job| Some(job.handler) != handler) {
+            let is_late = job.request.is_some_and(|request| cx.has_gone(&request));
+            job.ticket.finish(cx, Outcome { is_late, class: Some(job.class) });
+        }
+        let (request, is_nested) = begun.unzip();
+        let is_job = is_new && self.phase == Phase::Running && is_nested != Some(true);
+        if let Some(handler) = handler.filter(|_| is_job) {
+            let ticket = ticket.unwrap_or_else(|| self.kind.admission.register_handler(cx));
+            let class = call_class.unwrap_or(CallClass::NO_CALL);
+            self.pacing.job = Some(Box::new(Job { ticket, handler, class, request }));
+        } else if let Some(ticket) = ticket {
+            ticket.finish(cx, Outcome { is_late: false, class: call_class });
+        }
+    }
+}

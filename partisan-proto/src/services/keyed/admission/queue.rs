@@ -1,0 +1,85 @@
+//! The order in which waiting jobs are admitted: by priority, and then adaptive LIFO.
+//!
+//! The oldest job goes first, so a burst is served in its order. In an overload, the oldest job is
+//! always about to time out, and serving it wastes the capacity. So once a caller has given up in
+//! the queue, the newest job goes first, until the queue has been empty.
+
+use alloc::collections::BTreeMap;
+
+use crate::types::{Instant, Serial};
+
+/// The waiting jobs. The limits on servers and on pending starts bound their number.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    waiters: BTreeMap<Place, Waiter>,
+    is_overloaded: bool,
+}
+
+/// The position of a job in a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    pub(super) priority: Priority,
+    pub(super) since: Instant,
+    pub(super) id: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// Other work waits for this job, and it cannot be shed.
+    High,
+    Normal,
+    /// Nothing waits for this job.
+    Low,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiter {
+    pub(super) process: Serial,
+    /// `Some` if this is no job itself, but reserves room for so many of [`Priority::High`].
+    pub(super) reservation: Option<usize>,
+}
+
+impl Queue {
+    pub(super) fn len(&self) -> usize {
+        self.waiters.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    pub(super) const fn is_overloaded(&self) -> bool {
+        self.is_overloaded
+    }
+
+    pub(super) fn has(&self, place: Place) -> bool {
+        self.waiters.contains_key(&place)
+    }
+
+    /// The priority of the job that goes next.
+    pub(super) fn priority(&self) -> Option<Priority> {
+        self.waiters.first_key_value().map(|(place, _)| place.priority)
+    }
+
+    pub(super) fn push(&mut self, place: Place, waiter: Waiter) {
+        self.waiters.insert(place, waiter);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<(Place, Waiter)> {
+        let is_lifo = self.is_overloaded && self.priority()? != Priority::High;
+        let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };
+        self.is_overloaded &= !self.is_empty();
+        next
+    }
+
+    /// Returns whether the job was waiting.
+    pub(super) fn remove(&mut self, place: Place) -> bool {
+        let was_waiting = self.waiters.remove(&place).is_some();
+        self.is_overloaded &= !self.is_empty();
+        was_waiting
+    }
+
+    pub(super) fn on_expired(&mut self) {
+        self.is_overloaded = !self.is_empty();
+    }
+}

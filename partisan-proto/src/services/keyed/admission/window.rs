@@ -1,0 +1,171 @@
+//! The jobs of one stage: those in flight, and those that wait for room under the limit.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::limit::{Limit, Sample};
+use super::queue::{Place, Priority, Queue, Waiter};
+use super::saturation::SLOW;
+use crate::processes::behaviour::CallClass;
+use crate::types::{Duration, Instant};
+
+/// A limit under which no job has had to wait for this long is out of date, and starts anew.
+const RESET_AFTER: Duration = Duration::from_secs(5);
+/// A class counts as fast again after this many fast jobs in a row.
+const FAST_STREAK: u8 = 16;
+
+#[derive(Debug)]
+pub(super) struct Window {
+    pub(super) limit: Limit,
+    pub(super) queue: Queue,
+    in_flight: BTreeMap<u64, Job>,
+    /// The jobs in flight that count toward the limit, oldest first. A job drops out when it is far
+    /// older than the others, so long polls and hung keys cannot fill the window.
+    counted: BTreeSet<(Instant, u64)>,
+    reservations: BTreeMap<u64, usize>,
+    /// For each class that is slow, how many fast jobs it takes to clear it.
+    slow_classes: BTreeMap<CallClass, u8>,
+    /// When a job last had to wait, or the limit started anew.
+    needed_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Job {
+    began: Instant,
+    /// The counted jobs at its admission, with itself.
+    concurrency: usize,
+    /// All jobs in flight at that time.
+    in_flight: usize,
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Outcome {
+    /// Whether its caller had gone.
+    pub(crate) is_late: bool,
+    /// `None` for starts and stops.
+    pub(crate) class: Option<CallClass>,
+}
+
+impl Window {
+    pub(super) fn new(limit: Limit) -> Self {
+        Self {
+            limit,
+            queue: Queue::default(),
+            in_flight: BTreeMap::new(),
+            counted: BTreeSet::new(),
+            reservations: BTreeMap::new(),
+            slow_classes: BTreeMap::new(),
+            needed_at: Instant::ZERO,
+        }
+    }
+
+    pub(super) fn is_slow(&self, class: CallClass) -> bool {
+        self.slow_classes.contains_key(&class)
+    }
+
+    /// Admits a job, or queues it.
+    pub(super) fn request(&mut self, now: Instant, place: Place, waiter: Waiter) {
+        self.expire(now);
+        if self.queue.is_empty() && self.has_room(place.priority) {
+            return self.begin(now, place, waiter.reservation);
+        }
+        if self.queue.is_empty() {
+            self.limit.on_full(now);
+        }
+        self.needed_at = now;
+        self.queue.push(place, waiter);
+    }
+
+    /// Adds a job whatever the limit.
+    pub(super) fn register(&mut self, now: Instant, place: Place) {
+        self.expire(now);
+        self.begin(now, place, None);
+    }
+
+    /// Admits the waiting jobs for which there is room.
+    pub(super) fn admit(&mut self, now: Instant, admitted: &mut Vec<(Place, Waiter)>) {
+        while self.queue.priority().is_some_and(|priority| self.has_room(priority))
+            && let Some((place, waiter)) = self.queue.pop()
+        {
+            self.needed_at = now;
+            self.begin(now, place, waiter.reservation);
+            admitted.push((place, waiter));
+        }
+    }
+
+    pub(super) fn poll(&mut self, now: Instant) {
+        self.expire(now);
+        if !self.queue.is_empty() {
+            self.limit.on_waiting(now, self.counted.len());
+        }
+    }
+
+    pub(super) fn finish(&mut self, now: Instant, place: Place, outcome: Outcome) {
+        let job = self.in_flight.get(&place.id).copied();
+        self.remove(place);
+        let Some(Job { began, concurrency, in_flight }) = job else { return };
+        let latency = now.since(began);
+        let was_limited = self.limit.is_set();
+        // Jobs that bypass the limit because they are fast say nothing about the bottleneck.
+        if outcome.class.is_some_and(|class| !self.classify(class, latency)) && was_limited {
+            return;
+        }
+        let sample = Sample { latency, concurrency, in_flight, is_late: outcome.is_late };
+        self.limit.on_finished(now, sample, self.in_flight.len());
+        if !was_limited {
+            self.needed_at = now;
+        }
+    }
+
+    /// Forgets a job or a reservation, whether it waits or is in flight.
+    pub(super) fn remove(&mut self, place: Place) {
+        if let Some(job) = self.in_flight.remove(&place.id) {
+            self.counted.remove(&(job.began, place.id));
+        } else if !self.queue.remove(place) {
+            self.reservations.remove(&place.id);
+        }
+    }
+
+    fn has_room(&self, priority: Priority) -> bool {
+        // Reservations are made for the jobs of high priority. Jobs that take no time need none.
+        let ignores_reservations = priority == Priority::High || self.limit.are_jobs_instant();
+        let reserved = if ignores_reservations { 0 } else { self.reservations.values().sum() };
+        self.limit.exceeds(self.counted.len() + reserved)
+    }
+
+    fn begin(&mut self, now: Instant, Place { id, .. }: Place, reservation: Option<usize>) {
+        if let Some(jobs) = reservation {
+            self.reservations.insert(id, jobs);
+            return;
+        }
+        self.counted.insert((now, id));
+        let in_flight = self.in_flight.len() + 1;
+        self.in_flight.insert(id, Job { began: now, concurrency: self.counted.len(), in_flight });
+    }
+
+    fn expire(&mut self, now: Instant) {
+        let max_age = self.limit.max_age();
+        while self.counted.first().is_some_and(|(began, _)| now.since(*began) > max_age) {
+            self.counted.pop_first();
+        }
+        if self.queue.is_empty() && now.since(self.needed_at) > RESET_AFTER {
+            self.needed_at = now;
+            self.limit.reset(self.counted.len());
+        }
+    }
+
+    /// Notes the latency of a job of a class. Returns whether the class was or is slow.
+    fn classify(&mut self, class: CallClass, latency: Duration) -> bool {
+        if latency >= SLOW {
+            self.slow_classes.insert(class, FAST_STREAK);
+            return true;
+        }
+        let Some(streak) = self.slow_classes.get_mut(&class) else { return false };
+        *streak -= 1;
+        if *streak == 0 {
+            self.slow_classes.remove(&class);
+        }
+        true
+    }
+}

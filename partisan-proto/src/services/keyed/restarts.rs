@@ -1,0 +1,95 @@
+//! The keys that had a timer set when their shard moved, until they run on their next host.
+//!
+//! The router locates them as it does for a call, a few at a time, so that they do not crowd out the
+//! starts for which a caller waits. A router that leaves cannot wait for that, and passes the keys on
+//! to another host. A host before 0.1.4 refuses them, and the router starts what it has time for.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::messages::{MAX_RESTART_BATCH, QUESTION_TIMEOUT, write_restart};
+use super::placement::Placement;
+use super::requests::Requests;
+use crate::interface::{Server, Signal};
+use crate::processes::ActorContext;
+use crate::processes::overview::Role;
+use crate::types::{ProcessId, read_whole};
+
+/// How many keys the router locates at once.
+const MAX_IN_FLIGHT: usize = 32;
+/// How many batches are on their way to other hosts at once.
+const MAX_TRANSFERS: usize = 16;
+/// A router with so many keys takes none from other hosts.
+const MAX_KEYS: usize = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Restarts {
+    queued: BTreeSet<String>,
+    /// The keys that another router was asked to take, by the number of the call.
+    transfers: BTreeMap<u64, (ProcessId, Vec<String>)>,
+    /// The routers that have not taken any.
+    refusing: Vec<ProcessId>,
+}
+
+impl Restarts {
+    /// The keys that the router has neither begun to locate nor passed on.
+    pub(super) fn count(&self) -> usize {
+        self.queued.len() + self.transfers.values().map(|(_, keys)| keys.len()).sum::<usize>()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.queued.len() < MAX_KEYS
+    }
+
+    pub(super) fn add(&mut self, keys: impl IntoIterator<Item = String>) {
+        self.queued.extend(keys);
+    }
+
+    pub(super) fn on_signal(&mut self, signal: &Signal) {
+        let Signal::Answer { number, result } = signal else { return };
+        let Some((router, keys)) = self.transfers.remove(number) else { return };
+        // After a lost answer both routers locate the keys, which starts each server only once.
+        if !result.as_ref().is_ok_and(|payload| read_whole(payload) == Ok(true)) {
+            self.refusing.push(router);
+            self.add(keys);
+        }
+    }
+
+    pub(super) fn run(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        placement: &Placement,
+        requests: &mut Requests,
+    ) {
+        if !placement.is_leaving() {
+            self.refusing.clear();
+        } else if placement.has_shards() {
+            // Until the deadline, the database belongs to the final writes.
+            return;
+        } else if let Some(host) = self.heir(placement) {
+            self.add(requests.take_restarts());
+            return self.transfer(cx, host);
+        }
+        while requests.restarts() < MAX_IN_FLIGHT
+            && let Some(key) = self.queued.pop_first()
+        {
+            requests.restart(cx.now(), key);
+        }
+    }
+
+    fn heir(&self, placement: &Placement) -> Option<ProcessId> {
+        let hosts = placement.peers.all().filter(|peer| peer.role == Role::Host);
+        hosts.map(|host| host.router).find(|router| !self.refusing.contains(router))
+    }
+
+    fn transfer(&mut self, cx: &mut ActorContext<'_>, host: ProcessId) {
+        while !self.queued.is_empty() && self.transfers.len() < MAX_TRANSFERS {
+            let keys = core::iter::from_fn(|| self.queued.pop_first());
+            let keys: Vec<String> = keys.take(MAX_RESTART_BATCH).collect();
+            let request = write_restart(&keys);
+            let call = cx.call(Server::Process(host.into()), request, Some(QUESTION_TIMEOUT));
+            self.transfers.insert(call, (host, keys));
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! How a shard locates the server of a key, and starts it when the window of starts has room.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::mem;
+
+use super::{ACTIVATION_BITS, EXPLAIN_AFTER, MIN_LOOK, Phase, Queued, Shard, Task};
+use crate::processes::ActorContext;
+use crate::services::keyed::activation::KeyedProcess;
+use crate::services::keyed::admission::{Outcome, Priority, Stage, Ticket};
+use crate::services::keyed::messages::Found;
+use crate::services::keyed::shared::{Activity, Gate, Kind};
+use crate::services::keyed::slot::{Asking, MAX_ASKING, Slot, State};
+use crate::services::keyed::{Activation, KeyedError, START_TIMEOUT, check_key};
+use crate::types::{Instant, ProcessId, ReplyTo, Serial};
+
+/// A key whose server waits for admission.
+///
+/// A router repeats its question after each explanation, but only while it has a caller. So the
+/// start begins only while a question is open, and is forgotten when the questions end.
+#[derive(Debug)]
+pub(super) struct PendingStart {
+    since: Instant,
+    /// `None` if its turn came between two questions. The next question takes the old place again.
+    ticket: Option<Ticket>,
+    asking: Asking,
+    /// The time of its [`Task::CheckPending`].
+    due: Instant,
+}
+
+impl Shard {
+    /// Returns the answer, unless the router has to wait for it.
+    pub(super) fn locate(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: String,
+        router: ReplyTo,
+        is_nested: bool,
+    ) -> Option<Found> {
+        let Some(&serial) = self.keys.get(&key) else {
+            return self.request_start(cx, key, router, is_nested).err().map(Err);
+        };
+        let slot = self.servers.get_mut(&serial)?;
+        if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
+            return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, router));
+        }
+        if slot.asking.is_empty() {
+            self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
+        }
+        (!slot.asking.add(router)).then_some(Err(KeyedError::NotRunning))
+    }
+
+    fn request_start(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: String,
+        router: ReplyTo,
+        is_nested: bool,
+    ) -> Result<(), KeyedError> {
+        check_key(&key)?;
+        let is_paused = self.phase == Phase::Serving && !self.gate.admits(is_nested);
+        let is_full = self.pending.len() >= MAX_ASKING && !self.pending.contains_key(&key);
+        if is_paused || is_full {
+            return Err(KeyedError::NotRunning);
+        }
+        if let Some(error) = self.failures.get(&key) {
+            return Err(error.clone());
+        }
+        let now = cx.now();
+        let fresh = PendingStart { since: now, ticket: None, asking: Asking::default(), due: now };
+        let pending = self.pending.entry(key.clone()).or_insert(fresh);
+        if pending.asking.is_empty() {
+            let task = || Task::CheckPending(key.clone());
+            self.agenda.reschedule(&mut pending.due, now + EXPLAIN_AFTER, task);
+        }
+        if !pending.asking.add(router) {
+            return Err(KeyedError::NotRunning);
+        }
+        // The caller of a nested request may be a start that holds the last ticket. A kept key has no
+        // caller that would retry, and must not starve in an overload.
+        if is_nested || self.kind.options.kept.contains(&key) {
+            self.queued.cancel(&mut pending.ticket);
+            self.start_pending(cx, key);
+        } else if pending.ticket.is_none() {
+            let ticket =
+                self.kind.admission.request(cx, Stage::Start, Priority::Normal, pending.since);
+            if self.queued.enter(pending.ticket.insert(ticket), || Queued::Start(key.clone())) {
+                self.start_pending(cx, key);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_start_admitted(&mut self, cx: &mut ActorContext<'_>, key: String) {
+        let Some(pending) = self.pending.get_mut(&key) else { return };
+        if self.gate != Gate::Open {
+            pending.asking.answer(cx, &Err(KeyedError::NotRunning));
+            self.remove_pending(&key);
+        } else if pending.asking.is_empty() {
+            self.queued.cancel(&mut pending.ticket);
+        } else {
+            self.start_pending(cx, key);
+        }
+    }
+
+    pub(super) fn on_pending_timer(&mut self, cx: &mut ActorContext<'_>, key: &str) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        if pending.asking.is_empty() {
+            self.remove_pending(key);
+            return self.kind.admission.on_expired(Stage::Start);
+        }
+        pending.asking.answer(cx, &Err(KeyedError::Starting));
+        let task = || Task::CheckPending(key.into());
+        self.agenda.reschedule(&mut pending.due, cx.now() + 2 * EXPLAIN_AFTER, task);
+    }
+
+    /// Sends the routers of all pending starts on to the next host.
+    pub(super) fn refuse_pending(&mut self, cx: &mut ActorContext<'_>) {
+        for mut pending in mem::take(&mut self.pending).into_values() {
+            pending.asking.answer(cx, &Err(KeyedError::NotRunning));
+            self.queued.cancel(&mut pending.ticket);
+        }
+    }
+
+    fn remove_pending(&mut self, key: &str) {
+        let Some((key, mut pending)) = self.pending.remove_entry(key) else { return };
+        self.queued.cancel(&mut pending.ticket);
+        self.agenda.remove(pending.due, Task::CheckPending(key));
+    }
+
+    fn start_pending(&mut self, cx: &mut ActorContext<'_>, key: String) {
+        let Some(mut pending) = self.pending.remove(&key) else { return };
+        self.agenda.remove(pending.due, Task::CheckPending(key.clone()));
+        match self.activate(cx, key) {
+            Ok((serial, slot)) => {
+                slot.asking = pending.asking;
+                slot.ticket = pending.ticket;
+                self.agenda.add(pending.due, Task::Explain(serial));
+            }
+            Err(error) => {
+                pending.asking.answer(cx, &Err(error));
+                self.queued.cancel(&mut pending.ticket);
+            }
+        }
+    }
+
+    /// Spawns the server of a key.
+    pub(super) fn activate(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: String,
+    ) -> Result<(Serial, &mut Slot), KeyedError> {
+        let Kind { options, counts, .. } = &*self.kind;
+        let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
+        if self.activations == 1 << ACTIVATION_BITS {
+            // The fencing tokens of this lease are used up. The next holder gets new ones.
+            self.drain(cx);
+            return Err(KeyedError::NotRunning);
+        }
+        let fence = (self.fence << ACTIVATION_BITS) + self.activations;
+        self.activations += 1;
+        let now = cx.now();
+        let is_extra = self.phase != Phase::Serving;
+        let timeout = if is_extra { options.grace } else { START_TIMEOUT };
+        let activity = Arc::new(Activity::new(Arc::clone(&self.tenure), now));
+        activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
+        let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
+        let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
+        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
+        self.keys.insert(key.clone(), serial);
+        self.servers.insert(serial, Slot::new(now, key, activity, is_extra));
+        self.set_server_timer(serial, now + timeout);
+        self.servers.get_mut(&serial).map(|slot| (serial, slot)).ok_or(KeyedError::NotRunning)
+    }
+
+    pub(super) fn on_started(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        // The shard may have stopped the server while this message was on its way.
+        if slot.state != State::Starting {
+            return;
+        }
+        slot.state = State::Running;
+        slot.announce(cx, ProcessId { serial, ..cx.me() });
+        if let Some(ticket) = slot.ticket.take() {
+            ticket.finish(cx, Outcome::default());
+        }
+        let delay = if slot.is_extra { MIN_LOOK } else { self.kind.options.idle };
+        self.set_server_timer(serial, cx.now() + delay);
+    }
+}

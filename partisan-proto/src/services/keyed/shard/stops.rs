@@ -1,0 +1,196 @@
+//! How a shard stops one server.
+//!
+//! A stop waits for room in the window of stops, and the server goes on serving meanwhile. Its grace
+//! counts from the admission, so a final write never spends it in the queue of the database behind
+//! thousands of others.
+
+use super::{ABORT_TIMEOUT, MAX_FAILURES, MIN_LOOK, Phase, Queued, SLOW_LOOK, Shard, Task};
+use crate::processes::ActorContext;
+use crate::processes::behaviour::Report;
+use crate::services::keyed::activation::LOOK_PAUSE;
+use crate::services::keyed::admission::{Outcome, Priority, Stage};
+use crate::services::keyed::local::RESTART;
+use crate::services::keyed::messages::STOP;
+use crate::services::keyed::moving::MIN_PAUSE;
+use crate::services::keyed::shared::Gate;
+use crate::services::keyed::slot::{Slot, State};
+use crate::services::keyed::{KeyedError, START_PAUSE, StopCause};
+use crate::types::{ExitReason, Instant, ProcessId, Serial};
+
+/// Why a server waits to be stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Idle,
+    /// Its shard is about to move, and still serves.
+    Evict,
+    /// Its shard drains, so the callers of all its keys wait.
+    Drain,
+}
+
+impl Shard {
+    /// Sets the time of the next [`Shard::on_server_timer`], at the latest to the shutdown deadline.
+    pub(super) fn set_server_timer(&mut self, serial: Serial, at: Instant) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let deadline = self.deadline.filter(|_| slot.state != State::Aborted);
+        let at = deadline.map_or(at, |deadline| deadline.min(at));
+        self.agenda.reschedule(&mut slot.due, at, || Task::CheckServer(serial));
+    }
+
+    /// Stops a server that is idle, and kills one that takes too long to start or to stop.
+    pub(super) fn on_server_timer(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let now = cx.now();
+        let options = &self.kind.options;
+        let server = ProcessId { serial, ..cx.me() };
+        let can_wait = self.deadline.is_none_or(|deadline| now < deadline);
+        let last_used = slot.activity.last_used();
+        let idle_at = last_used.unwrap_or(now) + options.idle;
+        let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
+        match slot.state {
+            State::Running if !can_wait => self.stop_now(cx, serial, StopCause::Shutdown),
+            // Its admission decides what comes next.
+            State::Running if slot.ticket.is_some() => {}
+            // A router has just located this server, and its call may still be in flight.
+            State::Running if slot.expects_callers(now) => {
+                let delay = if slot.is_extra { MIN_LOOK } else { options.idle.max(SLOW_LOOK) };
+                self.set_server_timer(serial, now + delay);
+            }
+            State::Running if slot.is_extra => self.request_stop(cx, serial, Purpose::Drain),
+            State::Running if options.kept.contains(&slot.key) => {}
+            State::Running if now < idle_at => self.set_server_timer(serial, idle_at),
+            // Only background work is left. It may finish, but no timer begins more of it.
+            State::Running if slot.activity.busy_since().is_some() => {
+                last_used.into_iter().for_each(|time| slot.activity.set_overdue(time));
+                self.set_server_timer(serial, now + options.idle.min(LOOK_PAUSE));
+            }
+            State::Running => self.request_stop(cx, serial, Purpose::Idle),
+            State::Stopping if can_wait && now < grace_end => {
+                self.set_server_timer(serial, grace_end)
+            }
+            State::Stopping => {
+                slot.state = State::Aborted;
+                slot.activity.abort();
+                cx.send(&server.into(), STOP.write(&()));
+                self.set_server_timer(serial, now + ABORT_TIMEOUT);
+            }
+            State::Starting | State::Aborted => cx.exit(server, ExitReason::Kill),
+        }
+    }
+
+    /// Queues the stop of a server that runs, in place of any earlier request.
+    pub(super) fn request_stop(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        serial: Serial,
+        purpose: Purpose,
+    ) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let priority = match purpose {
+            Purpose::Drain => Priority::High,
+            Purpose::Evict => Priority::Normal,
+            Purpose::Idle => Priority::Low,
+        };
+        self.queued.cancel(&mut slot.ticket);
+        let ticket = self.kind.admission.request(cx, Stage::Stop, priority, cx.now());
+        if self.queued.enter(slot.ticket.insert(ticket), || Queued::Stop(serial, purpose)) {
+            self.on_stop_admitted(cx, serial, purpose);
+        } else if let Some(deadline) = self.deadline {
+            self.set_server_timer(serial, deadline);
+        }
+    }
+
+    /// Stops a server, unless the reason has gone while it waited.
+    pub(super) fn on_stop_admitted(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        serial: Serial,
+        purpose: Purpose,
+    ) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        let now = cx.now();
+        match purpose {
+            Purpose::Drain => self.stop(cx, serial, self.cause_of_drain()),
+            Purpose::Idle if slot.is_unused_for(now, self.kind.options.idle) => {
+                self.stop(cx, serial, StopCause::Idle);
+            }
+            // A server that was called just now would only be started here again.
+            Purpose::Evict if self.moving.is_some() && slot.is_unused_for(now, MIN_PAUSE) => {
+                self.stop(cx, serial, StopCause::Move);
+            }
+            Purpose::Idle | Purpose::Evict => {
+                self.queued.cancel(&mut slot.ticket);
+                self.set_server_timer(serial, now);
+            }
+        }
+    }
+
+    /// Stops a server without admission.
+    pub(super) fn stop_now(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        if matches!(slot.state, State::Starting | State::Running) {
+            self.queued.cancel(&mut slot.ticket);
+            self.stop(cx, serial, cause);
+        }
+    }
+
+    fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        slot.state = State::Stopping;
+        // In a shutdown the server may still work, and so may handlers that call it.
+        let is_shutdown = cause == StopCause::Shutdown;
+        slot.activity.set_gate(if is_shutdown { Gate::Nested } else { Gate::Final });
+        slot.activity.stop(cause);
+        cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
+        self.set_server_timer(serial, cx.now() + self.kind.options.grace);
+    }
+
+    /// Forgets a server that has ended. `error` is for its callers if it was starting.
+    pub(super) fn on_ended(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        serial: Serial,
+        error: KeyedError,
+    ) {
+        let Some(mut slot) = self.servers.remove(&serial) else { return };
+        self.agenda.remove(slot.due, Task::CheckServer(serial));
+        self.keys.remove(&slot.key);
+        if slot.state == State::Running {
+            // It has ended by itself, perhaps while its stop was queued.
+            self.queued.cancel(&mut slot.ticket);
+        } else if let Some(ticket) = slot.ticket.take() {
+            ticket.finish(cx, Outcome::default());
+        }
+        if let Some(reason) = slot.crash(&error) {
+            self.kind.counts.note_crash(slot.state == State::Aborted);
+            let kind = self.kind.options.kind().into();
+            cx.report(Report::KeyCrashed { kind, key: slot.key.clone(), reason });
+        }
+        if self.moving.is_some() {
+            // This may be the moment to move, before its callers start the next server here.
+            self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::CheckMove);
+        }
+        self.restart_for_timers(cx, &slot);
+        if slot.state != State::Starting || error == KeyedError::NotRunning {
+            // The routers ask again, which starts the next server.
+            return slot.asking.answer(cx, &Err(KeyedError::NotRunning));
+        }
+        slot.asking.answer(cx, &Err(error.clone()));
+        if self.failures.len() < MAX_FAILURES {
+            self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
+            self.failures.insert(slot.key, error);
+        }
+    }
+
+    /// Starts the successor of a server that was stopped with a timer set, so that it can set it again.
+    fn restart_for_timers(&mut self, cx: &mut ActorContext<'_>, slot: &Slot) {
+        let Some(cause) = slot.activity.stop_cause().filter(|_| slot.activity.is_kept()) else {
+            return;
+        };
+        if cause == StopCause::Idle && self.phase == Phase::Serving && self.gate == Gate::Open {
+            // A handler on another thread set the timer just as this process found the server idle.
+            _ = self.activate(cx, slot.key.clone());
+        } else if self.kind.options.restarts_for_timers {
+            cx.send(&self.router.into(), RESTART.write(&slot.key));
+        }
+    }
+}
