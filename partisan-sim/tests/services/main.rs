@@ -29,6 +29,8 @@
 //!
 //! The workload does not reach the limits on the number of leases and of places in groups; other tests do.
 //!
+//! `production` runs thousands of keys on one slow database, and describes itself.
+//!
 //! `whole_api` calls every method of `Node` from several tasks at once, and demands that two runs of each
 //! seed send the same bytes at the same times.
 
@@ -44,6 +46,7 @@ mod machines;
 mod memory;
 mod on_demand;
 mod overload;
+mod production;
 mod reports;
 mod retire;
 mod runner;
@@ -56,6 +59,7 @@ mod voters;
 mod whole_api;
 
 use std::error::Error;
+use std::ops::Range;
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
@@ -66,6 +70,14 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 async fn pass(span: Duration) {
     sleep_until(Instant::now() + span).await;
+}
+
+/// The range in a variable of the environment, such as `0..100`.
+fn range(variable: &str, default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var(variable) else { return default };
+    let parse = |(start, end): (&str, &str)| Some(start.parse().ok()?..end.parse().ok()?);
+    let range = text.split_once("..").and_then(parse).filter(|range| !range.is_empty());
+    range.unwrap_or_else(|| panic!("{variable} is `{text}`: set it to a range such as `3..9`"))
 }
 
 async fn cluster(simulation: &Simulation, nodes: usize) -> Result<LocalCluster, Box<dyn Error>> {

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use self::changes::Operator;
 use self::ledger::{Ledger, Phase, Tally};
 use self::plan::{EXPIRY, Overlay, Plan};
-use crate::{MINUTE, pass};
+use crate::{MINUTE, pass, range};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -207,14 +207,6 @@ fn neighborhood(ledger: &Ledger, random: &mut Stream) -> Outcome<(Node, Vec<Node
     } else {
         Ok((node, nodes))
     }
-}
-
-/// The range in a variable of the environment, such as `0..100`.
-fn range(variable: &str, default: Range<u64>) -> Range<u64> {
-    let Ok(text) = std::env::var(variable) else { return default };
-    let parse = |(start, end): (&str, &str)| Some(start.parse().ok()?..end.parse().ok()?);
-    let range = text.split_once("..").and_then(parse).filter(|range| !range.is_empty());
-    range.unwrap_or_else(|| panic!("{variable} is `{text}`: set it to a range such as `3..9`"))
 }
 
 /// Runs all seeds, and prints how each promise fared.
