@@ -340,6 +340,10 @@ impl KeyedProcess {
 
     /// Asks which callers still wait, and judges a handler for which none does.
     fn look(&mut self, cx: &mut ActorContext<'_>) {
+        if self.is_preempted() {
+            // The router may have been killed.
+            self.kind.admission.poll(cx);
+        }
         if self.work.is_awaited() && self.question.is_none() {
             self.question = ask_which_ended(cx, &self.work.begun());
         }

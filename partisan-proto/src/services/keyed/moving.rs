@@ -25,6 +25,7 @@ const SERVING_FACTOR: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Move {
     pub(super) began: Instant,
+    pub(super) has_planned: bool,
     /// The beginning and the length of the present pause.
     pause: Option<(Instant, Duration)>,
     next_pause: Instant,
@@ -44,14 +45,15 @@ pub(super) struct Plan {
 
 impl Move {
     pub(super) const fn new(now: Instant, permit: Option<Permit>) -> Self {
-        Self { began: now, pause: None, next_pause: now, _permit: permit }
+        Self { began: now, has_planned: false, pause: None, next_pause: now, _permit: permit }
     }
 
     /// Looks at the servers. Returns `None` if the shard can move.
     pub(super) fn plan(&mut self, now: Instant, servers: &BTreeMap<Serial, Slot>) -> Option<Plan> {
+        self.has_planned = true;
         let since = |(serial, slot): (&Serial, &Slot)| Some((*serial, slot.activity.busy_since()?));
         let mut busy: Vec<_> =
-            servers.iter().filter(|(_, slot)| !slot.is_saving()).filter_map(since).collect();
+            servers.iter().filter(|(_, slot)| !slot.is_evicted).filter_map(since).collect();
         let gate = self.poll(now, busy.iter().map(|(_, since)| *since).min())?;
         busy.retain(|(_, since)| gate != Gate::Open || self.is_old(now, *since));
         let late: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();

@@ -192,8 +192,8 @@ impl KeyedCounts {
         self.totals.killed.load(Relaxed)
     }
 
-    /// Returns how many requests were refused because the servers together overloaded their threads or
-    /// their database.
+    /// Returns how many requests and starts were refused or expired while they waited for admission, because
+    /// the servers together overloaded their threads or their database.
     #[must_use]
     pub fn shed(&self) -> usize {
         self.totals.shed.load(Relaxed)

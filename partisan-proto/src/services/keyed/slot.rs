@@ -25,6 +25,8 @@ pub(super) struct Slot {
     pub(super) due: Instant,
     /// Whether the shard started the server while it drained, for a nested request.
     pub(super) is_extra: bool,
+    /// Whether it was stopped ahead of a move while it had no work, so that only its final write is left.
+    pub(super) is_evicted: bool,
     /// The routers that wait for this server, or for the next if it stops.
     pub(super) asking: Asking,
     /// When a router last learned of the server.
@@ -55,6 +57,7 @@ impl Slot {
             activity,
             due: now,
             is_extra,
+            is_evicted: false,
             asking: Asking::default(),
             located_at: now,
             ticket: None,
@@ -66,11 +69,6 @@ impl Slot {
         self.activity.last_used().is_some_and(|used| now.since(used) >= span)
             && self.activity.busy_since().is_none()
             && !self.expects_callers(now)
-    }
-
-    /// Whether only the final write of an admitted stop is left, which is known to be short.
-    pub(super) fn is_saving(&self) -> bool {
-        self.state == State::Stopping && self.ticket.is_some() && !self.is_awaited()
     }
 
     /// Returns the answer for a router that will call this server. The server waits for that call.

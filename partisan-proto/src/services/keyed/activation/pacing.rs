@@ -115,7 +115,8 @@ impl KeyedProcess {
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
         if time_left == Some(Duration::ZERO) {
             if waited >= SHORT_LOOK_PAUSE {
-                self.kind.admission.on_expired(Stage::Handler);
+                self.kind.admission.on_expired(Stage::Handler, waited);
+                self.kind.counts.note_shed();
             }
             // The behavior skips the request.
             self.end_wait(cx);
@@ -129,14 +130,19 @@ impl KeyedProcess {
         }
         let max_wait = time_left.map(|left| left.saturating_add(waited) / SHED_DIVISOR);
         match request.zip(max_wait) {
-            Some((request, max)) if waited >= max && self.kind.admission.is_overloaded() => {
+            Some((request, max))
+                if waited >= max && self.kind.admission.is_hopeless(max * SHED_DIVISOR) =>
+            {
                 self.shed(cx, request);
             }
             // No message reaches a server that is full, so it has to poll.
             _ if self.server.as_ref().is_some_and(|server| server.is_full()) => {
                 self.look_within(cx, super::STEP_TIME);
             }
-            _ => self.look_within(cx, max_wait.unwrap_or(LOOK_PAUSE).max(SHORT_LOOK_PAUSE)),
+            _ => self.look_within(
+                cx,
+                max_wait.unwrap_or(LOOK_PAUSE).clamp(SHORT_LOOK_PAUSE, 2 * LOOK_PAUSE),
+            ),
         }
         false
     }
@@ -247,10 +253,9 @@ impl KeyedProcess {
     /// Charges the time slice for a step that began at this reading of the steady clock.
     pub(super) fn stop_stopwatch(&mut self, cx: &mut ActorContext<'_>, began: Duration) {
         let Some((steady, _)) = self.kind.options.clocks.read() else { return };
-        let time = steady.saturating_sub(began);
-        if time >= MIN_CHARGE {
+        if steady.saturating_sub(began) >= MIN_CHARGE {
             self.pacing.countdown = 0;
-            self.kind.admission.charge(cx, time);
+            self.kind.admission.charge(cx, began..steady);
         }
     }
 

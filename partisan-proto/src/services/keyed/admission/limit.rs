@@ -15,8 +15,8 @@
 
 use alloc::collections::VecDeque;
 
-use super::Stage;
 use super::saturation::{Measurement, Saturation};
+use super::{Priority, Stage};
 use crate::services::keyed::messages::QUESTION_TIMEOUT;
 use crate::types::{Duration, Instant};
 
@@ -113,12 +113,15 @@ impl Limit {
         self.jobs.is_some()
     }
 
-    pub(super) fn exceeds(&self, jobs: usize) -> bool {
-        self.jobs.is_none_or(|limit| limit > jobs)
+    /// Whether a job of this priority may join so many others.
+    pub(super) fn admits(&self, priority: Priority, jobs: usize) -> bool {
+        // Each start in flight may wait for a nested one, so those have as much room again.
+        let factor = if self.stage == Stage::Start && priority == Priority::High { 2 } else { 1 };
+        self.jobs.is_none_or(|limit| limit.saturating_mul(factor) > jobs)
     }
 
     pub(super) fn are_jobs_instant(&self) -> bool {
-        self.instant_streak > self.recent.len() * CROWD
+        self.instant_streak > (self.recent.len() + 1) * CROWD
     }
 
     /// The age beyond which a job is an outlier, and does not count.
@@ -151,18 +154,21 @@ impl Limit {
         self.changed_at = now;
     }
 
-    /// Jobs are still waiting, while `counted` are in flight.
-    pub(super) fn on_waiting(&mut self, now: Instant, counted: usize) {
+    /// Jobs are still waiting, while `counted` are in flight, the oldest for this `age`.
+    pub(super) fn on_waiting(&mut self, now: Instant, counted: usize, age: Duration) {
         let Some(limit) = self.jobs else { return };
         let unchanged = now.since(self.changed_at);
         if unchanged < (QUEUEING_DELAY / 2).min(self.budget / 32) {
             return;
         }
-        if self.is_eager && !self.are_jobs_queueing() {
+        if self.has_deadline && self.recent.is_empty() && age > self.budget / 10 {
+            // Stops this slow can meet the deadline only if all begin now.
+            self.change(now, usize::MAX);
+        } else if self.is_eager && !self.are_jobs_queueing() {
             self.change(now, limit.max(2 * counted));
         } else if self.stage == Stage::Stop {
             // A stop is never admitted on a guess.
-        } else if now.since(self.finished_at) > self.target() && counted <= limit {
+        } else if now.since(self.finished_at) > self.target() && counted <= 2 * limit {
             // The jobs in flight may wait for one in the queue: a call that a handler makes by way
             // of a task or another process is not known to be nested.
             self.change(now, limit + 1);
@@ -186,6 +192,10 @@ impl Limit {
         }
         sample.is_late = self.is_late(sample);
         remember(&mut self.recent, sample);
+        // The base may date from a stall of the database, and would then hide a queue.
+        if self.recent.len() == HISTORY && self.recent.iter().all(|it| it.latency < self.base / 2) {
+            self.base = self.median_latency();
+        }
         match self.jobs {
             Some(limit) => self.adjust(now, limit, sample),
             None => {
@@ -218,7 +228,7 @@ impl Limit {
         (is_late || delays_handlers || is_near_budget) && latency > self.base + self.base / 2
     }
 
-    fn are_most_late(&self) -> bool {
+    pub(super) fn are_most_late(&self) -> bool {
         self.recent.iter().filter(|sample| sample.is_late).count() >= MOST
     }
 
@@ -248,7 +258,8 @@ impl Limit {
         } else if !is_slow(&sample) && self.recent.iter().filter(|it| is_slow(it)).count() < MOST {
             let to_target =
                 self.queueing_delay().div_duration_f64(latency.saturating_sub(self.base));
-            let to_budget = (self.budget / 4 * 3).div_duration_f64(latency);
+            // Near the budget the steps are small, because one step too far makes a whole round late.
+            let to_budget = (self.budget / 4 * 3).div_duration_f64(latency).max(1.25);
             let higher = scale(concurrency, to_target.min(to_budget).min(2.0));
             let higher = higher.min(latency.div_duration_f64(MIN_SPACING) as usize);
             if higher > limit {
@@ -280,7 +291,9 @@ impl Limit {
                 self.change(now, 2 * limit);
                 self.trial = Some((limit, latency));
             }
-            Some((_, before)) if latency.abs_diff(before) <= before / 16 => {
+            Some((_, before))
+                if latency.abs_diff(before) <= before / 16 && !self.are_most_late() =>
+            {
                 self.base = latency;
                 self.change(now, limit);
             }

@@ -27,6 +27,7 @@ mod window;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+use core::ops::Range;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 
@@ -134,9 +135,10 @@ impl Admission {
         self: &Arc<Self>,
         cx: &mut ActorContext<'_>,
         servers: usize,
+        since: Instant,
     ) -> Ticket {
         let waiter = Waiter { process: cx.me().serial, reservation: Some(servers) };
-        let order = (Priority::Normal, cx.now());
+        let order = (Priority::Normal, since);
         self.issue(cx, Stage::Stop, order, |it, now, place| it.request(now, place, waiter))
     }
 
@@ -167,18 +169,21 @@ impl Admission {
     }
 
     /// Notes that a caller gave up while its job waited, which proves an overload.
-    pub(super) fn on_expired(&self, stage: Stage) {
+    pub(super) fn on_expired(&self, stage: Stage, waited: Duration) {
         let mut state = self.state.lock();
-        state.window(stage).queue.on_expired();
+        state.window(stage).queue.on_expired(waited);
         if stage == Stage::Handler {
-            state.slice.queue.on_expired();
+            state.slice.queue.on_expired(waited);
         }
     }
 
-    /// Whether requests that wait for long are unlikely to get their turn.
-    pub(super) fn is_overloaded(&self) -> bool {
+    /// Whether a request with this timeout is unlikely to get its turn. The expiry of a far less patient
+    /// one does not show that.
+    pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        state.window(Stage::Handler).queue.is_overloaded() || state.slice.queue.is_overloaded()
+        let futile =
+            state.window(Stage::Handler).queue.futile_wait().max(state.slice.queue.futile_wait());
+        futile.is_some_and(|waited| waited >= timeout / 2)
     }
 
     /// Tells the window of stops whether all of them share the deadline of a shutdown.
@@ -186,9 +191,9 @@ impl Admission {
         self.state.lock().window(Stage::Stop).limit.set_deadline(is_shutdown);
     }
 
-    /// Charges the time slice for a step that has held its thread for this long.
-    pub(super) fn charge(&self, cx: &mut ActorContext<'_>, time: Duration) {
-        self.update(cx, |state| state.slice.charge(time));
+    /// Charges the time slice for a step that has held its thread between two readings of the steady clock.
+    pub(super) fn charge(&self, cx: &mut ActorContext<'_>, step: Range<Duration>) {
+        self.update(cx, |state| state.slice.charge(step));
     }
 
     /// Whether a server may use its thread now. If not, `place` becomes its place in the queue, and
@@ -214,7 +219,7 @@ impl Admission {
         self.update(cx, |_| {});
     }
 
-    /// Does what is due; for the router. Returns when it must poll again.
+    /// Does what is due. Returns when the router must poll again.
     pub(super) fn poll(&self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         if !self.is_polled.load(Relaxed) {
             return None;
@@ -296,7 +301,9 @@ impl State {
             return Some(SLICE_GAP);
         }
         let has_waiters = self.windows.iter().any(|window| !window.queue.is_empty());
-        (has_waiters || self.slice.is_in_use()).then_some(POLL_INTERVAL)
+        // That limit must lift even if no further handler comes.
+        let limits_handlers = self.windows[Stage::Handler as usize].limit.is_set();
+        (has_waiters || limits_handlers || self.slice.is_in_use()).then_some(POLL_INTERVAL)
     }
 }
 

@@ -6,13 +6,14 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::types::{Instant, Serial};
+use crate::types::{Duration, Instant, Serial};
 
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiters: BTreeMap<Place, Waiter>,
-    is_overloaded: bool,
+    /// In an overload, the longest time that a caller has waited in vain.
+    futile_wait: Option<Duration>,
 }
 
 /// The position of a job in a queue.
@@ -48,8 +49,8 @@ impl Queue {
         self.waiters.is_empty()
     }
 
-    pub(super) const fn is_overloaded(&self) -> bool {
-        self.is_overloaded
+    pub(super) const fn futile_wait(&self) -> Option<Duration> {
+        self.futile_wait
     }
 
     pub(super) fn has(&self, place: Place) -> bool {
@@ -66,20 +67,20 @@ impl Queue {
     }
 
     pub(super) fn pop(&mut self) -> Option<(Place, Waiter)> {
-        let is_lifo = self.is_overloaded && self.priority()? != Priority::High;
+        let is_lifo = self.futile_wait.is_some() && self.priority()? != Priority::High;
         let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };
-        self.is_overloaded &= !self.is_empty();
+        self.futile_wait.take_if(|_| self.waiters.is_empty());
         next
     }
 
     /// Returns whether the job was waiting.
     pub(super) fn remove(&mut self, place: Place) -> bool {
         let was_waiting = self.waiters.remove(&place).is_some();
-        self.is_overloaded &= !self.is_empty();
+        self.futile_wait.take_if(|_| self.waiters.is_empty());
         was_waiting
     }
 
-    pub(super) fn on_expired(&mut self) {
-        self.is_overloaded = !self.is_empty();
+    pub(super) fn on_expired(&mut self, waited: Duration) {
+        self.futile_wait = self.futile_wait.max(Some(waited)).filter(|_| !self.is_empty());
     }
 }

@@ -72,6 +72,16 @@ fn stops_keep_a_database_busy_and_stay_far_below_the_grace() {
 }
 
 #[test]
+fn stops_that_take_most_of_the_grace_and_share_nothing_still_run_together() {
+    let moving = run(Limit::of_stops(GRACE), 1_000, 1 << 20, UNLIMITED, |_| 2_500);
+    assert!(moving.took < 20 * GRACE, "{moving:?}");
+    let mut limit = Limit::of_stops(GRACE);
+    limit.set_deadline(true);
+    let shutdown = run(limit, 10_000, 1 << 20, UNLIMITED, |_| 2_500);
+    assert!(shutdown.took < GRACE, "{shutdown:?}");
+}
+
+#[test]
 fn servers_with_nothing_to_save_do_not_open_the_window_of_stops() {
     let mut window = Window::new(Limit::of_stops(GRACE));
     for id in 0..1_000 {
@@ -130,10 +140,10 @@ fn the_newest_job_goes_first_from_an_expiry_until_the_queue_is_empty() {
     let mut queue = queue::Queue::default();
     (1..4).for_each(|id| queue.push(place(Priority::Normal, id), WAITER));
     assert_eq!(queue.pop().unwrap().0.id, 1);
-    queue.on_expired();
+    queue.on_expired(GRACE);
     queue.push(place(Priority::High, 0), WAITER);
     assert_eq!([(); 3].map(|()| queue.pop().unwrap().0.id), [0, 3, 2]);
-    assert!(!queue.is_overloaded());
+    assert_eq!(queue.futile_wait(), None);
 }
 
 #[test]
@@ -143,7 +153,9 @@ fn a_slice_that_is_used_up_stops_all_servers_until_it_is_renewed() {
     let mut run = |slice: &mut TimeSlice, id: u64| {
         let can_run =
             slice.can_run(Serial(id), place(Priority::Normal, id), &mut places[id as usize]);
-        slice.charge(ms(if can_run { 5 } else { 0 }));
+        if can_run {
+            slice.charge(ms(5 * id)..ms(5 * id + 5));
+        }
         can_run
     };
     assert_eq!((0..99).filter(|id| run(&mut slice, *id)).count(), 4);

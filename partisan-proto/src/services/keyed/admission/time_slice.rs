@@ -6,6 +6,7 @@
 //! before the slice ends, and nobody waits.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::{iter, mem};
 
 use super::queue::{Place, Queue, Waiter};
@@ -20,7 +21,11 @@ const MIN_BATCH: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct TimeSlice {
+    /// For how long any thread has run a handler. Steps that overlap count once, so the slice suits any
+    /// number of threads.
     used: Duration,
+    /// The steady clock at the end of the last step that was charged.
+    charged_until: Duration,
     pub(super) queue: Queue,
     /// How many servers the last renewal woke. It follows how many fit into a slice.
     batch: usize,
@@ -28,7 +33,12 @@ pub(super) struct TimeSlice {
 
 impl TimeSlice {
     pub(super) fn new() -> Self {
-        Self { used: Duration::ZERO, queue: Queue::default(), batch: 0 }
+        Self {
+            used: Duration::ZERO,
+            charged_until: Duration::ZERO,
+            queue: Queue::default(),
+            batch: 0,
+        }
     }
 
     pub(super) fn is_in_use(&self) -> bool {
@@ -39,8 +49,9 @@ impl TimeSlice {
         self.used >= SLICE / 2 || !self.queue.is_empty()
     }
 
-    pub(super) const fn charge(&mut self, time: Duration) {
-        self.used = self.used.saturating_add(time);
+    pub(super) fn charge(&mut self, step: Range<Duration>) {
+        self.used += step.end.saturating_sub(step.start.max(self.charged_until));
+        self.charged_until = self.charged_until.max(step.end);
     }
 
     /// Whether a server may run. If not, it is queued at its earlier `place`, or else at `fresh`.

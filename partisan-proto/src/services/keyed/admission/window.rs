@@ -23,9 +23,8 @@ pub(super) struct Window {
     /// older than the others, so long polls and hung keys cannot fill the window.
     counted: BTreeSet<(Instant, u64)>,
     reservations: BTreeMap<u64, usize>,
-    /// For each class that is slow, how many fast jobs it takes to clear it.
-    slow_classes: BTreeMap<CallClass, u8>,
-    /// When a job last had to wait, or the limit started anew.
+    classes: BTreeMap<CallClass, Class>,
+    /// When a job last had to wait or was late, or the limit started anew.
     needed_at: Instant,
 }
 
@@ -36,6 +35,13 @@ struct Job {
     concurrency: usize,
     /// All jobs in flight at that time.
     in_flight: usize,
+}
+
+#[derive(Debug)]
+struct Class {
+    /// How many more fast jobs it takes until the class counts as fast.
+    slow_for: u8,
+    fastest: Duration,
 }
 
 /// How a job has ended.
@@ -55,13 +61,13 @@ impl Window {
             in_flight: BTreeMap::new(),
             counted: BTreeSet::new(),
             reservations: BTreeMap::new(),
-            slow_classes: BTreeMap::new(),
+            classes: BTreeMap::new(),
             needed_at: Instant::ZERO,
         }
     }
 
     pub(super) fn is_slow(&self, class: CallClass) -> bool {
-        self.slow_classes.contains_key(&class)
+        self.classes.get(&class).is_some_and(|class| class.slow_for > 0)
     }
 
     /// Admits a job, or queues it.
@@ -97,7 +103,8 @@ impl Window {
     pub(super) fn poll(&mut self, now: Instant) {
         self.expire(now);
         if !self.queue.is_empty() {
-            self.limit.on_waiting(now, self.counted.len());
+            let age = self.counted.first().map_or(Duration::ZERO, |(began, _)| now.since(*began));
+            self.limit.on_waiting(now, self.counted.len(), age);
         }
     }
 
@@ -107,13 +114,23 @@ impl Window {
         let Some(Job { began, concurrency, in_flight }) = job else { return };
         let latency = now.since(began);
         let was_limited = self.limit.is_set();
-        // Jobs that bypass the limit because they are fast say nothing about the bottleneck.
-        if outcome.class.is_some_and(|class| !self.classify(class, latency)) && was_limited {
-            return;
+        let mut is_late = outcome.is_late;
+        if let Some(class) = outcome.class {
+            let class =
+                self.classes.entry(class).or_insert(Class { slow_for: 0, fastest: latency });
+            class.slow_for =
+                if latency >= SLOW { FAST_STREAK } else { class.slow_for.saturating_sub(1) };
+            class.fastest = class.fastest.min(latency);
+            // A long poll outlasts its caller at any load.
+            is_late &= latency > 2 * class.fastest;
+            // Jobs that bypass the limit because they are fast say nothing about the bottleneck.
+            if class.slow_for == 0 && was_limited {
+                return;
+            }
         }
-        let sample = Sample { latency, concurrency, in_flight, is_late: outcome.is_late };
+        let sample = Sample { latency, concurrency, in_flight, is_late };
         self.limit.on_finished(now, sample, self.in_flight.len());
-        if !was_limited {
+        if !was_limited || self.limit.are_most_late() {
             self.needed_at = now;
         }
     }
@@ -128,10 +145,13 @@ impl Window {
     }
 
     fn has_room(&self, priority: Priority) -> bool {
-        // Reservations are made for the jobs of high priority. Jobs that take no time need none.
-        let ignores_reservations = priority == Priority::High || self.limit.are_jobs_instant();
-        let reserved = if ignores_reservations { 0 } else { self.reservations.values().sum() };
-        self.limit.exceeds(self.counted.len() + reserved)
+        let reserved = match priority {
+            // The reservations are made for these.
+            Priority::High => 0,
+            _ if self.limit.are_jobs_instant() => self.reservations.len(),
+            _ => self.reservations.values().sum(),
+        };
+        self.limit.admits(priority, self.counted.len() + reserved)
     }
 
     fn begin(&mut self, now: Instant, Place { id, .. }: Place, reservation: Option<usize>) {
@@ -153,19 +173,5 @@ impl Window {
             self.needed_at = now;
             self.limit.reset(self.counted.len());
         }
-    }
-
-    /// Notes the latency of a job of a class. Returns whether the class was or is slow.
-    fn classify(&mut self, class: CallClass, latency: Duration) -> bool {
-        if latency >= SLOW {
-            self.slow_classes.insert(class, FAST_STREAK);
-            return true;
-        }
-        let Some(streak) = self.slow_classes.get_mut(&class) else { return false };
-        *streak -= 1;
-        if *streak == 0 {
-            self.slow_classes.remove(&class);
-        }
-        true
     }
 }

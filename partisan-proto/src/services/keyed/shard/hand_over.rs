@@ -68,14 +68,25 @@ impl Shard {
         if self.phase != Phase::Serving || (self.moving.is_none() && self.deadline.is_none()) {
             return;
         }
-        let request = || self.kind.admission.request_turn(cx, self.servers.len());
+        // A shard that has given its turn back goes first, or it would miss the end of its long handler.
+        let has_had_turn = self.moving.as_ref().is_some_and(|moving| moving.has_planned);
+        let since = if has_had_turn { Instant::ZERO } else { cx.now() };
+        let request = || self.kind.admission.request_turn(cx, self.servers.len(), since);
         if !self.queued.enter(self.turn.get_or_insert_with(request), || Queued::Turn) {
-            return self.set_gates(cx, Gate::Open, None);
+            return;
         }
         let now = cx.now();
         let plan = self.moving.as_mut().and_then(|moving| moving.plan(now, &self.servers));
         let Some(Plan { gate, last, to_stop }) = plan else { return self.drain(cx) };
-        to_stop.into_iter().for_each(|serial| self.stop_now(cx, serial, StopCause::Move));
+        for serial in to_stop {
+            if self
+                .servers
+                .get(&serial)
+                .is_some_and(|it| it.state == State::Running && it.ticket.is_none())
+            {
+                self.request_stop(cx, serial, Purpose::Drain);
+            }
+        }
         self.set_gates(cx, gate, last);
         if gate == Gate::Open {
             // A long handler keeps this shard, and must not keep the others.

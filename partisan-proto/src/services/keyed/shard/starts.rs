@@ -77,14 +77,17 @@ impl Shard {
         if !pending.asking.add(router) {
             return Err(KeyedError::NotRunning);
         }
-        // The caller of a nested request may be a start that holds the last ticket. A kept key has no
-        // caller that would retry, and must not starve in an overload.
-        if is_nested || self.kind.options.kept.contains(&key) {
+        // A handler that has begun waits for a nested start. A kept key must not starve in an overload.
+        let is_urgent = is_nested || self.kind.options.kept.contains(&key);
+        if is_urgent {
             self.queued.cancel(&mut pending.ticket);
+        }
+        if self.gate != Gate::Open {
+            // The hand-over of this shard may wait for that very handler.
             self.start_pending(cx, key);
         } else if pending.ticket.is_none() {
-            let ticket =
-                self.kind.admission.request(cx, Stage::Start, Priority::Normal, pending.since);
+            let priority = if is_urgent { Priority::High } else { Priority::Normal };
+            let ticket = self.kind.admission.request(cx, Stage::Start, priority, pending.since);
             if self.queued.enter(pending.ticket.insert(ticket), || Queued::Start(key.clone())) {
                 self.start_pending(cx, key);
             }
@@ -107,8 +110,9 @@ impl Shard {
     pub(super) fn on_pending_timer(&mut self, cx: &mut ActorContext<'_>, key: &str) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         if pending.asking.is_empty() {
-            self.remove_pending(key);
-            return self.kind.admission.on_expired(Stage::Start);
+            self.kind.admission.on_expired(Stage::Start, cx.now().since(pending.since));
+            self.kind.counts.note_shed();
+            return self.remove_pending(key);
         }
         pending.asking.answer(cx, &Err(KeyedError::Starting));
         let task = || Task::CheckPending(key.into());

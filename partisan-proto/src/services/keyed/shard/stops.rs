@@ -23,7 +23,7 @@ pub(super) enum Purpose {
     Idle,
     /// Its shard is about to move, and still serves.
     Evict,
-    /// Its shard drains, so the callers of all its keys wait.
+    /// Its shard drains, or cannot move before this server has stopped.
     Drain,
 }
 
@@ -115,6 +115,7 @@ impl Shard {
             }
             // A server that was called just now would only be started here again.
             Purpose::Evict if self.moving.is_some() && slot.is_unused_for(now, MIN_PAUSE) => {
+                slot.is_evicted = true;
                 self.stop(cx, serial, StopCause::Move);
             }
             Purpose::Idle | Purpose::Evict => {

@@ -38,6 +38,10 @@ fn start_of(kind: Arc<Kind>, key: &str) -> (Solo<KeyedProcess>, Arc<Activity>) {
     (Solo::start(KeyedProcess::new(kind, activation, process(1, 50), permit)), activity)
 }
 
+fn idle_since(activity: &Activity) -> Option<Instant> {
+    activity.last_used().filter(|_| activity.busy_since().is_none())
+}
+
 fn start(key: &str) -> Solo<KeyedProcess> {
     start_of(kind(options()), key).0
 }
@@ -89,7 +93,7 @@ fn begun_requests_keep_a_server_until_its_node_says_that_they_have_ended() {
     stop(&activity);
     solo.message(STOP.write(&()));
     answer_call(&mut solo, Ok(&begun[1..]));
-    assert_eq!((solo.ended(), activity.idle_since()), (None, None));
+    assert_eq!((solo.ended(), idle_since(&activity)), (None, None));
     solo.advance(SHORT_LOOK_PAUSE);
     answer_call(&mut solo, Ok(&begun[..1]));
     assert_eq!(solo.ended(), Some(&unserved(solo.me())));
@@ -169,14 +173,14 @@ fn a_server_that_does_not_start_keeps_its_reason() {
 #[test]
 fn a_server_is_in_use_until_its_start_or_its_last_handler_has_returned() {
     let (mut solo, activity) = start_slow(options());
-    assert_eq!((has_started(&mut solo), activity.idle_since()), (false, None));
+    assert_eq!((has_started(&mut solo), idle_since(&activity)), (false, None));
     solo.advance(2 * SECOND);
     assert!(has_started(&mut solo));
-    assert_eq!(activity.idle_since(), Some(Instant::from_secs(1)));
+    assert_eq!(idle_since(&activity), Some(Instant::from_secs(1)));
     call(&mut solo, 5);
-    assert_eq!(activity.idle_since(), None);
+    assert_eq!(idle_since(&activity), None);
     solo.advance(2 * SECOND);
-    assert_eq!(activity.idle_since(), Some(Instant::from_secs(3)));
+    assert_eq!(idle_since(&activity), Some(Instant::from_secs(3)));
 }
 
 #[test]
