@@ -55,6 +55,7 @@
 
 mod backlog;
 mod callers;
+mod class;
 mod counters;
 mod ended;
 mod followers;
@@ -73,6 +74,7 @@ use core::ops::DerefMut;
 
 use bytes::Bytes;
 
+pub(crate) use class::CallClass;
 pub(crate) use self::callers::Callers;
 pub use self::callers::SharedCallers;
 pub use self::counters::{CallCounters, ServerKind};

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::timers::Timers;
 use super::{AsyncContext, AsyncServer};
 use crate::interface::Signal;
+use crate::processes::call::CallClass;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Protocol, Started, envelope,
@@ -160,6 +161,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
         let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
+        cx.call_class = Some(CallClass::of::<S::Call>(&call));
         Ok(self.handle(cx, move |mut server: S, cx| async move {
             let reply = server.handle_call(call, &cx).await;
             (server, Some((from, reply)))
