@@ -213,7 +213,7 @@ impl KeyedProcess {
                 if !self.activity().gate().admits(nested.is_some()) {
                     return cx.refuse_request(*reply_to, Failure::NoProcess);
                 }
-                self.work.on_request(*reply_to, nested.is_some());
+                self.work.on_request(cx.now(), *reply_to, nested.is_some());
                 nested.into_iter().for_each(|request| *payload = request);
             }
             Input::Message { payload, .. }

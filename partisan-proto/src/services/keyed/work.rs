@@ -12,11 +12,19 @@ use crate::types::{Instant, ReplyTo};
 /// the server asks its node about it, which it does once a second.
 #[derive(Debug)]
 pub(super) struct Work {
-    /// The requests that the behavior has not begun, in their order, each with whether it is nested.
-    queued: VecDeque<(ReplyTo, bool)>,
+    /// The requests that the behavior has not begun, in their order.
+    queued: VecDeque<Queued>,
     begun: OrderedMap<ReplyTo, Instant>,
     by_age: OrderedSet<(Instant, ReplyTo)>,
     pub(super) handler: Option<Handler>,
+}
+
+/// A request that the behavior has got.
+#[derive(Clone, Copy, Debug)]
+struct Queued {
+    request: ReplyTo,
+    arrived: Instant,
+    is_nested: bool,
 }
 
 /// A handler that waits.
@@ -40,18 +48,18 @@ impl Work {
 
     /// Notes a request that the behavior gets next.
     #[inline]
-    pub(super) fn on_request(&mut self, request: ReplyTo, is_nested: bool) {
-        self.queued.push_back((request, is_nested));
+    pub(super) fn on_request(&mut self, now: Instant, request: ReplyTo, is_nested: bool) {
+        self.queued.push_back(Queued { request, arrived: now, is_nested });
     }
 
     /// Forgets a request that is answered, or whose caller has gone.
     #[inline]
     pub(super) fn close(&mut self, request: ReplyTo) {
-        if self.queued.front().is_some_and(|(first, _)| *first == request) {
+        if self.queued.front().is_some_and(|first| first.request == request) {
             self.queued.pop_front();
         } else if let Some(began) = self.begun.remove(&request) {
             self.by_age.remove(&(began, request));
-        } else if let Some(place) = self.queued.iter().position(|(other, _)| *other == request) {
+        } else if let Some(place) = self.queued.iter().position(|other| other.request == request) {
             self.queued.remove(place);
         }
     }
@@ -67,7 +75,7 @@ impl Work {
     ) -> Option<(ReplyTo, bool)> {
         let mut last = None;
         while self.queued.len() > held
-            && let Some((request, is_nested)) = self.queued.pop_front()
+            && let Some(Queued { request, is_nested, .. }) = self.queued.pop_front()
         {
             last = Some((request, is_nested));
             self.begun.insert(request, now);
@@ -99,7 +107,12 @@ impl Work {
 
     /// Whether a nested request is among those that the behavior has not begun.
     pub(super) fn has_nested(&self) -> bool {
-        self.queued.iter().any(|(_, is_nested)| *is_nested)
+        self.queued.iter().any(|queued| queued.is_nested)
+    }
+
+    /// Returns when the next request to begin has arrived.
+    pub(super) fn queued_since(&self) -> Option<Instant> {
+        self.queued.front().map(|queued| queued.arrived)
     }
 
     pub(super) fn begun(&self) -> Vec<ReplyTo> {
@@ -108,7 +121,7 @@ impl Work {
 
     /// Returns the requests that the behavior has not begun, if `wanted` accepts whether they are nested.
     pub(super) fn queued(&self, wanted: impl Fn(bool) -> bool) -> Vec<ReplyTo> {
-        let queued = self.queued.iter().filter(|(_, is_nested)| wanted(*is_nested));
-        queued.map(|(request, _)| *request).collect()
+        let queued = self.queued.iter().filter(|queued| wanted(queued.is_nested));
+        queued.map(|queued| queued.request).collect()
     }
 }

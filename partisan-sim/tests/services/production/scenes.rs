@@ -127,7 +127,7 @@ fn chains_of_keys_survive_a_load_spike_and_recover() {
             });
             let goodput = spike.goodput(0..20);
             demand(goodput >= 50.0, format!("{:?}: {goodput} of 100 a second", forward(0)))?;
-            afterwards.after(CALLERS.timeout).check()
+            afterwards.after(CALLERS.timeout).check().map_err(|it| format!("{:?}: {it}", forward(0)))
         });
     }
 }

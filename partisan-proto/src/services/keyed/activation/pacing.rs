@@ -20,7 +20,7 @@ use crate::types::{Duration, Failure, Instant, ReplyTo};
 /// as a short step. It is a prime, so that it does not always miss the same step of a handler.
 const SAMPLING: u8 = 7;
 /// In an overload, a request is shed once it has waited for this part of its timeout.
-const SHED_DIVISOR: u32 = 4;
+const SHED_DIVISOR: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Pacing {
@@ -110,11 +110,12 @@ impl KeyedProcess {
             _ => None,
         };
         let now = cx.now();
-        let waited = now.since(self.pacing.wait(now).since);
+        let was_held_back = now > self.pacing.wait(now).since;
+        let waited = now.since(self.work.queued_since().unwrap_or(now));
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
         if time_left == Some(Duration::ZERO) {
-            if waited >= SHORT_LOOK_PAUSE {
+            if was_held_back {
                 self.kind.admission.on_expired(Stage::Handler, waited);
                 self.kind.counts.note_shed();
             }
@@ -139,10 +140,10 @@ impl KeyedProcess {
             _ if self.server.as_ref().is_some_and(|server| server.is_full()) => {
                 self.look_within(cx, super::STEP_TIME);
             }
-            _ => self.look_within(
-                cx,
-                max_wait.unwrap_or(LOOK_PAUSE).clamp(SHORT_LOOK_PAUSE, 2 * LOOK_PAUSE),
-            ),
+            _ => {
+                let delay = max_wait.map_or(LOOK_PAUSE, |max| max.checked_sub(waited).unwrap_or(max));
+                self.look_within(cx, delay.clamp(SHORT_LOOK_PAUSE, LOOK_PAUSE));
+            }
         }
         false
     }

@@ -161,10 +161,13 @@ impl Limit {
         if unchanged < (QUEUEING_DELAY / 2).min(self.budget / 32) {
             return;
         }
-        if self.has_deadline && self.recent.is_empty() && age > self.budget / 10 {
+        // A stop that is held back in error is killed, so a shutdown needs more evidence.
+        let has_evidence = !self.has_deadline || self.recent.len() == HISTORY;
+        let is_eager = self.is_eager && !(has_evidence && self.are_jobs_queueing());
+        if is_eager && self.has_deadline && age > self.budget / 10 {
             // Stops this slow can meet the deadline only if all begin now.
             self.change(now, usize::MAX);
-        } else if self.is_eager && !self.are_jobs_queueing() {
+        } else if is_eager && !(self.has_deadline && self.recent.is_empty()) {
             self.change(now, limit.max(2 * counted));
         } else if self.stage == Stage::Stop {
             // A stop is never admitted on a guess.
