@@ -287,6 +287,10 @@ pub enum LeaseStatus {
          voter tells why"
     )]
     NoFences,
+    /// The node has not met the voters that the text names, and they may not exist: a change of the voters needs
+    /// them, or a name looks like a typing mistake. The node is not ready.
+    #[error("this node waits for the voters {0}")]
+    MissingVoters(String),
 }
 
 impl LeaseStatus {

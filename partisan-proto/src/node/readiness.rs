@@ -50,7 +50,7 @@ pub enum NotReady {
     NotDiscovered(String),
     /// The node is a voter of leases, and votes only after this time.
     NotVoting(Duration),
-    /// The node may hold no lease, because of [`LeaseStatus::OtherOptions`].
+    /// The lease options may be wrong: [`LeaseStatus::OtherOptions`] or [`LeaseStatus::MissingVoters`].
     Leases(LeaseStatus),
     /// The node has begun to stop.
     Stopping,
@@ -128,11 +128,17 @@ impl Readiness {
         if !self.has_met_peer && !self.is_founder {
             self.check_company(node)?;
         }
-        if let Some(status @ LeaseStatus::OtherOptions(_)) = node.lease_status() {
+        if let Some(status @ (LeaseStatus::OtherOptions(_) | LeaseStatus::MissingVoters(_))) =
+            node.lease_status()
+        {
             return Err(NotReady::Leases(status.clone()));
         }
         match node.votes_from() {
             Some(from) if from > now => Err(NotReady::NotVoting(from.since(now))),
+            // The wait is over, but the lease server has yet to say whether voters are missing.
+            _ if matches!(node.lease_status(), Some(LeaseStatus::Waiting(_))) => {
+                Err(NotReady::NotVoting(Duration::ZERO))
+            }
             _ => Ok(()),
         }
     }

@@ -113,6 +113,7 @@ impl Node {
     /// # Errors
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node uses others already.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
+        options.voter_names().iter().for_each(|voter| self.driver.names.learn(voter));
         let name = ProcessName::new(LEASE_SERVER)?;
         let server = ServerProcess::new(self.lease_server(&options).await?);
         // So that it ends the holders before the node stops.

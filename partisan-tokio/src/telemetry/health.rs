@@ -92,7 +92,8 @@ impl Node {
     /// cluster, if it has one. A node with discovery is ready once it has met a peer, or once its lookups
     /// have named only itself; a failed lookup never counts. A node that has met its cluster stays ready
     /// when it loses it. A voter of [leases](Node::leases) is not ready until it votes, nor is a node whose
-    /// options for leases are contradicted. No node is ready once it has begun to stop.
+    /// options for leases are contradicted, or that [waits for voters](LeaseStatus::MissingVoters).
+    /// No node is ready once it has begun to stop.
     ///
     /// # Errors
     /// [`HealthError`].

@@ -103,6 +103,7 @@ mod clocks;
 mod dissent;
 mod fences;
 mod highest;
+mod missing;
 mod options;
 mod peers;
 mod quorum;

@@ -49,6 +49,8 @@ pub struct LeaseServer {
     timers: OrderedSet<Instant>,
     /// What the node was told last.
     told: Option<Condition>,
+    /// Whether no voter was missing at some time. A later outage does not make the node unready.
+    has_met_voters: bool,
     /// Whether the node hands over before it leaves. A new lease would stay blocked for its length.
     is_leaving: bool,
 }
@@ -110,6 +112,7 @@ impl LeaseServer {
             callers: 0,
             timers: OrderedSet::new(),
             told: None,
+            has_met_voters: false,
             is_leaving: false,
         }
     }

@@ -8,6 +8,7 @@ use crate::interface::{LeaseLoss, LeaseStatus};
 use crate::processes::overview::{self, Overview, Voter};
 use crate::processes::{ActorContext, Condition, Order, VoterRoute};
 use crate::services::leases::dissent::Dissent;
+use crate::services::leases::missing::missing_voters;
 use crate::types::{Instant, NodeId};
 
 impl LeaseServer {
@@ -37,6 +38,8 @@ impl LeaseServer {
     /// Tells the node of a new condition. Returns when time alone may change it.
     pub(super) fn tell_node(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         let (now, peers, begin) = (cx.now(), &self.rounds.peers, self.rounds.votes.begin());
+        self.has_met_voters =
+            self.has_met_voters || (peers.name.is_some() && missing_voters(peers).is_none());
         // Until a voter has told otherwise, a change of the voters may count on this node.
         let is_counted = now < begin && peers.is_counted != Some(false);
         let votes_from = (peers.options.is_voter(peers.me) || is_counted).then_some(begin);
@@ -65,6 +68,10 @@ impl LeaseServer {
             LeaseStatus::NotStored(error.into())
         } else if is_young && (is_voter || peers.is_counted == Some(true)) {
             LeaseStatus::Waiting(options.start_wait())
+        } else if !self.has_met_voters
+            && let Some(voters) = missing_voters(peers)
+        {
+            LeaseStatus::MissingVoters(voters)
         } else if !is_young && !is_confirmed {
             LeaseStatus::NoMajority
         } else if is_voter && highest.get().is_none() {
