@@ -9,8 +9,8 @@ use std::time::Duration;
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
-    CreateServer, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations, MAX_KEY,
-    SharedLocations,
+    CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations,
+    MAX_KEY, SharedLocations,
 };
 use partisan_proto::types::{CallError, Failure};
 use tokio::task::coop::consume_budget;
@@ -18,6 +18,7 @@ use tokio::task::coop::consume_budget;
 use crate::api::Node;
 use crate::api::leases::Leases;
 use crate::api::process::actor::is_in_keyed_server;
+use crate::driver::calls::keyed::KeyedStats;
 use crate::types::sync::Mutex;
 use crate::{NodeError, RequestError, SpawnOptions};
 
@@ -62,6 +63,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 pub struct Keyed<P> {
     servers: Servers<P>,
     counts: KeyedCounts,
+    stats: Arc<KeyedStats>,
 }
 
 enum Servers<P> {
@@ -127,7 +129,7 @@ impl<P: Protocol> Keyed<P> {
     ) -> Self {
         let answer: Fake<P::Call, P::Reply> = Box::new(answer);
         let servers = Servers::Fake(Arc::new(Mutex::new(Box::new(answer))));
-        Self { servers, counts: KeyedCounts::default() }
+        Self { servers, counts: KeyedCounts::default(), stats: Arc::default() }
     }
 
     /// Returns the same handle, with a type that names only the messages of the servers. So the code that calls
@@ -140,7 +142,7 @@ impl<P: Protocol> Keyed<P> {
             }
             Servers::Fake(fake) => Servers::Fake(fake),
         };
-        Keyed { servers, counts: self.counts }
+        Keyed { servers, counts: self.counts, stats: self.stats }
     }
 
     /// Calls the server of a key, and waits for the answer for at most five seconds. If the future is
@@ -158,6 +160,18 @@ impl<P: Protocol> Keyed<P> {
     /// # Errors
     /// As [`Keyed::call`].
     pub async fn call_with(
+        &self,
+        key: &str,
+        call: &P::Call,
+        timeout: Duration,
+    ) -> Result<P::Reply, KeyedError> {
+        let counted = self.stats.begin();
+        let outcome = self.route(key, call, timeout).await;
+        counted.end(key, outcome.as_ref().err());
+        outcome
+    }
+
+    async fn route(
         &self,
         key: &str,
         call: &P::Call,
@@ -199,12 +213,17 @@ impl<P: Protocol> Keyed<P> {
         router: KeyRouter,
         options: &KeyedOptions,
     ) -> Result<Self, NodeError> {
+        let stats = node
+            .driver
+            .overviews
+            .keyed_stats(&options.router_name().as_str()[KEYED_PREFIX.len()..]);
+        let router = router.not_counting(node.driver.own.id);
         let parts = (0..Locations::PARTS).map(|_| Mutex::default()).collect();
         let (locations, counts) = (LockedLocations(parts), router.counts());
         let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
         let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
         let (node, router) = (node.clone(), client::Keyed::new(router));
-        Ok(Self { servers: Servers::InCluster { node, router, locations }, counts })
+        Ok(Self { servers: Servers::InCluster { node, router, locations }, counts, stats })
     }
 
     fn call_fake(fake: &mut dyn Any, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
@@ -250,7 +269,7 @@ impl<P> Clone for Keyed<P> {
             },
             Servers::Fake(fake) => Servers::Fake(Arc::clone(fake)),
         };
-        Self { servers, counts: self.counts.clone() }
+        Self { servers, counts: self.counts.clone(), stats: Arc::clone(&self.stats) }
     }
 }
 

@@ -18,6 +18,7 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{ExitReason, Instant, ProcessId, Serial};
 
 use crate::driver::Driver;
+use crate::driver::calls::keyed::KeyedStats;
 use crate::types::sync::Mutex;
 
 /// How many mailboxes are read under one lock of the directory.
@@ -33,6 +34,10 @@ type Servers = Mutex<BTreeMap<Serial, Weak<Server>>>;
 pub(crate) struct Overviews {
     /// The servers of the library that have started.
     servers: Arc<Servers>,
+    /// The statistics of each kind of keyed servers that the application has started.
+    keyed: Mutex<BTreeMap<String, Arc<KeyedStats>>>,
+    /// Why the secret does not protect the node.
+    pub(crate) secret_error: Mutex<Option<String>>,
     /// The last overview, and the end of its lifetime. It is locked while the next one is taken.
     last: AssertUnwindSafe<tokio::sync::Mutex<(Overview, Option<Instant>)>>,
 }
@@ -46,6 +51,11 @@ struct Inspected {
 }
 
 impl Overviews {
+    pub(crate) fn keyed_stats(&self, kind: &str) -> Arc<KeyedStats> {
+        let mut all = self.keyed.lock();
+        all.get(kind).cloned().unwrap_or_else(|| Arc::clone(all.entry(kind.into()).or_default()))
+    }
+
     /// Returns an actor that behaves as `server` does, and appears in overviews.
     pub(crate) fn inspected(&self, server: Box<dyn Actor>) -> Box<dyn Actor> {
         let (server, all) = (Arc::new(Mutex::new(server)), Some(Arc::clone(&self.servers)));
@@ -67,6 +77,10 @@ impl Driver {
         for server in servers.iter().filter_map(Weak::upgrade) {
             overview.add_server(self.clock(), &**server.lock());
         }
+        for keyed in &mut overview.keyed {
+            self.overviews.keyed_stats(&keyed.kind).add_to(keyed);
+        }
+        overview.warnings.extend(self.overviews.secret_error.lock().clone());
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
         *last = (overview.clone(), Some(self.clock() + LIFETIME * chunks));
         overview

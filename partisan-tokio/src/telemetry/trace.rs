@@ -19,6 +19,12 @@ impl Node {
     /// this method, and `DEBUG` without it. Processes that start afterwards do not run in the span `partisan` of
     /// the node, which would hold all their spans in one trace.
     ///
+    /// The span also has OpenTelemetry's fields for RPC servers, and an error status if the handler fails. A
+    /// server that starts for a traced caller does so in a span `start` of that trace.
+    ///
+    /// The current span may belong to another crate, and your layer may filter it out. `context_of` should then
+    /// return the context of the nearest recorded span, as OpenTelemetry's `Context::current` does.
+    ///
     /// Messages, casts and publications carry no context, and neither do calls to nodes before 0.1.3.
     pub fn trace_calls(
         &self,

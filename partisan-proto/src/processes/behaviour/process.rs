@@ -171,6 +171,7 @@ impl<E: Engine> Behaviour<E> {
         (self.phase, self.since) = (Phase::Beginning, cx.now());
         self.parent = starter.map(|starter| starter.caller());
         self.starter = starter.map(Box::new);
+        cx.trace_start(starter);
         let beginning = self.engine.init(cx);
         self.on_start_result(cx, beginning);
     }
@@ -181,6 +182,7 @@ impl<E: Engine> Behaviour<E> {
             ControlFlow::Continue(None) => return,
             // The end of the process tells the reason to the process that requested the start.
             ControlFlow::Break(reason) => {
+                cx.fail_handler("exit", &reason);
                 self.report_end(cx, &reason);
                 return cx.end(reason);
             }
@@ -189,6 +191,7 @@ impl<E: Engine> Behaviour<E> {
             answer(cx, *starter, &started);
         }
         if started == Started::Ignored {
+            cx.end_handler();
             return cx.end(ExitReason::Normal);
         }
         self.phase = Phase::Running;
@@ -198,6 +201,11 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn follow(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
+        if let ControlFlow::Break(reason) = &flow
+            && !reason.is_orderly()
+        {
+            cx.fail_handler("exit", reason);
+        }
         if !self.engine.is_busy() {
             cx.end_handler();
         }
@@ -344,6 +352,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn refuse(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo) {
+        cx.fail_handler("not_understood", &Failure::NotUnderstood);
         cx.end_handler();
         self.statistics.not_understood += 1;
         cx.reply(reply_to, Err((self.refusal)()));

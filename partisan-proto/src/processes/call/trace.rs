@@ -8,6 +8,7 @@
 //! would become too long.
 
 use alloc::boxed::Box;
+use core::fmt::Display;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::backlog::{CallMessage, Outgoing};
@@ -32,6 +33,15 @@ pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// The handler of a call begins. Only behaviors have handlers.
     fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>);
+
+    /// A behavior begins its start on behalf of a traced caller. Returns whether the observer follows the start
+    /// as it does a handler.
+    fn on_start(&mut self, _parent: TraceParent) -> bool {
+        false
+    }
+
+    /// The handler has failed. `class` is one of a few fixed words, such as `panic`.
+    fn on_failure(&mut self, _class: &'static str, _error: &dyn Display) {}
 
     /// The step ends, and the handler waits.
     fn on_pause(&mut self);
@@ -152,6 +162,25 @@ impl ActorContext<'_> {
             && (trace.is_some() || handlers.traces.is_some() || handlers.observer.is_some())
         {
             handlers.traces.get_or_insert_default().chosen = Some(trace);
+        }
+    }
+
+    /// Lets the start of a behavior continue the trace of its starter, or the one that was
+    /// [set](Self::set_trace) in this step.
+    pub(crate) fn trace_start(&mut self, starter: Option<ReplyTo>) {
+        let of_starter = starter.and_then(|starter| self.trace_of(&starter));
+        let Some(handlers) = self.handlers().filter(|it| !it.is_of_library) else { return };
+        let Some(parent) = of_starter.or_else(|| handlers.traces.as_ref()?.chosen?) else { return };
+        handlers.end();
+        handlers.traces.get_or_insert_default().inherited = Some(parent);
+        handlers.is_observed = handlers.observer.as_mut().is_some_and(|it| it.on_start(parent));
+    }
+
+    /// Says that the handler that runs has failed.
+    #[cold]
+    pub(crate) fn fail_handler(&mut self, class: &'static str, error: &dyn Display) {
+        if let Some(handlers) = self.handlers() {
+            handlers.tell(|observer| observer.on_failure(class, error));
         }
     }
 

@@ -299,6 +299,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             state = Some((actor.is_waiting(), actor.backlog()));
         });
         if let Err(text) = outcome {
+            cx.fail_handler("panic", &text);
             tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
             state = caught(|| (actor.is_waiting(), actor.backlog()));
         }

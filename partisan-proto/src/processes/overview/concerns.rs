@@ -6,14 +6,18 @@ use alloc::vec::Vec;
 use core::fmt::Display;
 
 use super::{Keyed, Leases, Loss, Mailbox, Overview, Role};
+use crate::types::Duration;
 
 /// How many mailboxes or topics a concern names.
 const MAX_NAMED: usize = 3;
+/// A key is overloaded if its queue may take this long, however few requests it holds.
+const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 const STARTING: &str = "this voter gives no votes or no fencing numbers yet";
 
 impl<N: Display> Overview<N> {
-    /// What needs attention, the most serious first: [problems](Overview::problems), voters that are
-    /// missing or starting, keyed servers that cannot run, topics with a [recent](Loss::is_recent) loss, and receivers that are
+    /// What needs attention, the most serious first: [warnings](Overview::warnings),
+    /// [problems](Overview::problems), voters that are missing or starting, keyed servers that cannot run, keys
+    /// that fail or are overloaded, topics with a [recent](Loss::is_recent) loss, and receivers that are
     /// [behind](Mailbox::is_behind).
     #[must_use]
     pub fn concerns(&self) -> Vec<String> {
@@ -22,10 +26,12 @@ impl<N: Display> Overview<N> {
         let behind = self.mailboxes.fullest.iter().filter(|row| row.is_behind()).map(behind);
         let voters = self.leases.iter().filter_map(voters);
         let starting = self.leases.iter().filter(|leases| leases.is_starting).map(|_| STARTING);
-        (self.problems.iter().cloned())
+        (self.warnings.iter().chain(&self.problems).cloned())
             .chain(voters)
             .chain(starting.map(String::from))
             .chain(self.keyed.iter().filter_map(keyed))
+            .chain(self.keyed.iter().filter_map(failing))
+            .chain(self.keyed.iter().filter_map(|keyed| overloaded(keyed, &self.mailboxes.fullest)))
             .chain(list("subscribers missed publications in the last minute", losses))
             .chain(list("behind", behind))
             .collect()
@@ -48,6 +54,23 @@ fn keyed<N>(keyed: &Keyed<N>) -> Option<String> {
         Role::Host | Role::Client | Role::Leaving => return None,
     };
     Some(format!("{}: {problem}", keyed.kind))
+}
+
+fn failing<N>(keyed: &Keyed<N>) -> Option<String> {
+    let keys = keyed.calls.as_ref()?.failing.iter();
+    let keys = keys.map(|row| format!("{} ({})", row.key, row.failed));
+    list(&format!("{}: keys with failed calls in the last minute", keyed.kind), keys)
+}
+
+fn overloaded<N>(keyed: &Keyed<N>, mailboxes: &[Mailbox]) -> Option<String> {
+    let keys = keyed.calls.as_ref()?.slowest.iter().filter_map(|row| {
+        let label = format!("{}/{}", keyed.kind, row.key);
+        let waiting = mailboxes.iter().find(|mailbox| mailbox.label == label)?.messages;
+        let delay = row.duration.saturating_mul(waiting.try_into().unwrap_or(u32::MAX));
+        (delay >= MAX_QUEUE_DELAY)
+            .then(|| format!("{} ({waiting} waiting, up to {:.1?} each)", row.key, row.duration))
+    });
+    list(&format!("{}: slow keys", keyed.kind), keys)
 }
 
 fn loss(Loss { name, missed, .. }: &Loss) -> String {

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Overview;
+use super::{KeyedCalls, Overview};
 use crate::built_in::FULL_OVERVIEW;
 use crate::types::{Failure, write_whole};
 
@@ -33,6 +33,8 @@ pub struct KeyedDetails {
 
 /// The problems, and the details of each kind of keyed servers.
 type Details = (Vec<String>, Vec<Option<KeyedDetails>>);
+/// What follows since 0.1.4: the warnings, and the calls of each kind.
+type Extension = (Vec<String>, Vec<Option<KeyedCalls>>);
 
 impl Overview {
     /// Encodes the answer to the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
@@ -42,8 +44,9 @@ impl Overview {
     /// The failure that the driver replies with.
     pub fn write(&self, function: &str) -> Result<Bytes, Failure> {
         let keyed: Vec<_> = self.keyed.iter().map(|keyed| keyed.details).collect();
+        let calls: Vec<_> = self.keyed.iter().map(|keyed| &keyed.calls).collect();
         let written = match function {
-            FULL_OVERVIEW => write_whole(&(self, &self.problems, keyed)),
+            FULL_OVERVIEW => write_whole(&(self, &self.problems, keyed, &self.warnings, calls)),
             _ => write_whole(self),
         };
         written.map_err(|_| Failure::AnswerTooLarge)
@@ -55,10 +58,16 @@ impl Overview {
     /// The bytes are no overview.
     pub fn read(answer: &[u8]) -> Result<Self, postcard::Error> {
         let (mut overview, rest) = postcard::take_from_bytes::<Self>(answer)?;
+        if rest.is_empty() {
+            return Ok(overview);
+        }
+        let ((problems, keyed), rest) = postcard::take_from_bytes::<Details>(rest)?;
+        overview.problems = problems;
+        overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
         if !rest.is_empty() {
-            let (problems, keyed): Details = postcard::from_bytes(rest)?;
-            overview.problems = problems;
-            overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
+            let (warnings, calls): Extension = postcard::from_bytes(rest)?;
+            overview.warnings = warnings;
+            overview.keyed.iter_mut().zip(calls).for_each(|(it, calls)| it.calls = calls);
         }
         Ok(overview)
     }

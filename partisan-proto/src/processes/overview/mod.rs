@@ -17,6 +17,7 @@
 //!
 //! Names and labels are the application's text. Escape them for the place that shows them.
 
+mod calls;
 mod concerns;
 mod details;
 mod mailboxes;
@@ -24,6 +25,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+pub use calls::{CallStats, FailingKey, KeyedCalls, SlowKey};
 pub use details::KeyedDetails;
 pub use mailboxes::{Mailbox, Mailboxes, Receiver, Total};
 pub(crate) use services::Losses;
@@ -61,6 +63,9 @@ pub struct Overview<N = NodeId> {
     /// Why the node can get no lease or no fencing number, in words. Nodes of 0.1.2 name none.
     #[serde(default, with = "details")]
     pub problems: Vec<String>,
+    /// Mistakes in the settings that leave the node unprotected, in words.
+    #[serde(default, with = "details")]
+    pub warnings: Vec<String>,
 }
 
 impl Overview {
@@ -74,17 +79,25 @@ impl Overview {
     /// Replaces the identifier of each node with its name.
     #[must_use]
     pub fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Overview<N> {
-        let Self { mailboxes, groups, topics, leases, keyed, problems } = self;
+        let Self { mailboxes, groups, topics, leases, keyed, problems, warnings } = self;
         let leases = leases.map(|leases| leases.with_names(&name));
         let keyed = keyed.into_iter().map(|keyed| keyed.with_names(&name)).collect();
-        Overview { mailboxes, groups, topics, leases, keyed, problems }
+        Overview { mailboxes, groups, topics, leases, keyed, problems, warnings }
     }
 }
 
 impl Default for Overview {
     fn default() -> Self {
         let (mailboxes, keyed) = (Mailboxes::default(), Vec::new());
-        Self { mailboxes, groups: None, topics: None, leases: None, keyed, problems: Vec::new() }
+        Self {
+            mailboxes,
+            groups: None,
+            topics: None,
+            leases: None,
+            keyed,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeyedDetails, rank};
+use super::{KeyedCalls, KeyedDetails, rank};
 use crate::processes::groups::GroupCounts;
 use crate::processes::topics::TopicCounts;
 use crate::types::{Duration, Instant, NodeId};
@@ -131,13 +131,16 @@ pub struct Keyed<N = NodeId> {
     pub servers: usize,
     /// The calls that the router of this node has taken and not answered.
     pub waiting: usize,
-    /// The calls that the router of this node has failed since its start.
+    /// The calls of this node that have failed since its start.
     pub failed: u64,
     /// The routers of this node and of the connected ones.
     pub routers: Vec<Router<N>>,
     /// `None` for a node of 0.1.2.
     #[serde(default, with = "super::details")]
     pub details: Option<KeyedDetails>,
+    /// `None` for a node before 0.1.4.
+    #[serde(default, with = "super::details")]
+    pub calls: Option<KeyedCalls>,
 }
 
 /// The router of a node for one kind of keyed servers.
@@ -263,10 +266,10 @@ impl<N> Leases<N> {
 
 impl Keyed {
     pub(super) fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Keyed<N> {
-        let Self { kind, role, shards, servers, waiting, failed, routers, details } = self;
+        let Self { kind, role, shards, servers, waiting, failed, routers, details, calls } = self;
         let router = |Router { node, role, proposed }| Router { node: name(node), role, proposed };
         let routers = routers.into_iter().map(router).collect();
-        Keyed { kind, role, shards, servers, waiting, failed, routers, details }
+        Keyed { kind, role, shards, servers, waiting, failed, routers, details, calls }
     }
 }
 

@@ -30,7 +30,17 @@ fn keyed(kind: &str, role: Role, other: Role) -> Keyed {
     let router = |node, role| Router { node: NodeId::from_u64(node), role, proposed: 128 };
     let (kind, shards, routers) =
         (kind.into(), vec![3, 200], vec![router(1, role), router(2, other)]);
-    Keyed { kind, role, shards, servers: 4, waiting: 5, failed: 6, routers, details: None }
+    Keyed {
+        kind,
+        role,
+        shards,
+        servers: 4,
+        waiting: 5,
+        failed: 6,
+        routers,
+        details: None,
+        calls: None,
+    }
 }
 
 /// Counts a process with the name `p{serial}`, whose mailbox is full at 1,000 bytes.
@@ -159,7 +169,9 @@ fn details_follow_only_for_a_node_that_asks_for_them() {
         Some(KeyedDetails { is_drained: true, moving: 2, moves: 3, vote_waits: 4, crashes: 5 });
     let (short, full) = (new.write(OVERVIEW).unwrap(), new.write(FULL_OVERVIEW).unwrap());
     assert_eq!(short, write_whole(&old).unwrap());
-    assert_eq!(full, [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat());
+    let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();
+    assert_eq!(full, [&of_0_1_3[..], &[0, 1, 0]].concat());
+    assert_eq!(Overview::read(&of_0_1_3), Ok(new.clone()));
     assert_eq!(Overview::read(&short), Ok(old));
     assert_eq!(Overview::read(&[&full[..], b"of a later version"].concat()), Ok(new.clone()));
     assert!(Overview::read(&full[..full.len() - 1]).is_err());
@@ -170,4 +182,47 @@ fn details_follow_only_for_a_node_that_asks_for_them() {
     assert_eq!(concerns[0], "p");
     assert!(concerns[2].starts_with("this voter gives no votes"), "{concerns:?}");
     assert_eq!(concerns[3], "rooms: this node is drained");
+}
+
+#[test]
+fn warnings_and_calls_keep_their_encoding() {
+    let mut overview = troubled();
+    let mut stats = CallStats::default();
+    stats.on_successes(7);
+    stats.on_cancel();
+    stats.on_failure(Instant::ZERO, "k", "e");
+    stats.on_handled(Instant::ZERO, "s", SECOND * 2);
+    stats.add_to(Instant::ZERO, &mut overview.keyed[0]);
+    overview.warnings.push("w".into());
+    let bytes = overview.write(FULL_OVERVIEW).unwrap();
+    assert!(bytes.ends_with(&[1, 1, b'w', 1, 1, 7, 1, 1, 1, b'k', 1, 1, b'e', 1, 1, b's', 2, 0]));
+    assert_eq!(Overview::read(&bytes), Ok(overview));
+}
+
+#[test]
+fn a_hot_key_is_found_among_many_and_is_listed_for_a_minute() {
+    let mut stats = CallStats::default();
+    for number in 0..2_000_u32 {
+        let key = (number / 2).to_string();
+        stats.on_failure(Instant::ZERO, &key, "timeout");
+        stats.on_handled(Instant::ZERO, &key, SECOND * number);
+        if number >= 1_000 && number.is_multiple_of(10) {
+            stats.on_failure(Instant::ZERO, "hot", "overloaded");
+        }
+    }
+    assert!(format!("{stats:?}").len() < 10_000, "the tables are bounded");
+    let after = |seconds: u32| {
+        let mut keyed = keyed("rooms", Role::Host, Role::Host);
+        stats.add_to(Instant::ZERO + SECOND * seconds, &mut keyed);
+        assert_eq!(keyed.failed, 6 + 2_100);
+        keyed.calls.unwrap()
+    };
+    let KeyedCalls { failing, slowest, .. } = after(59);
+    assert_eq!(
+        failing[0],
+        FailingKey { key: "hot".into(), failed: 100, error: "overloaded".into() }
+    );
+    assert_eq!(slowest[1], SlowKey { key: "998".into(), duration: SECOND * 1_997 });
+    assert_eq!([failing.len(), slowest.len()], [MAX_ROWS; 2]);
+    assert_eq!(after(60), KeyedCalls::default());
 }

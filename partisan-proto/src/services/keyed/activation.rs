@@ -20,7 +20,7 @@ use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::services::leases::Offset;
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo, RequestId, Serial,
-    Target,
+    Target, TraceParent,
 };
 use crate::wire::Destination;
 
@@ -59,6 +59,8 @@ pub(super) struct KeyedProcess {
     suspended: Option<VecDeque<Input>>,
     /// The steady clock at the last check of the lease, in nanoseconds.
     checked_at: u64,
+    /// The context of the call that starts the server, until the start begins.
+    trace: Option<Box<TraceParent>>,
     _permit: Permit,
 }
 
@@ -92,8 +94,14 @@ impl KeyedProcess {
             question: None,
             suspended: None,
             checked_at: 0,
+            trace: None,
             _permit: permit,
         }
+    }
+
+    pub(super) fn traced(mut self, trace: Option<TraceParent>) -> Self {
+        self.trace = trace.map(Box::new);
+        self
     }
 
     #[inline]
@@ -153,6 +161,9 @@ impl KeyedProcess {
         let server = self.server.insert((self.kind.create)(self.activation.clone()));
         server.mark_refusals();
         server.pace();
+        if let Some(trace) = self.trace.take() {
+            cx.set_trace(Some(*trace));
+        }
         // A behavior answers this when its `init` or `started` has returned. The request is no call of the
         // node, so the limits of calls cannot fail a start.
         let ProcessId { node, birth, serial: owner } = self.shard;

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
+use crate::processes::overview::CallStats;
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
 /// The pause between two tries doubles from the first to the second of these.
@@ -41,8 +42,9 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Requests {
     pub(super) locations: Box<dyn SharedLocations>,
-    /// How many calls have ended with an error.
-    pub(super) failed: u64,
+    pub(super) stats: CallStats<KeyedError>,
+    /// The caller whose calls the driver counts.
+    pub(super) uncounted: Option<ProcessId>,
     gauge: Gauge,
     entries: BTreeMap<u64, Entry>,
     last_entry: u64,
@@ -99,7 +101,8 @@ impl Requests {
     pub(super) fn new(gauge: Gauge) -> Self {
         Self {
             locations: Box::new(OwnLocations::default()),
-            failed: 0,
+            stats: CallStats::default(),
+            uncounted: None,
             gauge,
             entries: BTreeMap::new(),
             last_entry: 0,
@@ -138,12 +141,12 @@ impl Requests {
         is_nested: bool,
     ) {
         if cx.has_gone(&reply_to) {
-            return;
+            return self.count_cancel(reply_to);
         }
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
-            Err(error) => self.answer(cx, reply_to, Err(error)),
+            Err(error) => self.answer(cx, reply_to, &key, Err(error)),
             Ok(_permit) => {
                 (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());
                 let deadline = cx.now() + timeout;
@@ -242,7 +245,7 @@ impl Requests {
 
     /// Sends an entry to its server, or lets it wait for one.
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64) {
-        let Some(Entry { key, is_nested, .. }) = self.entries.get(&id) else { return };
+        let Some(Entry { key, is_nested, call, .. }) = self.entries.get(&id) else { return };
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
         if let Some(server) = server {
@@ -253,6 +256,7 @@ impl Requests {
         let waiting = route.keys.entry(key.clone()).or_default();
         waiting.entries.insert(id);
         waiting.is_nested |= is_nested;
+        waiting.trace = waiting.trace.or_else(|| cx.trace_of(&call.as_ref()?.reply_to));
         match route.process {
             Some(process) => waiting.ask(cx, peers, &mut self.open, key, process),
             None if route.is_searching => {}
@@ -456,7 +460,8 @@ impl Requests {
     /// Drops a call whose caller has gone, and withdraws it from its server.
     fn forget(&mut self, cx: &mut ActorContext<'_>, id: u64) {
         self.stop_waiting(id);
-        let sent = self.remove(id).and_then(|call| call.sent);
+        let Some((_, Call { reply_to, sent, .. })) = self.remove(id) else { return };
+        self.count_cancel(reply_to);
         if let Some(number) = sent.filter(|number| self.open.remove(number).is_some()) {
             cx.abandon(number);
         }
@@ -476,25 +481,37 @@ impl Requests {
     }
 
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
-        if let Some(call) = self.remove(id) {
-            self.answer(cx, call.reply_to, outcome);
+        if let Some((key, call)) = self.remove(id) {
+            self.answer(cx, call.reply_to, &key, outcome);
         }
     }
 
-    fn remove(&mut self, id: u64) -> Option<Call> {
-        let call = self.entries.remove(&id)?.call?;
+    fn remove(&mut self, id: u64) -> Option<(String, Call)> {
+        let Entry { key, call, .. } = self.entries.remove(&id)?;
+        let call = call?;
         (self.calls, self.bytes) = (self.calls - 1, self.bytes - call.payload.len());
         self.agenda.remove(call.deadline, Task::Expire(id));
-        Some(call)
+        Some((key, call))
+    }
+
+    fn count_cancel(&mut self, call: ReplyTo) {
+        if self.uncounted != Some(call.caller()) {
+            self.stats.on_cancel();
+        }
     }
 
     fn answer(
         &mut self,
         cx: &mut ActorContext<'_>,
         to: ReplyTo,
+        key: &str,
         outcome: Result<Bytes, KeyedError>,
     ) {
-        self.failed += u64::from(outcome.is_err());
+        match &outcome {
+            _ if self.uncounted == Some(to.caller()) => {}
+            Ok(_) => self.stats.on_successes(1),
+            Err(error) => self.stats.on_failure(cx.now(), key, error.clone()),
+        }
         answer_call(cx, to, outcome);
     }
 }

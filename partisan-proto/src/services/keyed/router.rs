@@ -20,7 +20,7 @@ use crate::processes::description::Description;
 use crate::processes::host::Notice;
 use crate::processes::overview::{self, KeyedDetails, Overview};
 use crate::processes::{Actor, ActorContext, Input};
-use crate::types::{Duration, ExitReason, Failure, Instant, ReplyTo};
+use crate::types::{Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo};
 
 /// How long a router that goes waits for its peers to learn of it, and for its calls. A node gives it five
 /// seconds.
@@ -89,6 +89,14 @@ impl KeyRouter {
     #[must_use]
     pub fn sharing(mut self, locations: impl SharedLocations + 'static) -> Self {
         self.requests.locations = Box::new(locations);
+        self
+    }
+
+    /// Leaves the calls of this process out of the overview. A driver that calls servers directly counts all its
+    /// calls in its own [`CallStats`](overview::CallStats), because the router sees only some of them.
+    #[must_use]
+    pub const fn not_counting(mut self, caller: ProcessId) -> Self {
+        self.requests.uncounted = Some(caller);
         self
     }
 
@@ -229,14 +237,16 @@ impl Actor for KeyRouter {
         Description::library().unpacking(unpack_error)
     }
 
-    fn inspect(&self, _: Instant, overview: &mut Overview) {
-        overview.keyed.extend(self.placement.as_ref().map(|placement| overview::Keyed {
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
+        let Some(placement) = &self.placement else { return };
+        let mut keyed = overview::Keyed {
             kind: self.options.kind().into(),
             role: placement.peers.me.role,
             shards: placement.shards(),
             servers: self.counts.servers(),
             waiting: self.counts.waiting(),
-            failed: self.requests.failed,
+            failed: 0,
+            calls: None,
             routers: placement.routers(),
             details: Some(KeyedDetails {
                 is_drained: placement.is_drained(),
@@ -245,6 +255,8 @@ impl Actor for KeyRouter {
                 vote_waits: self.counts.vote_waits(),
                 crashes: self.counts.crashes(),
             }),
-        }));
+        };
+        self.requests.stats.add_to(now, &mut keyed);
+        overview.keyed.push(keyed);
     }
 }

@@ -27,7 +27,7 @@ use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer};
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
-    Target,
+    Target, TraceParent,
 };
 
 /// The low bits of a fencing number count the activations under one number of the lease.
@@ -318,7 +318,7 @@ impl Shard {
             None if self.phase == Phase::Serving && !self.gate.admits(is_nested) => {
                 return Some(Err(KeyedError::NotRunning));
             }
-            None => match self.activate(cx, key) {
+            None => match self.activate(cx, key, cx.trace_of(&from)) {
                 Ok(serial) => serial,
                 Err(error) => return Some(Err(error)),
             },
@@ -333,7 +333,12 @@ impl Shard {
         (!slot.asking.add(from)).then_some(Err(KeyedError::NotRunning))
     }
 
-    fn activate(&mut self, cx: &mut ActorContext<'_>, key: String) -> Result<Serial, KeyedError> {
+    fn activate(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: String,
+        trace: Option<TraceParent>,
+    ) -> Result<Serial, KeyedError> {
         check_key(&key)?;
         if let Some(error) = self.failures.get(&key) {
             return Err(error.clone());
@@ -352,7 +357,7 @@ impl Shard {
         activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
         let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
         let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
-        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
+        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process.traced(trace)));
         let (state, asking) = (State::Starting, Asking::default());
         self.keys.insert(key.clone(), serial);
         let slot = Slot { key, state, activity, due: now, is_extra, asking, located_at: now };
@@ -439,7 +444,7 @@ impl Shard {
             && slot.activity.stop_cause() == Some(StopCause::Idle)
             && (&self.phase, self.gate) == (&Phase::Serving, Gate::Open)
         {
-            _ = self.activate(cx, slot.key.clone());
+            _ = self.activate(cx, slot.key.clone(), None);
         }
         if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.

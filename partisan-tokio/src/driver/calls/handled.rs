@@ -91,6 +91,12 @@ struct Stripe {
     since: AtomicU64,
 }
 
+impl Timing {
+    pub(crate) fn elapsed(self, now: Instant) -> Duration {
+        now.since(self.began)
+    }
+}
+
 impl Handled {
     pub(crate) fn new() -> Self {
         Self((0..KINDS_MAX + ServerKind::ALL.len()).map(|_| OnceLock::new()).collect())

@@ -8,6 +8,7 @@
 
 pub(crate) mod handled;
 mod in_loop;
+pub(crate) mod keyed;
 mod pending;
 mod port;
 mod spans;
@@ -28,7 +29,7 @@ pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
 pub(crate) use self::port::Caller;
 use self::port::Port;
-pub(crate) use self::spans::{ActorObserver, Spans};
+pub(crate) use self::spans::{ActorObserver, Spans, record_error};
 pub(crate) use self::tables::CallTables;
 use self::tables::Shard;
 use super::Driver;

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use partisan_proto::Serial;
 use partisan_proto::processes::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::{RequestId, TraceParent};
+use tracing::field::Empty;
 use tracing::{Span, debug_span, info_span};
 
 use super::handled::{KindId, Timing};
@@ -20,6 +22,19 @@ use crate::types::sync::Mutex;
 
 /// The `tracing` target of the spans.
 const TARGET: &str = "partisan::calls";
+/// A faster handler is not among the slowest keys, so it takes no lock.
+const SLOW_HANDLER: Duration = Duration::from_millis(10);
+
+/// A span with the fields of OpenTelemetry's conventions for RPC servers.
+macro_rules! server_span {
+    ($name:literal, $node:expr, $kind:expr, $key:expr, $($more:tt)*) => {
+        info_span!(
+            target: TARGET, parent: None, $name, node = $node, kind = $kind, key = $key,
+            otel.kind = "server", otel.status_code = Empty, otel.status_description = Empty,
+            rpc.system = "partisan", rpc.service = $kind, "error.type" = Empty, $($more)*
+        )
+    };
+}
 
 type ContextOf = dyn Fn(&Span) -> Option<TraceParent> + Send + Sync;
 type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
@@ -43,6 +58,8 @@ pub(crate) struct ActorObserver {
     kind_length: Option<u16>,
     span: AssertUnwindSafe<Span>,
     timing: Option<Timing>,
+    /// Whether the span has an error. The first one is the cause of the others.
+    has_failed: bool,
 }
 
 impl Spans {
@@ -82,10 +99,19 @@ impl Spans {
             return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1);
         };
         let (kind, key) = names();
-        let span = info_span!(
-            target: TARGET, parent: None, "call", node, kind, key, otel.name = kind, otel.kind = "server"
-        );
+        let span = server_span!("call", node, kind, key, otel.name = kind, rpc.method = Empty);
         if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
+            set_parent(&span, parent);
+        }
+        span
+    }
+
+    /// The span of a server's start.
+    fn of_start(&self, (kind, key): (&str, Option<&str>), parent: TraceParent) -> Span {
+        let Some((_, set_parent)) = self.propagator.get() else { return Span::none() };
+        let name = format!("{kind} start");
+        let span = server_span!("start", self.node.as_str(), kind, key, otel.name = name.as_str());
+        if !span.is_disabled() {
             set_parent(&span, parent);
         }
         span
@@ -117,7 +143,15 @@ impl fmt::Debug for Spans {
 impl ActorObserver {
     pub(crate) fn new(driver: Arc<Driver>, mailbox: Arc<MailboxQueue>) -> Self {
         let (mailbox, span) = (AssertUnwindSafe(mailbox), AssertUnwindSafe(Span::none()));
-        Self { driver, mailbox, kind: None, kind_length: None, span, timing: None }
+        Self {
+            driver,
+            mailbox,
+            kind: None,
+            kind_length: None,
+            span,
+            timing: None,
+            has_failed: false,
+        }
     }
 
     /// The kind and the key.
@@ -132,7 +166,13 @@ impl ActorObserver {
     #[inline]
     fn end_timing(&mut self) {
         if let Some(timing) = self.timing.take() {
-            self.driver.handled.end(timing, self.driver.clock());
+            let now = self.driver.clock();
+            self.driver.handled.end(timing, now);
+            if timing.elapsed(now) >= SLOW_HANDLER
+                && let (kind, Some(key)) = self.names()
+            {
+                self.driver.overviews.keyed_stats(kind).on_handled(key, timing.elapsed(now));
+            }
         }
     }
 }
@@ -151,6 +191,18 @@ impl HandlerObserver for ActorObserver {
         self.on_resume();
     }
 
+    fn on_start(&mut self, parent: TraceParent) -> bool {
+        self.span.0 = self.driver.spans.of_start(self.names(), parent);
+        self.on_resume();
+        true
+    }
+
+    fn on_failure(&mut self, class: &'static str, error: &dyn fmt::Display) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            record_error(&self.span, class, error);
+        }
+    }
+
     fn on_pause(&mut self) {
         self.span.with_subscriber(|(id, subscriber)| subscriber.exit(id));
     }
@@ -162,6 +214,7 @@ impl HandlerObserver for ActorObserver {
     fn on_end(&mut self) {
         self.on_pause();
         self.span.0 = Span::none();
+        self.has_failed = false;
         self.end_timing();
     }
 
@@ -173,6 +226,16 @@ impl HandlerObserver for ActorObserver {
 /// A server that is killed ends its handler.
 impl Drop for ActorObserver {
     fn drop(&mut self) {
+        self.on_failure("killed", &"the server ended during the handler");
         self.end_timing();
+    }
+}
+
+/// Gives the span of a handler the status of an error.
+pub(crate) fn record_error(span: &Span, class: &'static str, error: &dyn fmt::Display) {
+    if !span.is_disabled() {
+        span.record("error.type", class);
+        span.record("otel.status_code", "ERROR");
+        span.record("otel.status_description", error.to_string());
     }
 }

@@ -21,6 +21,7 @@ use tracing::{Instrument, Span};
 use super::functions::Function;
 use crate::driver::Driver;
 use crate::driver::calls::handled::KindId;
+use crate::driver::calls::record_error;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
 use crate::types::sync::Mutex;
@@ -116,12 +117,22 @@ impl Job {
         let (true, trace) = driver.begins(reply_to, Serial::NODE, serving) else { return };
         let stripe = reply_to.request.number / 64;
         let timing = kind.and_then(|kind| driver.handled.begin(kind, stripe, || driver.clock()));
+        let mut span = Span::none();
         let running = catch_panic(async {
-            let span = kind.map(|_| driver.spans.of_handler(|| (name.as_str(), None), trace));
-            async move { function(payload).await }.instrument(span.unwrap_or_else(Span::none)).await
+            if kind.is_some() {
+                span = driver.spans.of_handler(|| (name.as_str(), None), trace);
+                span.record("rpc.method", name.as_str());
+            }
+            async move { function(payload).await }.instrument(span.clone()).await
         });
         let result = REQUEST.scope(reply_to, running).await;
         timing.into_iter().for_each(|timing| driver.handled.end(timing, driver.clock()));
+        match &result {
+            Ok(Ok(_)) => {}
+            Ok(Err(failure)) => record_error(&span, "error", failure),
+            Err(text) => record_error(&span, "panic", text),
+        }
+        drop(span);
         let result = result.unwrap_or_else(|text| {
             tracing::error!(function = %name, panic = text, "a function panicked");
             Err(Failure::Exited(ExitReason::panicked(&text)))

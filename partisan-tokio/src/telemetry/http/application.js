@@ -2,6 +2,7 @@
 // Their names are the application's text, so they too are only ever set as text.
 
 const SHARDS = 256;
+const MAX_KEYS = 10;
 const COLORS = 8;  // the classes color-0 and so on; with more nodes they repeat
 const ROLES = { host: "takes shards", "cut-off": "no majority", client: "only calls", leaving: "leaving" };
 // Nodes of 0.1.2 do not tell these.
@@ -53,20 +54,33 @@ function showKind(card, keyed, me, seesAll) {
   showFigures(card.querySelector("dl"), [
     ["servers", sum((has) => has.servers)], ["nodes take shards", total([hosts], seesAll), !hosts],
     ["shards in use", `${sum((has) => has.shards.length)} of ${SHARDS}`],
-    ["calls waiting", sum(waiting), isAny(waiting)], ["calls failed", sum((has) => has.failed)],
+    ["calls waiting", sum(waiting), isAny(waiting)], ["calls succeeded", sum((has) => has.calls?.succeeded)],
+    ["calls failed", sum((has) => has.failed), isAny((has) => has.calls?.failing.length)],
+    ["calls canceled", sum((has) => has.calls?.canceled)],
     ...DETAILS.map(([name, key]) => [name, sum((has) => has.details?.[key])]),
     ["nodes answered", `${count(answered)} of ${count(nodes.length)}`, answered < nodes.length],
   ]);
+  showKeys(card, nodes);
   const owners = Array(SHARDS).fill(null);
   for (const node of nodes) node.has?.shards.forEach((shard) => owners[shard] = node);
   each(card.querySelector(".shards"), owners, () => document.createElement("i"), (cell, owner, shard) =>
     setAll(cell, { class: owner?.color ?? "", title: `shard ${shard}: ${owner?.node ?? "not in use"}` }));
-  fillRows(card.querySelector("tbody"), nodes.map(({ node, role, proposed, color, has }) => [[
+  fillRows(card.querySelector(".hosts"), nodes.map(({ node, role, proposed, color, has }) => [[
     node === me ? `${node} (this node)` : node, has?.details?.is_drained ? "drained" : ROLES[role] ?? role,
     ...has ? [has.shards.length, has.servers, has.waiting, has.failed].map(count) : Array(4).fill("?"), count(proposed),
     ...DETAILS.map(([, key]) => has?.details ? count(has.details[key]) : "?"),
     has?.behind ? `${has.behind.name ?? has.behind.label} (${count(has.behind.messages)})` : "",
   ], `${color} ${role === "cut-off" ? "warn" : ""}`]));
+}
+
+// The failing and the slowest keys of the last minute, over all nodes.
+function showKeys(card, nodes) {
+  const top = (list, value) => nodes.flatMap(({ node, has }) => (has?.calls?.[list] ?? []).map((row) => ({ ...row, node })))
+    .sort((a, b) => value(b) - value(a)).slice(0, MAX_KEYS);
+  const millis = ({ duration }) => Math.round(duration.secs * 1e3 + duration.nanos / 1e6);
+  fillRows(card.querySelector(".failing"),
+    top("failing", (row) => row.failed).map((row) => [[row.key, row.node, count(row.failed), row.error], "warn"]));
+  fillRows(card.querySelector(".slowest"), top("slowest", millis).map((row) => [[row.key, row.node, `${count(millis(row))} ms`]]));
 }
 
 function showFullest({ fullest }, behind) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use partisan_proto::processes::overview::{KeyedDetails, Mailbox};
+use partisan_proto::processes::overview::{KeyedCalls, KeyedDetails, Mailbox};
 use serde::Serialize;
 
 use super::cache::PATIENCE;
@@ -22,6 +22,7 @@ pub(super) struct Row {
     waiting: usize,
     failed: u64,
     details: Option<KeyedDetails>,
+    calls: Option<KeyedCalls>,
     /// The receiver of any kind that is furthest behind on the node.
     behind: Option<Mailbox>,
 }
@@ -48,6 +49,7 @@ pub(super) async fn ask(node: &Node) -> Vec<Row> {
             waiting: keyed.waiting,
             failed: keyed.failed,
             details: keyed.details,
+            calls: keyed.calls,
             behind: behind.clone(),
         }));
     }

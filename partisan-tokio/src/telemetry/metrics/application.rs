@@ -128,7 +128,7 @@ fn leases(leases: &Leases, problems: &[String]) -> [Metric; 7] {
     ]
 }
 
-fn keyed(kinds: &[Keyed]) -> [Metric; 5] {
+fn keyed(kinds: &[Keyed]) -> [Metric; 7] {
     let metric = |kind, name, help, value: fn(&Keyed) -> f64| {
         let label = |keyed: &Keyed| vec![("kind", Cow::Owned(keyed.kind.clone()))];
         Metric::new(kind, name, help, kinds.iter().map(|it| (label(it), value(it))).collect())
@@ -138,8 +138,12 @@ fn keyed(kinds: &[Keyed]) -> [Metric; 5] {
         metric(Kind::Gauge, "keyed_shards", "Shards of this node.", |it| it.shards.len() as f64),
         metric(Kind::Gauge, "keyed_servers", "Servers on this node.", |it| it.servers as f64),
         metric(Kind::Gauge, "keyed_calls_waiting", "Calls in the router.", |it| it.waiting as f64),
-        metric(Kind::Counter, "keyed_calls_failed", "Calls that failed in the router.", |it| {
-            it.failed as f64
+        metric(Kind::Counter, "keyed_calls_failed", "Calls that failed.", |it| it.failed as f64),
+        metric(Kind::Counter, "keyed_calls_succeeded", "Calls that got a reply.", |it| {
+            it.calls.as_ref().map_or(0.0, |calls| calls.succeeded as f64)
+        }),
+        metric(Kind::Counter, "keyed_calls_canceled", "Calls that their callers dropped.", |it| {
+            it.calls.as_ref().map_or(0.0, |calls| calls.canceled as f64)
         }),
     ]
 }

@@ -1,6 +1,7 @@
 //! `Service`: its settings, and the order of its stop in virtual time.
 #![cfg(feature = "service")]
 
+mod mistakes;
 #[cfg(all(unix, feature = "cli"))]
 mod processes;
 #[cfg(all(unix, feature = "cli"))]

@@ -52,7 +52,12 @@ impl Subscriber for Spans {
         Id::from_u64(state.all.len() as u64)
     }
 
-    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record(&self, span: &Id, values: &Record<'_>) {
+        values.record(&mut |field: &Field, value: &dyn Debug| {
+            let value = format!("{value:?}").replace('"', "");
+            self.change(span, |kept| _ = kept.fields.insert(field.name(), value));
+        });
+    }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
@@ -84,6 +89,19 @@ impl Subscriber for Spans {
 }
 
 impl Spans {
+    fn trace_calls(&self, cluster: &LocalCluster) {
+        for node in cluster.nodes() {
+            let spans = self.clone();
+            node.trace_calls(
+                |span| TraceParent::new([1; 16], span.id()?.into_u64().to_be_bytes(), 1),
+                move |span, parent| {
+                    let parent = Some(u64::from_be_bytes(parent.span_id()));
+                    spans.change(&span.id().unwrap(), |kept| kept.parent = parent);
+                },
+            );
+        }
+    }
+
     fn change(&self, span: &Id, change: impl FnOnce(&mut Kept)) {
         change(&mut self.0.lock().unwrap().all[span.into_u64() as usize - 1]);
     }
@@ -152,16 +170,7 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     let [front, host, back] = [0, 1, 2].map(|index| cluster.node(index));
-    for node in cluster.nodes() {
-        let spans = spans.clone();
-        node.trace_calls(
-            |span| TraceParent::new([1; 16], span.id()?.into_u64().to_be_bytes(), 1),
-            move |span, parent| {
-                let parent = Some(u64::from_be_bytes(parent.span_id()));
-                spans.change(&span.id().unwrap(), |kept| kept.parent = parent);
-            },
-        );
-    }
+    spans.trace_calls(&cluster);
     let book = async |()| Ok::<_, ()>(info_span!("booked").is_disabled());
     back.register_function("book", book).unwrap();
     let bank = back.start_async_server(Bank(back.clone())).await.unwrap();
@@ -214,4 +223,70 @@ async fn requests_have_a_trace_each_in_a_simulated_network() {
 #[tokio::test]
 async fn requests_have_a_trace_each_over_tcp() {
     requests_have_a_trace_each(DriverConfig::default()).await;
+}
+
+/// Fails in the step that its key names.
+#[derive(Debug)]
+struct Fragile(String);
+
+impl Protocol for Fragile {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Fragile {
+    async fn before_start(
+        &mut self,
+        cx: &AsyncContext,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        cx.sleep(PAUSE).await;
+        drop(info_span!("loaded"));
+        if self.0 == "start" { Err("no database".into()) } else { Ok(()) }
+    }
+
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {
+        assert_ne!(self.0, "call");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_joins_the_trace_of_its_caller_and_a_failure_has_an_error_status() {
+    let spans = Spans::default();
+    let _second = Dispatch::new(Spans::default());
+    let _installed = tracing::subscriber::set_default(spans.clone());
+    let driver =
+        DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    spans.trace_calls(&cluster);
+    let [front, host] = [0, 1].map(|index| cluster.node(index));
+    let leases = host.leases(LeaseOptions::single_node(&host.name())).await.unwrap();
+    let options = KeyedOptions::new("jobs").unwrap();
+    Keyed::start(&leases, options.clone(), |it| Fragile(it.key.clone())).await.unwrap();
+    host.register_function("refuse", async |()| Err::<(), _>(())).unwrap();
+    let jobs = Keyed::<Fragile>::client(front, options).await.unwrap();
+    let request = async {
+        for key in ["start", "call", "never"] {
+            assert_eq!(jobs.call(key, &()).await.is_ok(), key == "never");
+        }
+        front.rpc::<_, ()>(host.id(), "refuse", &(), DEADLINE).await.unwrap_err();
+        host.start_async_server(Fragile(String::new())).await.unwrap();
+    };
+    request.instrument(info_span!("request")).await;
+
+    let path = |server| format!("request > start {} {server} > loaded", host.name());
+    assert_eq!(
+        spans.paths("loaded"),
+        ["Fragile", "jobs call", "jobs never", "jobs start"].map(path)
+    );
+    let all = &spans.0.lock().unwrap().all;
+    let failed = all.iter().filter(|span| span.fields.contains_key("otel.status_code"));
+    let failed: Vec<_> = failed
+        .map(|it| [it.about.name(), &it.fields["rpc.service"], &it.fields["error.type"]])
+        .collect();
+    assert_eq!(
+        failed,
+        [["start", "jobs", "exit"], ["call", "jobs", "panic"], ["call", "refuse", "error"]]
+    );
 }

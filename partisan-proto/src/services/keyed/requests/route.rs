@@ -11,7 +11,7 @@ use crate::services::keyed::agenda::Agenda;
 use crate::services::keyed::messages::{QUESTION_TIMEOUT, Question};
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::{KeyedError, ShardId, nested_request};
-use crate::types::{Duration, Instant, NodeId, ProcessId};
+use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
 /// A question that is open for this long is the cause for which a request waits.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -39,6 +39,8 @@ pub(super) struct Waiting {
     pub(super) question: Option<(Instant, NodeId)>,
     /// Whether one of the entries was nested.
     pub(super) is_nested: bool,
+    /// The context of the first traced entry. If the question starts the server, the start joins that trace.
+    pub(super) trace: Option<TraceParent>,
     /// Why the last question has not found the server, if it is for more than a move.
     pub(super) error: Option<KeyedError>,
 }
@@ -93,7 +95,9 @@ impl Waiting {
     ) {
         if self.question.is_none() {
             self.question = Some((cx.now(), shard.node));
+            cx.set_trace(self.trace);
             let number = ask(cx, peers, shard, &Question::Locate(key.into()), self.is_nested);
+            cx.set_trace(None);
             open.insert(number, Open::Locate(key.into(), shard));
         }
     }

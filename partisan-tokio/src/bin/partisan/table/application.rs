@@ -1,6 +1,8 @@
 //! Formats overviews and shards for people.
 
-use partisan_tokio::overview::{Groups, Keyed, KeyedDetails, Leases, Mailboxes, Overview, Topics};
+use partisan_tokio::overview::{
+    Groups, Keyed, KeyedCalls, KeyedDetails, Leases, Mailboxes, Overview, Topics,
+};
 use partisan_tokio::program::harmless;
 use partisan_tokio::program::requests::{OverviewRow, ShardsRow};
 
@@ -107,6 +109,17 @@ fn keyed(keyed: &Keyed<String>) -> String {
         shards.len(),
         details.unwrap_or_default()
     )) + &list(["NODE", "ROLE", "PROPOSED SHARDS"], rows)
+        + &keyed.calls.as_ref().map(|it| calls(it, *failed)).unwrap_or_default()
+}
+
+fn calls(calls: &KeyedCalls, failed: u64) -> String {
+    let KeyedCalls { succeeded, canceled, failing, slowest, .. } = calls;
+    let failing =
+        failing.iter().map(|it| [it.failed.to_string(), it.key.clone(), it.error.clone()]);
+    let slowest = slowest.iter().map(|it| [format!("{:.1?}", it.duration), it.key.clone()]);
+    line(&format!("Calls: succeeded {succeeded}, failed {failed}, canceled {canceled}"))
+        + &list(["FAILED", "KEY", "LAST ERROR"], failing)
+        + &list(["SLOWEST HANDLER", "KEY"], slowest)
 }
 
 /// A table, or nothing if it has no rows.
