@@ -98,7 +98,7 @@ async fn run_supervisor(node: &Node) {
     let tree = node.start_supervisor(supervisor).await.unwrap();
     let mortal: ServerHandle<Mortal> = node.server((node.id(), name.clone()));
     let first = node.whereis(name.as_str());
-    mortal.cast(&ExitReason::other(b"boom").unwrap()).await;
+    mortal.cast(&ExitReason::panicked("boom\nforged")).await;
     eventually(|| {
         let now = node.whereis(name.as_str());
         now.is_some() && now != first
@@ -120,12 +120,20 @@ async fn reports_are_logged_at_their_levels_and_counted() {
     run_supervisor(&node).await;
     let expected = [
         "INFO child_started m -",
-        "ERROR terminating - boom",
-        "ERROR child_ended m boom",
+        r"ERROR terminating - panicked: boom\nforged",
+        r"ERROR child_ended m panicked: boom\nforged",
         "INFO child_started m -",
         "WARN unexpected - -",
     ];
     assert_eq!(log.lines(), expected);
+    assert!(
+        log.0
+            .lock()
+            .unwrap()
+            .iter()
+            .flat_map(|line| &line.1)
+            .all(|(_, value)| !value.contains('\n'))
+    );
     let counters = node.counters();
     assert_eq!((counters.reported_errors, counters.reported_warnings), (2, 1));
     node.shutdown().await;

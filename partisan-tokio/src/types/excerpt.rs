@@ -31,6 +31,19 @@ pub(crate) fn excerpt(text: &str) -> String {
     shown
 }
 
+/// Escapes line breaks and other control characters, with which a key or an error could forge log lines.
+pub(crate) fn one_line(text: impl std::fmt::Display) -> String {
+    let mut line = String::new();
+    for c in text.to_string().chars() {
+        if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
+            line.extend(c.escape_default());
+        } else {
+            line.push(c);
+        }
+    }
+    line
+}
+
 /// Whether a word is long enough for a secret, and looks like hexadecimal digits or Base64.
 fn looks_random(word: &str) -> bool {
     let has = |class: fn(&u8) -> bool| word.as_bytes().iter().any(class);

@@ -25,6 +25,7 @@ use crate::driver::connections::PeerLane;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::spawn::Task;
 use crate::types::error::{NodeError, SendError};
+use crate::types::excerpt::one_line;
 
 /// The `tracing` target of the events for reports.
 const REPORTS: &str = "partisan::reports";
@@ -232,18 +233,18 @@ pub(super) fn log_report(process: &Process, report: &Report) {
     let counters = &process.node().driver.counters;
     let process = process.id();
     let (name, about) = (report.name(), report.about());
-    let reason = report.reason().map(tracing::field::display);
+    let reason = report.reason().map(one_line).map(tracing::field::display);
     match report.severity() {
         Severity::Progress => {
-            tracing::info!(target: REPORTS, %process, report = name, about, "{report}");
+            tracing::info!(target: REPORTS, %process, report = name, about, "{}", one_line(report));
         }
         Severity::Warning => {
             counters.warnings.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{report}");
+            tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
         }
         Severity::Error => {
             counters.errors.fetch_add(1, Ordering::Relaxed);
-            tracing::error!(target: REPORTS, %process, report = name, about, reason, "{report}");
+            tracing::error!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::io::files::disk::Disk;
+use crate::io::files::store::create_directory;
 use crate::types::error::StartError;
 
 /// How long to wait for another node that is just stopping and still holds the lock.
@@ -45,9 +46,11 @@ impl Claim {
             // No other program uses this disk.
             return Ok(Self { lock: OnceLock::new(), manager, disk });
         }
-        if let Some(directory) = file.parent() {
-            // An error is ignored here: reading the membership reports it.
-            let _ = fs::create_dir_all(directory);
+        if let Some(directory) = file.parent()
+            && let Err(error) = create_directory(directory)
+        {
+            // If the directory is missing, reading the membership fails the start.
+            tracing::warn!(%error, "cannot create and sync the state directory");
         }
         let path = file.with_extension("lock");
         let end = Instant::now() + PATIENCE;

@@ -87,7 +87,7 @@ pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
 fn read(file: &Path, disk: &Disk) -> io::Result<Vec<u8>> {
     if !disk.is_simulated() {
         if let Some(directory) = file.parent() {
-            fs::create_dir_all(directory)?;
+            create_directory(directory)?;
         }
         if fs::metadata(file)?.len() > LONGEST_FILE {
             return Ok(Vec::new());
@@ -123,16 +123,31 @@ pub(super) fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> 
     written.sync_all()?;
     drop(written);
     fs::rename(&new, file)?;
-    #[cfg(unix)]
-    if let Some(directory) = file.parent() {
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        if let Err(error) = synced {
-            if !is_refused(&error) {
-                return Err(error);
-            }
+    file.parent().map_or(Ok(()), sync_directory)
+}
+
+/// Creates a directory and its missing ancestors, so that they survive a loss of power. Syncing a file and its
+/// directory does not store the entry of that directory in its own parent.
+pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
+    let directory = Path::new(".").join(directory);
+    let missing = directory.ancestors().take_while(|path| !path.exists()).count();
+    fs::create_dir_all(&directory)?;
+    directory.ancestors().skip(1).take(missing).try_for_each(sync_directory)
+}
+
+#[cfg(unix)]
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    match File::open(directory).and_then(|directory| directory.sync_all()) {
+        Err(error) if is_refused(&error) => {
             tracing::debug!(%error, "the file system does not sync directories");
+            Ok(())
         }
+        synced => synced,
     }
+}
+
+#[cfg(not(unix))]
+fn sync_directory(_: &Path) -> io::Result<()> {
     Ok(())
 }
 

@@ -109,7 +109,10 @@ mod unix {
     fn bind(path: &Path) -> io::Result<UnixListener> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or_else(|| Path::new("."));
-        let private = tempfile::Builder::new().prefix(".partisan-").tempdir_in(parent)?;
+        let private = tempfile::Builder::new()
+            .prefix(".partisan-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
         let inner = private.path().join("s");
         let listener = UnixListener::bind(SocketPath::new(&inner)?.get())?;
         fs::set_permissions(&inner, Permissions::from_mode(0o600))?;
