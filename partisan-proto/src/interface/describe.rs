@@ -3,8 +3,8 @@
 use core::fmt;
 
 use crate::config::ManagerConfig;
-use crate::interface::{ExchangeOutcome, Notification};
-use crate::types::{CloseReason, NodeId, NodeName};
+use crate::interface::{DialError, ExchangeOutcome, Notification};
+use crate::types::{CloseReason, NodeId, NodeName, Refusal};
 
 impl Notification {
     /// Describes the notification in words. `name_of` finds the names of nodes. A node for which it
@@ -39,8 +39,14 @@ impl Notification {
     /// less often, and a contact by its address.
     #[must_use]
     pub const fn is_repetition(&self) -> bool {
+        const MET_ITSELF: DialError =
+            DialError::Closed(CloseReason::Refused(Refusal::SelfConnection));
         match self {
             Self::DialFailed { node: None, .. } => true,
+            // A join list that all nodes share names this node too. That matters only if it finds no other.
+            Self::PeerRefused { refusal: Refusal::SelfConnection, .. }
+            | Self::DialFailed { error: MET_ITSELF, .. }
+            | Self::ContactDialFailed { error: MET_ITSELF, failures: ..8, .. } => true,
             Self::DialFailed { failures, .. } | Self::ContactDialFailed { failures, .. } => {
                 !failures.is_power_of_two()
             }

@@ -6,6 +6,8 @@ mod chat;
 mod journal;
 mod terminal;
 
+use std::time::Duration;
+
 use chat::{Chat, Result};
 use journal::Journal;
 use partisan_tokio::prelude::*;
@@ -28,8 +30,9 @@ struct App {
 /// Runs one node of the chat.
 #[tokio::main]
 pub async fn main() -> Result<()> {
-    let options = ServiceOptions::from_env().toml(DEFAULTS);
-    let (service, app) = Service::start_with_app::<App>(options).await?;
+    let options = ServiceOptions::from_env().toml(DEFAULTS).exit_within(Duration::from_secs(29));
+    let started = Service::start_with_app::<App>(options).await;
+    let (service, app) = started.unwrap_or_else(|error| error.exit());
     let chat = Chat::start(&service, Journal(app.journal)).await?;
     let me = service.node().spec();
     service.run_with(terminal::run(&chat, &app.room, &me)).await

@@ -4,6 +4,7 @@ use partisan_proto::NodeId;
 use partisan_proto::config::Secret;
 
 use super::Node;
+use crate::config::secret::SecretVariables;
 use crate::driver::event_loop::LoopRequest;
 use crate::io::tls::CertificateStatus;
 use crate::io::tls::secret::NewSecrets;
@@ -28,9 +29,15 @@ impl Node {
         if self.config().secret.is_none() {
             return Err(NodeError::NoSecret);
         }
+        let error = SecretVariables::default().check(Some(&secret), previous.as_ref());
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;
-        Ok(self.ask_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??)
+        self.ask_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??;
+        if let Some(error) = &error {
+            tracing::error!("{error}");
+        }
+        *self.driver.overviews.secret_error.lock() = error;
+        Ok(())
     }
 
     /// Whether this node is connected to the peer, and all connections to it are encrypted.

@@ -86,6 +86,10 @@ pub struct DriverConfig {
     /// Encryption and certificates. In files this is the table `[tls]` at the top.
     #[serde(skip)]
     pub tls: TlsConfig,
+    /// Whether the node refuses to start without a secret or a certificate authority, or with a placeholder such
+    /// as `${PARTISAN_SECRET}` for a secret. In files this is `require_secret` at the top. Default `false`.
+    #[serde(skip)]
+    pub require_secret: bool,
     /// Where the node finds others to join. In files this is the table `[discovery]` at the top.
     #[serde(skip)]
     pub discovery: DiscoveryConfig,
@@ -120,6 +124,7 @@ impl Default for DriverConfig {
             tcp_timeout: Duration::from_secs(30),
             tls: TlsConfig::default(),
             discovery: DiscoveryConfig::default(),
+            require_secret: false,
             network: None,
             unapplied: Unapplied::default(),
         }

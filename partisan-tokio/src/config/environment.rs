@@ -1,12 +1,16 @@
 //! Settings from environment variables.
 
 use std::ffi::OsString;
+use std::net::Ipv6Addr;
 
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
 use crate::config::complaint::correction;
 use crate::config::file::mistake;
+use crate::config::kubernetes::{is_service_link, may_be_service_link};
+use crate::config::layers::APP;
+use crate::config::literal::{self, unquoted};
 use crate::config::shape::{Shape, shape};
 use crate::types::error::StartError;
 use crate::types::excerpt::excerpt;
@@ -15,65 +19,111 @@ const PREFIX: &str = "PARTISAN_";
 /// The table whose keys stand at the top in the names of variables.
 const CONFIG: &str = "config";
 
+/// The keys that lead to a setting, and its [shape](Setting::shape).
+type Place = (Vec<String>, Option<Shape>);
+
 /// The settings that environment variables contain.
 ///
 /// The variable of a key is `PARTISAN_` and the key in capitals, with `_` in place of `.` and `-`, and
 /// without `config.`: `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION`, `PARTISAN_CLUSTER`.
 #[derive(Default)]
 pub(crate) struct Variables {
-    /// The keys that lead to each setting, and its value.
-    settings: Vec<(Vec<String>, Value)>,
+    pub(super) settings: Vec<Setting>,
     /// The variables that begin like settings and are none.
     pub(crate) unknown: Vec<String>,
+    /// The warnings about literal quotes and references.
+    pub(super) warnings: Vec<String>,
+}
+
+/// What one variable sets.
+#[derive(Clone)]
+pub(super) struct Setting {
+    pub(super) variable: String,
+    pub(super) keys: Vec<String>,
+    pub(super) value: Value,
+    /// Other readings of the text, if the type does not tell what it expects.
+    pub(super) alternatives: Vec<Value>,
+    /// `None` if the setting is inside an [opaque](Shape::Opaque) value, so that it may not exist.
+    pub(super) shape: Option<Shape>,
 }
 
 impl Variables {
     /// Reads the variables for settings of the type `T`. Others are ignored, and so are empty ones.
     pub(crate) fn read<T: DeserializeOwned>(
-        variables: impl IntoIterator<Item = (OsString, OsString)>,
+        variables: &[(OsString, OsString)],
     ) -> Result<Self, StartError> {
         let mut read = Self::default();
         for (name, value) in variables {
-            let Ok(name) = name.into_string() else { continue };
+            let Some(name) = name.to_str() else { continue };
             let Some(key) = name.strip_prefix(PREFIX) else { continue };
-            let value = value.into_string().map_err(|_| wrong(&name, "the value is not UTF-8"))?;
-            if value.trim().is_empty() {
+            let text = value.to_str().ok_or_else(|| wrong(name, "the value is not UTF-8"))?.trim();
+            if text.is_empty() || is_service_link(name, text, variables) {
                 continue;
             }
             match find::<T>(&key.to_ascii_lowercase()) {
-                Some((keys, shape)) => {
-                    let value = parse::<T>(&name, &keys, shape, value.trim())?;
-                    read.settings.push((keys, value));
-                }
-                None if is_of_kubernetes(key, &value) => {}
-                None => read.unknown.push(excerpt(&name)),
+                Some(place) => read.add::<T>(name, place, text)?,
+                None if may_be_service_link(key, text) => {}
+                None => read.unknown.push(excerpt(name)),
             }
         }
         // Variables come in no order. A whole table has to come before single keys of it.
         read.unknown.sort_unstable();
-        read.settings.sort_by(|(one, _), (other, _)| one.cmp(other));
+        read.warnings.sort_unstable();
+        read.settings.sort_by(|one, other| one.keys.cmp(&other.keys));
         Ok(read)
     }
 
+    fn add<T: DeserializeOwned>(
+        &mut self,
+        name: &str,
+        (keys, shape): Place,
+        text: &str,
+    ) -> Result<(), StartError> {
+        let mut alternatives = Vec::new();
+        let value = match shape.filter(|shape| *shape != Shape::Opaque || keys[0] != APP) {
+            // A path, a name or a secret is valid with its quotes, so it never loses them.
+            Some(shape) => parse::<T>(&keys, shape, text)
+                .or_else(|error| {
+                    unquoted(text).map_or(Err(error), |it| parse::<T>(&keys, shape, it))
+                })
+                .map_err(|error| {
+                    let cause = literal::warning("it", unquoted(text).unwrap_or(text));
+                    wrong(name, &cause.unwrap_or(error))
+                })?,
+            None => {
+                alternatives.extend(toml_value(text));
+                alternatives.extend([text.into(), list_of_strings(text)]);
+                alternatives.extend(toml_value(&format!("[{text}]")));
+                alternatives.remove(0)
+            }
+        };
+        let kept = if value == list_of_strings(text) { Some(text) } else { value.as_str() };
+        self.warnings.extend(kept.and_then(|text| literal::warning(&excerpt(name), text)));
+        self.settings.push(Setting { variable: name.into(), keys, value, alternatives, shape });
+        Ok(())
+    }
+
     /// The names of variables that nothing reads, without those that are ignored anyway.
-    pub(crate) fn names(variables: Vec<(OsString, OsString)>) -> impl Iterator<Item = String> {
-        variables.into_iter().filter_map(|(name, value)| {
-            let (name, value) = (name.into_string().ok()?, value.to_string_lossy());
-            let key = name.strip_prefix(PREFIX)?;
-            (!value.trim().is_empty() && !is_of_kubernetes(key, &value)).then(|| excerpt(&name))
+    pub(crate) fn names(variables: &[(OsString, OsString)]) -> impl Iterator<Item = String> {
+        variables.iter().filter_map(|(name, value)| {
+            let name = name.to_str()?;
+            let value = value.to_string_lossy();
+            let is_link = may_be_service_link(name.strip_prefix(PREFIX)?, &value)
+                || is_service_link(name, &value, variables);
+            (!value.trim().is_empty() && !is_link).then(|| excerpt(name))
         })
     }
 
     /// Puts the settings in place of those in the table.
     pub(crate) fn apply<T: DeserializeOwned>(self, table: &mut Table) {
-        let is_set = |key| self.settings.iter().any(|(keys, _)| keys == &[CONFIG, key]);
+        let is_set = |key| self.settings.iter().any(|it| it.keys == [CONFIG, key]);
         let secrets = ["secret", "previous_secret"].map(|key| (key, is_set(key)));
-        if self.settings.iter().any(|(keys, _)| keys == &["leases", "voters"])
+        if self.settings.iter().any(|it| it.keys == ["leases", "voters"])
             && let Some(Value::Table(leases)) = table.get_mut("leases")
         {
             leases.remove("single_node");
         }
-        for (keys, value) in self.settings {
+        for Setting { keys, value, .. } in self.settings {
             put::<T>(table, &keys, 0, value);
         }
         // A secret takes precedence over a file that contains one.
@@ -87,23 +137,8 @@ impl Variables {
     }
 }
 
-/// Kubernetes sets variables such as `PARTISAN_SERVICE_HOST` and `PARTISAN_PORT_9000_TCP` for a service
-/// that is called `partisan`.
-fn is_of_kubernetes(key: &str, value: &str) -> bool {
-    let is_link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
-    match key.strip_prefix("APP_") {
-        // The keys of an application may have such words anywhere.
-        Some("PORT") => is_link,
-        Some(key) => match key.strip_prefix("PORT_") {
-            Some(port) => port.starts_with(|c: char| c.is_ascii_digit()),
-            None => key == "SERVICE_HOST" || key.starts_with("SERVICE_PORT"),
-        },
-        None => key.contains("SERVICE_") || key.contains("PORT_") || is_link,
-    }
-}
-
 /// The keys that a variable stands for, and what the last one holds.
-fn find<T: DeserializeOwned>(name: &str) -> Option<(Vec<String>, Shape)> {
+fn find<T: DeserializeOwned>(name: &str) -> Option<Place> {
     if name.is_empty() {
         return None;
     }
@@ -114,13 +149,10 @@ fn find<T: DeserializeOwned>(name: &str) -> Option<(Vec<String>, Shape)> {
 
 /// Searches below the keys in `above` for a key with this name. Keys contain underscores themselves,
 /// so several ways to divide the name are tried.
-fn search<T: DeserializeOwned>(
-    above: &mut Vec<String>,
-    name: &str,
-) -> Option<(Vec<String>, Shape)> {
+fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Place> {
     let found = shape::<T>(above)?;
     if name.is_empty() {
-        return Some((above.clone(), found));
+        return Some((above.clone(), Some(found)));
     }
     let mut below = |key: &str, rest: &str| {
         above.push(key.to_owned());
@@ -128,55 +160,61 @@ fn search<T: DeserializeOwned>(
         above.pop();
         found
     };
+    // A setting that is known to exist beats a guess, and a guess below a longer key beats one below its prefix.
+    let rank = |(keys, shape): &Place| shape.is_none().then(|| keys.last().map(String::len));
     match found {
-        Shape::Table(keys) | Shape::Choice(keys) => keys.iter().find_map(|key| {
-            let rest = name.strip_prefix(&key.replace('-', "_"))?;
-            below(key, if rest.is_empty() { rest } else { rest.strip_prefix('_')? })
-        }),
+        Shape::Table(keys) | Shape::Choice(keys) => {
+            let places = keys.iter().filter_map(|key| {
+                let rest = name.strip_prefix(&key.replace('-', "_").to_ascii_lowercase())?;
+                below(key, if rest.is_empty() { rest } else { rest.strip_prefix('_')? })
+            });
+            places.min_by_key(rank)
+        }
         Shape::Named => {
             let ends = name.match_indices('_').map(|(at, _)| (&name[..at], &name[at + 1..]));
-            ends.chain([(name, "")]).find_map(|(key, rest)| below(key, rest))
+            ends.chain([(name, "")]).filter_map(|(key, rest)| below(key, rest)).min_by_key(rank)
         }
-        Shape::List | Shape::Text | Shape::Plain => None,
+        Shape::Opaque if above[0] == APP => Some(([&above[..], &[name.into()]].concat(), None)),
+        Shape::List | Shape::Text | Shape::Plain | Shape::Opaque => None,
     }
 }
 
-/// Reads the value of a variable, and checks it.
-fn parse<T: DeserializeOwned>(
-    variable: &str,
-    keys: &[String],
-    shape: Shape,
-    text: &str,
-) -> Result<Value, StartError> {
-    let literal = || format!("v = {text}").parse::<Table>().ok()?.remove("v");
-    let quoted = || Value::String(text.to_owned());
+/// Reads the value of a variable, and checks it. The error says what to write.
+fn parse<T: DeserializeOwned>(keys: &[String], shape: Shape, text: &str) -> Result<Value, String> {
     let value = match shape {
-        Shape::Text => quoted(),
-        Shape::List if !text.starts_with('[') => {
-            let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
-            let texts = Value::Array(items.map(Value::from).collect());
-            let as_literal = || parse::<T>(variable, keys, Shape::List, &format!("[{text}]"));
-            return checked::<T>(variable, keys, texts)
-                .or_else(|error| as_literal().or(Err(error)));
+        Shape::Text => text.into(),
+        Shape::List if !text.starts_with('[') || starts_with_ipv6(text) => {
+            let as_toml = || checked::<T>(keys, toml_value(&format!("[{text}]"))?).ok();
+            return checked::<T>(keys, list_of_strings(text))
+                .or_else(|error| as_toml().ok_or(error));
         }
-        Shape::Choice(_) if !text.starts_with('{') => quoted(),
-        _ => literal().unwrap_or_else(quoted),
+        Shape::Choice(_) if !text.starts_with('{') => text.into(),
+        _ => toml_value(text).unwrap_or_else(|| text.into()),
     };
-    checked::<T>(variable, keys, value)
+    checked::<T>(keys, value)
 }
 
-fn checked<T: DeserializeOwned>(
-    variable: &str,
-    keys: &[String],
-    value: Value,
-) -> Result<Value, StartError> {
+fn toml_value(text: &str) -> Option<Value> {
+    format!("v = {text}").parse::<Table>().ok()?.remove("v")
+}
+
+fn list_of_strings(text: &str) -> Value {
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+    Value::Array(items.map(Value::from).collect())
+}
+
+/// Whether the bracket at the start of a text opens an IPv6 address, and not a list.
+fn starts_with_ipv6(text: &str) -> bool {
+    let address = text.strip_prefix('[').and_then(|rest| rest.split([']', '%']).next());
+    address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+}
+
+fn checked<T: DeserializeOwned>(keys: &[String], value: Value) -> Result<Value, String> {
     let mut alone = Table::new();
     put::<T>(&mut alone, keys, 0, value.clone());
-    let written = toml::to_string(&alone).map_err(|error| wrong(variable, &error.to_string()))?;
+    let written = toml::to_string(&alone).map_err(|error| error.to_string())?;
     match toml::from_str::<T>(&written) {
-        Err(error) if !is_incomplete(&error) => {
-            Err(wrong(variable, &correction::<T>(&written, &error)))
-        }
+        Err(error) if !is_incomplete(&error) => Err(correction::<T>(&written, &error)),
         _ => Ok(value),
     }
 }
@@ -187,7 +225,12 @@ pub(super) fn is_incomplete(error: &toml::de::Error) -> bool {
 }
 
 /// Puts a value into a table. Of several choices, the new one replaces the old one.
-fn put<T: DeserializeOwned>(table: &mut Table, keys: &[String], depth: usize, value: Value) {
+pub(super) fn put<T: DeserializeOwned>(
+    table: &mut Table,
+    keys: &[String],
+    depth: usize,
+    value: Value,
+) {
     let key = &keys[depth];
     if matches!(shape::<T>(&keys[..depth]), Some(Shape::Choice(_))) {
         table.retain(|other, _| other == key);

@@ -82,6 +82,8 @@ pub(super) struct Keys {
     http_hosts: Vec<String>,
     secret_file: Option<PathBuf>,
     previous_secret_file: Option<PathBuf>,
+    #[serde(default)]
+    require_secret: bool,
     #[serde(default, deserialize_with = "span")]
     stop_grace: Option<Duration>,
     leases: Option<LeaseKeys>,
@@ -105,7 +107,9 @@ impl Keys {
     ) -> Result<SettingsFile, StartError> {
         let keys = self.beside_settings();
         let Self { listen, advertise, tags, state_dir, config, mut driver, .. } = self;
-        driver.unapplied = Unapplied { keys, variables: unknown_variables.clone() };
+        driver.unapplied =
+            Unapplied { keys, variables: unknown_variables.clone(), ..Unapplied::default() };
+        driver.require_secret = self.require_secret;
         let leases = self.leases.map(|keys| keys.into_options(&name)).transpose()?;
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
@@ -216,7 +220,7 @@ impl SettingsFile {
 
 impl Settings {
     /// Reads the secret of the cluster from a file. White space at the beginning and the end is
-    /// ignored. Logs a warning if other users of this machine may read the file.
+    /// ignored. Logs a warning if all users of this machine may read the file.
     ///
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read.

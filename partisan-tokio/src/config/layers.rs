@@ -14,6 +14,7 @@ use crate::config::environment::{Variables, is_incomplete};
 use crate::config::file::{Keys, SettingsFile, mistake, parse, read_text};
 use crate::config::settings::Settings;
 use crate::config::shape::{Shape, shape};
+use crate::config::{app, literal};
 use crate::types::error::StartError;
 use crate::types::excerpt::excerpt;
 
@@ -32,6 +33,8 @@ pub(crate) struct Layers {
     /// The file that the last text is from.
     pub(crate) file: Option<PathBuf>,
     pub(crate) variables: Environment,
+    /// The warnings about the variables of the application.
+    app_warnings: Vec<String>,
 }
 
 /// All tables, of which only that of the application is read.
@@ -54,12 +57,14 @@ impl Layers {
     /// Reads all but the table of the application. Also returns what the texts and variables say. A `name`
     /// given here takes precedence over them.
     pub(crate) fn read(&self, name: Option<NodeName>) -> Result<(SettingsFile, Table), StartError> {
-        let (of_app, others): (Environment, _) =
+        let (of_app, others): (Environment, Environment) =
             self.variables.iter().cloned().partition(is_of_app);
-        let mut variables = Variables::read::<Keys>(others)?;
+        let mut variables = Variables::read::<Keys>(&others)?;
         let mut unknown = std::mem::take(&mut variables.unknown);
-        unknown.extend(Variables::names(of_app));
+        unknown.extend(Variables::names(&of_app));
         unknown.sort_unstable();
+        let literals =
+            [self.check_texts(), variables.warnings.clone(), self.app_warnings.clone()].concat();
         let is_alone = self.base.is_none() && variables.is_empty();
         let (keys, written): (Keys, Table) = match &self.texts[..] {
             // A table has no room for the greatest numbers that a text may hold.
@@ -77,7 +82,21 @@ impl Layers {
             None => StartError::Nameless,
         };
         let name = name.or_else(|| keys.name.clone()).ok_or_else(nameless)?;
-        let mut file = keys.into_file(name, unknown)?;
+        let mut file = keys.into_file(name, unknown).map_err(|error| match error {
+            // The error may hide the path of a secret file, and with it the cause.
+            StartError::SettingsFile { path, error } if !literals.is_empty() => {
+                let error =
+                    std::io::Error::new(error.kind(), format!("{error}; {}", literals.join("; ")));
+                StartError::SettingsFile { path, error }
+            }
+            error => error,
+        })?;
+        let unapplied = &mut file.settings.driver.unapplied;
+        unapplied.literals = literals;
+        if let Some(base) = &self.base {
+            unapplied.secrets = base.driver.unapplied.secrets.clone();
+        }
+        unapplied.secrets.note(&self.variables);
         file.settings.driver.network = self.base.as_ref().and_then(|it| it.driver.network.clone());
         Ok((file, written))
     }
@@ -85,11 +104,16 @@ impl Layers {
     /// Reads the table of the application, and removes its variables except the unknown ones.
     pub(crate) fn take_app<A: DeserializeOwned>(&mut self) -> Result<(A, Table), StartError> {
         let of_app = self.variables.iter().filter(|variable| is_of_app(variable)).cloned();
-        let variables = Variables::read::<OfApp<A>>(of_app)?;
+        let mut variables = Variables::read::<OfApp<A>>(&Vec::from_iter(of_app))?;
+        let mut all = self.combine::<OfApp<A>>(Variables::default())?;
+        all.retain(|key, _| key == APP);
+        app::fit::<OfApp<A>>(&mut variables, &all);
+        self.app_warnings = std::mem::take(&mut variables.warnings);
         let is_unknown =
             |name: &OsString| variables.unknown.contains(&excerpt(&name.to_string_lossy()));
         self.variables.retain(|variable| !is_of_app(variable) || is_unknown(&variable.0));
-        let app = self.combine::<OfApp<A>>(variables)?.remove(APP);
+        variables.apply::<OfApp<A>>(&mut all);
+        let app = all.remove(APP);
         let table = if let Some(Value::Table(table)) = app { table } else { Table::new() };
         refuse_unknown::<OfApp<A>>(&table, &mut vec![APP.into()])?;
         let alone = Table::from_iter([(APP.into(), table.clone().into())]);
@@ -107,6 +131,16 @@ impl Layers {
             ))),
             None => Ok(()),
         }
+    }
+
+    /// Warns of literal quotes and references. The application may expand those of its own table.
+    fn check_texts(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for mut table in self.texts.iter().filter_map(|(_, text)| text.parse::<Table>().ok()) {
+            table.remove(APP);
+            literal::check_table(&table, "", &mut warnings);
+        }
+        warnings
     }
 
     /// Checks each text, and lays the texts and the variables over each other.

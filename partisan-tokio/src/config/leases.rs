@@ -11,6 +11,9 @@ use serde::{Deserialize, Deserializer};
 use crate::config::file::mistake;
 use crate::types::error::StartError;
 
+/// The memory of a quorum grows with the square of its voters.
+const MAX_VOTERS: usize = 1_024;
+
 /// [`LeaseOptions`] as they are written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,6 +33,12 @@ pub(super) struct LeaseKeys {
 impl LeaseKeys {
     /// The options of the node with this name. Values that [`LeaseOptions`] would correct are errors.
     pub(super) fn into_options(self, node: &NodeName) -> Result<LeaseOptions, StartError> {
+        let count = self.voters.len().max(self.previous_voters.len());
+        if count > MAX_VOTERS {
+            return Err(mistake(format!(
+                "`leases` names {count} voters, and the limit is {MAX_VOTERS}; name three or five nodes"
+            )));
+        }
         self.check().map_err(|text| mistake(text.into()))?;
         let with = |options: LeaseOptions, length| match length {
             Some(length) => options.length(length),

@@ -117,6 +117,7 @@ impl Settings {
 
     /// Uses these limits of the driver. If their `tls` is the default, the one that was set before
     /// stays. If it names no file, the files stay. To remove them, call [`Settings::tls`].
+    /// `require_secret` stays set too.
     #[must_use]
     pub fn driver(mut self, mut driver: DriverConfig) -> Self {
         if driver.tls == TlsConfig::default() {
@@ -132,6 +133,7 @@ impl Settings {
         {
             driver.tls = TlsConfig { encryption, reload_interval, ..self.driver.tls };
         }
+        driver.require_secret |= self.driver.require_secret;
         self.driver = DriverConfig { unapplied: self.driver.unapplied, ..driver };
         self
     }
@@ -190,8 +192,10 @@ impl Settings {
     /// Checks all ranges and combinations that can be checked without starting the node.
     ///
     /// # Errors
-    /// [`StartError::Config`], [`StartError::IncompleteTls`], [`StartError::Discovery`].
+    /// [`StartError::Config`], [`StartError::IncompleteTls`], [`StartError::Discovery`];
+    /// [`StartError::Settings`] if [`DriverConfig::require_secret`] is not met.
     pub fn validate(&self) -> Result<(), StartError> {
+        self.check_secret()?;
         self.config.validate()?;
         self.driver.validate()?;
         self.driver.discovery.validate()?;
@@ -212,6 +216,8 @@ struct Tables {
     tags: Vec<Tag>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state_dir: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    require_secret: bool,
     #[serde(default)]
     config: Config,
     #[serde(default)]
@@ -224,9 +230,19 @@ struct Tables {
 
 impl From<Tables> for Settings {
     fn from(tables: Tables) -> Self {
-        let Tables { name, listen, advertise, tags, state_dir, config, driver, tls, discovery } =
-            tables;
-        let driver = DriverConfig { tls, discovery, ..driver };
+        let Tables {
+            name,
+            listen,
+            advertise,
+            tags,
+            state_dir,
+            config,
+            driver,
+            tls,
+            discovery,
+            require_secret,
+        } = tables;
+        let driver = DriverConfig { tls, discovery, require_secret, ..driver };
         Self { name, listen, advertise, tags, state_dir, config, driver }
     }
 }
@@ -235,7 +251,19 @@ impl From<Settings> for Tables {
     fn from(settings: Settings) -> Self {
         let Settings { name, listen, advertise, tags, state_dir, config, driver } = settings;
         let (tls, discovery) = (driver.tls.clone(), driver.discovery.clone());
-        Self { name, listen, advertise, tags, state_dir, config, driver, tls, discovery }
+        let require_secret = driver.require_secret;
+        Self {
+            name,
+            listen,
+            advertise,
+            tags,
+            state_dir,
+            require_secret,
+            config,
+            driver,
+            tls,
+            discovery,
+        }
     }
 }
 

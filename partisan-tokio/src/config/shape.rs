@@ -23,6 +23,8 @@ pub(crate) enum Shape {
     Text,
     /// A number, or true or false.
     Plain,
+    /// The type does not tell, as for a tagged enum or a field under `flatten`.
+    Opaque,
 }
 
 /// What the key at a path holds, or `None` if there is no such key.
@@ -57,11 +59,19 @@ impl<'a> Probe<'a> {
     }
 }
 
+macro_rules! plain {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+            self.end(Shape::Plain)
+        }
+    )*};
+}
+
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        self.end(Shape::Plain)
+        self.end(Shape::Opaque)
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
@@ -110,8 +120,13 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor.visit_enum(Below(self.step(Shape::Choice(variants))?))
     }
 
+    plain! {
+        deserialize_bool deserialize_f32 deserialize_f64 deserialize_i8 deserialize_i16 deserialize_i32
+        deserialize_i64 deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64
+    }
+
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct
+        i128 u128 char bytes byte_buf unit unit_struct
         tuple tuple_struct identifier ignored_any
     }
 }

@@ -1,14 +1,26 @@
 //! The keys of a file that [`Node::start`](crate::Node::start) does not apply.
 
+use crate::config::secret::SecretVariables;
+
 /// What was read together with some settings, and has no place in them. It travels with the settings, so
 /// that the start can tell it. All values are equal: settings compare by what they do.
 #[derive(Clone, Debug, Default)]
 pub struct Unapplied {
     pub(super) keys: Vec<&'static str>,
     pub(super) variables: Vec<String>,
+    /// The warnings about literal quotes and references.
+    pub(crate) literals: Vec<String>,
+    pub(super) secrets: SecretVariables,
 }
 
 impl Unapplied {
+    /// Forgets what a service applies or reports itself.
+    #[cfg(feature = "service")]
+    pub(crate) fn mark_applied(&mut self) {
+        self.keys.clear();
+        self.variables.clear();
+    }
+
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let keys = (!self.keys.is_empty()).then(|| {
             format!(
@@ -17,7 +29,9 @@ impl Unapplied {
                 self.keys.join("`, `")
             )
         });
-        keys.into_iter().chain(self.variables.iter().map(|name| stray(name)))
+        keys.into_iter()
+            .chain(self.variables.iter().map(|name| stray(name)))
+            .chain(self.literals.iter().cloned())
     }
 }
 

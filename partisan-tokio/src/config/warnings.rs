@@ -11,9 +11,8 @@ impl Settings {
     /// logs it when it starts.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let is_proven = self.config.secret.is_some() || self.driver.tls.encrypts(false);
         let reached = self.listen.iter().find(|address| !address.is_loopback());
-        let open = reached.filter(|_| !is_proven).map(|address| {
+        let open = reached.filter(|_| !self.is_authenticating()).map(|address| {
             format!(
                 "anybody who reaches {address} can join this cluster and control its nodes, and \
                  nothing is encrypted; run `partisan secret` and give all nodes that secret"
@@ -24,7 +23,9 @@ impl Settings {
             "`driver.accept_backlog` is not above `connections.max_pending`, so idle connections can \
              keep other nodes out; raise it",
         );
-        open.into_iter()
+        self.secret_error()
+            .into_iter()
+            .chain(open)
             .chain(self.tls_warning().into_iter().chain(backlog).map(Into::into))
             .chain(self.driver.unapplied.warnings())
             .collect()
@@ -61,11 +62,10 @@ impl Settings {
 
 impl SettingsFile {
     /// What to do if other users of this machine may use the secret in this file. `None` if they may
-    /// not, and on systems other than Unix.
+    /// not, if only its group may read it, and on systems other than Unix.
     #[must_use]
     pub fn secret_warning(path: &Path) -> Option<String> {
-        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY");
-        let is_open = may_be_read(path, credentials.as_deref().map(Path::new));
+        let is_open = is_exposed(path);
         let path = path.display();
         is_open.then(|| {
             format!(
@@ -75,20 +75,16 @@ impl SettingsFile {
     }
 }
 
-/// systemd gives a service its `credentials` by an access control list. The bits of the group then
-/// show the mask of that list, and no right of the group.
+/// The group may read: that is how Kubernetes (`fsGroup`) and systemd (`LoadCredential=`) hand a secret to a
+/// service that does not own the file.
 #[cfg(unix)]
-fn may_be_read(path: &Path, credentials: Option<&Path>) -> bool {
+fn is_exposed(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
-    let is_within = |directory: &Path| {
-        Some(path.canonicalize().ok()?.starts_with(directory.canonicalize().ok()?))
-    };
-    let others = if credentials.and_then(is_within) == Some(true) { 0o007 } else { 0o077 };
-    std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & others != 0)
+    std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o027 != 0)
 }
 
 #[cfg(not(unix))]
-fn may_be_read(_path: &Path, _credentials: Option<&Path>) -> bool {
+fn is_exposed(_path: &Path) -> bool {
     false
 }
 
@@ -129,17 +125,13 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_secret_that_others_may_read_is_a_warning_and_a_credential_is_not() {
+    fn a_secret_that_others_may_read_is_a_warning_unless_they_are_its_group() {
         use std::os::unix::fs::PermissionsExt;
         let file = tempfile::NamedTempFile::new().unwrap();
         let set = |mode| std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-        set(0o600);
-        assert_eq!(SettingsFile::secret_warning(file.path()), None);
-        set(0o440);
-        assert!(SettingsFile::secret_warning(file.path()).unwrap().contains("chmod 600"));
-        assert!(!may_be_read(file.path(), file.path().parent()));
-        assert!(may_be_read(file.path(), Some(Path::new(""))));
-        set(0o444);
-        assert!(may_be_read(file.path(), file.path().parent()));
+        for (mode, is_warned) in [(0o600, false), (0o440, false), (0o660, true), (0o444, true)] {
+            set(mode);
+            assert_eq!(SettingsFile::secret_warning(file.path()).is_some(), is_warned, "{mode:o}");
+        }
     }
 }

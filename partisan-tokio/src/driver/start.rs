@@ -43,6 +43,7 @@ pub(crate) async fn start(
 ) -> Result<Started, StartError> {
     settings.validate()?;
     let (machine, warnings) = (settings.machine(), settings.warnings());
+    let secret_error = settings.secret_error();
     let Settings { name, listen, advertise, tags, state_dir, config, driver: limits, .. } =
         settings;
     let (encryption, tls) = tls::prepare(&machine, &name, &config, &limits.tls).await?.unzip();
@@ -94,8 +95,13 @@ pub(crate) async fn start(
 
     tracing::info!(node = %spec, "started");
     for warning in warnings {
-        tracing::warn!("{warning}");
+        if secret_error.as_ref() == Some(&warning) {
+            tracing::error!("{warning}");
+        } else {
+            tracing::warn!("{warning}");
+        }
     }
+    *driver.overviews.secret_error.lock() = secret_error;
     Ok(Started { driver, requests, events })
 }
 

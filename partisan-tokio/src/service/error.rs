@@ -1,5 +1,6 @@
 //! Why a service does not start.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::{fmt, io};
 
@@ -90,6 +91,14 @@ impl ServiceError {
             ) => 2,
             _ => 1,
         }
+    }
+
+    /// Prints the error to standard error, and ends the process with its [exit code](Self::exit_code). An error
+    /// that `main` returns always gives 1, so systemd would restart a service with wrong settings forever.
+    pub fn exit(&self) -> ! {
+        // Standard error may be closed.
+        _ = writeln!(io::stderr(), "error: {self}");
+        std::process::exit(self.exit_code().into())
     }
 
     /// For an error of a step that reads no other files than those of secrets.

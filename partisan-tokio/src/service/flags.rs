@@ -17,6 +17,7 @@ use super::ServiceError;
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::file::SettingsFile;
 use crate::config::layers::Environment;
+use crate::config::literal::{self, unquoted};
 
 /// Stands for a secret until the file of its flag is read. It is too short to use.
 pub(super) const OF_FLAG: &str = "flag";
@@ -72,6 +73,10 @@ impl Flags {
     pub(super) fn apply(self, mut file: SettingsFile) -> Result<SettingsFile, ServiceError> {
         let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
         let mut settings = file.settings;
+        for (flag, path) in [("--state-dir", &self.state_dir), ("--control", &self.control)] {
+            let warning = path.as_ref().and_then(|path| literal::warning(flag, path.to_str()?));
+            settings.driver.unapplied.literals.extend(warning);
+        }
         replace(&mut settings.listen, self.listen);
         replace(&mut settings.advertise, self.advertise);
         replace(&mut settings.tags, self.tags);
@@ -160,7 +165,7 @@ pub fn take_variable<T>(
     let Some(value) = take(variables, name) else { return Ok(None) };
     let text = value.to_string_lossy();
     let text = text.trim();
-    read(text).map(Some).map_err(|advice| {
+    read(unquoted(text).unwrap_or(text)).map(Some).map_err(|advice| {
         // A longer value may be a secret in the wrong variable.
         let is_short = text.len() < Secret::SHORTEST;
         let found = if is_short { format!("found `{text}`; ") } else { String::new() };

@@ -17,12 +17,13 @@ mod service_manager;
 mod signals;
 mod task;
 mod text;
+mod watchdog;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use partisan_proto::Contact;
+use partisan_proto::{CommandError, Contact};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinHandle;
 
@@ -36,6 +37,7 @@ use crate::config::discovery::DiscoveryConfig;
 use crate::driver::events::EventStream;
 use crate::io::TaskKind;
 use crate::telemetry::ReadyGuard;
+use crate::types::error::NodeError;
 use control::Host;
 use operator::{ApplicationLog, Operator};
 use parts::Parts;
@@ -51,6 +53,7 @@ use task::{Task, Work, stop_signal};
 /// servers before that. When this value is dropped, the node stops in the background.
 ///
 /// ```no_run
+/// use std::time::Duration;
 /// use partisan_tokio::{Service, ServiceOptions};
 ///
 /// /// The table `[app]`. `PARTISAN_APP_GREETING` sets its key, too.
@@ -61,8 +64,9 @@ use task::{Task, Work, stop_signal};
 ///
 /// #[tokio::main]
 /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-///     let options = ServiceOptions::from_env().file("shop.toml");
-///     let (service, app) = Service::start_with_app::<App>(options).await?;
+///     let options = ServiceOptions::from_env().file("shop.toml").exit_within(Duration::from_secs(29));
+///     let started = Service::start_with_app::<App>(options).await;
+///     let (service, app) = started.unwrap_or_else(|error| error.exit());
 ///     println!("{} from {}", app.greeting, service.node().name());
 ///     service.run().await;
 ///     Ok(())
@@ -99,8 +103,8 @@ use task::{Task, Work, stop_signal};
 /// 3. The node hands over its keyed servers and stops, as by [`Node::shutdown`].
 ///
 /// A second signal stops the node at once. If the application has not begun to run the service by the end of
-/// these steps, a signal ends the process. After the stop, signals do nothing: let `main` return. SIGHUP reads
-/// the settings again.
+/// these steps, a signal ends the process. After the stop, signals do nothing unless you set
+/// [`ServiceOptions::exit_within`]. SIGHUP reads the settings again.
 #[derive(Debug)]
 #[must_use = "the node stops when this is dropped"]
 pub struct Service {
@@ -278,9 +282,14 @@ async fn open(host: &Host, plan: &Plan) -> Result<(Option<Leases>, Parts), Servi
         None => None,
     };
     let parts = Parts::open(host, plan).await?;
+    if let Some(deadline) = plan.options.exit_deadline.filter(|_| plan.options.owns_process()) {
+        watchdog::spawn(host.stop.clone(), deadline).await?;
+    }
     for address in &plan.join {
-        if let Err(error) = host.node.join(Contact::at(address.clone())).await {
-            host.operator.tell(&format!("cannot join {address}: {error}"));
+        match host.node.join(Contact::at(address.clone())).await {
+            // All nodes may share one list.
+            Ok(()) | Err(NodeError::Command(CommandError::SelfJoin)) => {}
+            Err(error) => host.operator.tell(&format!("cannot join {address}: {error}")),
         }
     }
     Ok((leases, parts))

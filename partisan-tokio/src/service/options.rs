@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use partisan_proto::config::ManagerConfig;
 use toml::Table;
@@ -20,6 +21,7 @@ pub struct ServiceOptions {
     origin: Origin,
     texts: Vec<String>,
     file: Option<PathBuf>,
+    pub(super) exit_deadline: Option<Duration>,
 }
 
 #[derive(Clone)]
@@ -55,12 +57,23 @@ impl ServiceOptions {
         self
     }
 
+    /// Ends the process with exit code 1 if it still runs this long after the [stop](super::Service#the-stop) has
+    /// begun, or one second after a further signal. No destructors run then.
+    ///
+    /// Without this, a task that hangs in `spawn_blocking` keeps the process alive after `main` has returned, and
+    /// only SIGKILL ends it. Choose a little less than your service manager allows, such as 29 of the 30 seconds
+    /// of Kubernetes. Only [`ServiceOptions::from_env`] owns its process, so other options ignore this.
+    pub const fn exit_within(mut self, deadline: Duration) -> Self {
+        self.exit_deadline = Some(deadline);
+        self
+    }
+
     pub(super) fn of_program(variables: Environment, flags: Flags) -> Self {
         Self::of(Origin::Program(variables, flags.into()))
     }
 
     const fn of(origin: Origin) -> Self {
-        Self { origin, texts: Vec::new(), file: None }
+        Self { origin, texts: Vec::new(), file: None, exit_deadline: None }
     }
 
     pub(super) const fn owns_process(&self) -> bool {
@@ -114,6 +127,8 @@ impl fmt::Debug for ServiceOptions {
 
 #[cfg(test)]
 mod tests {
+    mod variables;
+
     use super::*;
     use crate::service::plan::Plan;
 

@@ -72,19 +72,24 @@ impl Parts {
     }
 
     async fn change_http(&mut self, node: &Node, old: &mut Plan, new: &Plan) -> String {
-        let address = |plan: &Plan| plan.http.as_ref().map(|options| options.listen.clone());
-        // One address can have one server only.
-        if address(old) == address(new)
-            && let Some(server) = self.http.take()
-        {
+        // Addresses with one port may overlap, as `127.0.0.1` and `0.0.0.0` do, so the old server goes first.
+        let port = new.http.as_ref().map(|options| options.listen.port);
+        let is_same_port = self.http_addresses().iter().any(|bound| Some(bound.port()) == port);
+        if let Some(server) = self.http.take_if(|_| is_same_port) {
             server.close().await;
-            old.http = None;
         }
         match &new.http {
             None => self.http = None,
             Some(options) => match serve(node, options).await {
                 Ok(server) => self.http = Some(server),
-                Err(failure) => return format!("! {failure}"),
+                Err(failure) => {
+                    // Probes must not fail because of a mistake in the new address.
+                    if let Some(before) = old.http.take_if(|_| is_same_port) {
+                        self.http = serve(node, &before).await.ok();
+                        old.http = self.http.is_some().then_some(before);
+                    }
+                    return format!("! {failure}");
+                }
             },
         }
         old.http.clone_from(&new.http);

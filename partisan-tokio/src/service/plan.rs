@@ -15,7 +15,7 @@ use super::{ServiceError, ServiceOptions};
 use crate::config::file::SettingsFile;
 use crate::config::layers::{Environment, Layers};
 use crate::config::settings::Settings;
-use crate::config::unapplied::{Unapplied, stray};
+use crate::config::unapplied::stray;
 use crate::telemetry::http::HttpOptions;
 use crate::types::error::StartError;
 
@@ -76,12 +76,19 @@ impl Plan {
         let mut file = flags.apply(file)?;
         options.complete(&mut file, &written);
         let mut settings = file.settings;
-        settings.driver.unapplied = Unapplied::default();
+        settings.driver.unapplied.mark_applied();
         settings.validate().map_err(|error| out_of_range(&error, &layers.variables))?;
         check_role(&settings)?;
 
         let mut warnings: Vec<_> = file.unknown_variables.iter().map(|name| stray(name)).collect();
         warnings.extend(layers.base.iter().flat_map(|base| base.driver.unapplied.warnings()));
+        warnings.extend(file.leases.iter().filter_map(|leases| leases.warning(&settings.name)));
+        if let Some(deadline) = options.exit_deadline.filter(|it| *it <= file.stop_grace) {
+            warnings.push(format!(
+                "this program exits {deadline:?} after it is told to stop, so `stop_grace` leaves no \
+                 time for a graceful shutdown; lower it"
+            ));
+        }
         if file.http.is_none() && !file.http_hosts.is_empty() {
             warnings.push("`http_hosts` is not used without `http`".into());
         }
@@ -121,6 +128,9 @@ impl fmt::Debug for Plan {
 /// Names the environment variable that a setting comes from: its name follows from the key, with which
 /// the error begins.
 fn out_of_range(error: &StartError, variables: &Environment) -> ServiceError {
+    if let StartError::Settings(error) = error {
+        return ServiceError::Settings(error.message().into());
+    }
     let error = error.to_string();
     let key = error.split_whitespace().next().unwrap_or("").trim_matches('`');
     let variable = format!("PARTISAN_{}", key.replace(['.', '-'], "_").to_uppercase());

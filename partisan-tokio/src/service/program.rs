@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use super::control::overlay::{HANDLER, name};
 pub use super::control::perform::perform;
@@ -17,16 +18,23 @@ use super::{Service, ServiceError, ServiceOptions};
 use crate::api::Node;
 use crate::driver::events::EventStream;
 
+/// The time for the phases of a shutdown that no setting bounds. The default deadline is then 29 s.
+const FIXED_PHASES: Duration = Duration::from_secs(9);
+
 pub fn options(variables: Vec<(OsString, OsString)>, flags: Flags) -> ServiceOptions {
     ServiceOptions::of_program(variables, flags)
 }
 
 /// Starts a service. `on_start` gets its node before that joins others.
 pub async fn start<T>(
-    plan: Plan,
+    mut plan: Plan,
     operator: Arc<dyn Operator>,
     on_start: impl FnOnce(&Node, EventStream) -> T,
 ) -> Result<(Service, Host, T), ServiceError> {
+    let limits = &plan.settings.driver;
+    let configured = limits.process_grace.saturating_add(limits.shutdown_grace);
+    let deadline = configured.saturating_add(plan.stop_grace).saturating_add(FIXED_PHASES);
+    plan.options = plan.options.exit_within(deadline);
     let (service, started) = Service::launch(plan, operator, on_start).await?;
     let host = service.host.clone();
     Ok((service, host, started))

@@ -1,12 +1,13 @@
 //! Handles SIGHUP: reads the settings again, applies what can change while the node runs, and lists
 //! what needs a restart.
 
+use partisan_proto::CommandError;
 use partisan_proto::config::ManagerConfig;
 
 use super::control::Host;
 use super::parts::Parts;
 use super::plan::Plan;
-use crate::{Config, Contact, Node, Settings};
+use crate::{Config, Contact, Node, NodeError, Settings};
 
 /// Reads the settings again. Returns a description of the changes since `plan` and of what was
 /// done.
@@ -26,6 +27,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> S
     for address in new.join.iter().filter(|address| !plan.join.contains(address)) {
         done.push(match host.node.join(Contact::at(address.clone())).await {
             Ok(()) => format!("joining {address}"),
+            Err(NodeError::Command(CommandError::SelfJoin)) => continue,
             Err(error) => format!("cannot join {address}: {error}"),
         });
     }

@@ -134,3 +134,14 @@ fn wrong_variables_are_explained_by_the_program() {
         assert!(errors(&output).contains(expected), "{}", errors(&output));
     }
 }
+
+#[test]
+fn an_empty_secret_is_logged_as_an_error_and_shown_in_the_overview() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("a.sock");
+    let mut command = partisan(&["node", "--name", "a"]);
+    command.env("PARTISAN_SECRET", "").env("PARTISAN_CONTROL", &socket);
+    let mut node = Process::run(command, socket);
+    node.await_line("error: PARTISAN_SECRET is empty");
+    node.await_answer(&["overview"], "! PARTISAN_SECRET is empty");
+}

@@ -90,3 +90,20 @@ fn a_cluster_changes_its_secret_without_a_restart() {
     a.await_line("the shared secret does not match");
     assert_eq!(a.members().len(), 3);
 }
+
+#[test]
+fn http_moves_to_an_overlapping_address_and_stays_after_a_mistake() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("a.toml");
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let write = |host| fs::write(&file, format!("http = '{host}:{}'", address.port())).unwrap();
+    write("127.0.0.1");
+    let mut node = Process::start(directory.path(), "a", &["--config", file.to_str().unwrap()]);
+    // No machine has the second address, so it cannot be bound.
+    for (host, expected) in [("0.0.0.0", "http://0.0.0.0:"), ("192.0.2.1", "cannot serve HTTP")] {
+        write(host);
+        node.signal("HUP");
+        node.await_line(expected);
+        TcpStream::connect(address).unwrap();
+    }
+}

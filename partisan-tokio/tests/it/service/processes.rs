@@ -4,6 +4,7 @@ use std::fs;
 use std::future::pending;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use partisan_tokio::{Service, ServiceOptions};
 use serde::Deserialize;
@@ -40,11 +41,20 @@ pub(super) fn child(
 /// In a child, runs the service and returns `true`.
 fn has_served() -> bool {
     let serve = async {
-        let options = ServiceOptions::from_env().toml("app.times = 1");
+        let mut options = ServiceOptions::from_env().toml("app.times = 1");
+        if let Ok(millis) = std::env::var("EXIT_WITHIN") {
+            options = options.exit_within(Duration::from_millis(millis.parse().unwrap()));
+        }
         let (service, app) = Service::start_with_app::<App>(options).await.unwrap();
         println!("listens and says {}", app.word.repeat(app.times));
         if app.hangs_in == "start" {
             pending::<()>().await;
+        }
+        let hang = || _ = std::io::stdin().read_line(&mut String::new());
+        match &*app.hangs_in {
+            "runtime" => hang(),
+            "blocking" => drop(tokio::task::spawn_blocking(hang)),
+            _ => {}
         }
         let stopping = service.stopping();
         let work = async {
@@ -135,4 +145,29 @@ fn signals_end_a_service_whose_application_hangs() {
     service.signal("TERM");
     assert_eq!(service.await_exit(), Some(1));
     assert!(!service.socket.exists());
+}
+
+#[test]
+fn the_deadline_or_a_further_signal_ends_a_blocked_process() {
+    const TEST: &str = "processes::the_deadline_or_a_further_signal_ends_a_blocked_process";
+    if has_served() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let start = |place, deadline| {
+        let variables = [
+            ("PARTISAN_APP_WORD", "x"),
+            ("PARTISAN_APP_HANGS_IN", place),
+            ("EXIT_WITHIN", deadline),
+        ];
+        child(TEST, directory.path(), place, &variables)
+    };
+    let mut signaled = start("blocking", "3600000");
+    assert!(signaled.ctl(&["health"]).status.success());
+    signaled.signal("TERM");
+    signaled.await_line("has stopped");
+    signaled.signal("INT");
+    let mut overdue = start("runtime", "50");
+    overdue.signal("TERM");
+    assert_eq!([signaled.await_exit(), overdue.await_exit()], [Some(1); 2]);
 }

@@ -60,3 +60,14 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
     }
     type_until(&mut users[0], "/who", "8 present");
 }
+
+#[test]
+fn wrong_settings_exit_with_2() {
+    if std::env::var_os(IS_CHILD).is_some() {
+        return example::main().unwrap();
+    }
+    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", "service::rooms::wrong_settings_exit_with_2"]);
+    command.env(IS_CHILD, "1").env("PARTISAN_REQUIRE_SECRET", "true");
+    assert_eq!(command.output().unwrap().status.code(), Some(2));
+}
