@@ -4,10 +4,11 @@ x-node: &node
   build:
     context: ../..
     dockerfile: docs/deploy/Dockerfile
-  entrypoint: [sh, -c, 'exec partisan node --name "$$(hostname)"']
+  entrypoint: [sh, -c, 'PARTISAN_NAME="$$(hostname)" exec partisan node']
   environment:
     PARTISAN_DISCOVER: dns:store:9000
     PARTISAN_HTTP: 0.0.0.0:9464
+    PARTISAN_REQUIRE_SECRET: "true"
     PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
     PARTISAN_STATE_DIR: /var/lib/partisan
   networks:

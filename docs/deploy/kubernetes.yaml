@@ -18,6 +18,7 @@ metadata:
   name: store
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow  # otherwise two broken pods would block their own repair
   selector:
     matchLabels: {app: store}
 ---
@@ -58,6 +59,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: PARTISAN_SECRET
               valueFrom: {secretKeyRef: {name: store, key: secret}}
+            - {name: PARTISAN_REQUIRE_SECRET, value: "true"}
             - {name: PARTISAN_DISCOVER, value: "dns:store:9000"}
             - {name: PARTISAN_HTTP, value: "0.0.0.0:9464"}
             - {name: PARTISAN_STATE_DIR, value: /var/lib/partisan}

@@ -15,6 +15,7 @@ use tracing_subscriber::prelude::*;
 use crate::Result;
 
 /// Sends the traces to the collector that `OTEL_EXPORTER_OTLP_ENDPOINT` names, if there is one.
+/// The feature `internal-logs` of the SDK logs each export that fails.
 pub fn export_by_otlp() -> Result<SdkTracerProvider> {
     let mut traces = SdkTracerProvider::builder();
     if std::env::var_os(OTEL_EXPORTER_OTLP_ENDPOINT).is_some() {
@@ -33,9 +34,10 @@ pub fn install(traces: SdkTracerProvider) -> SdkTracerProvider {
     traces
 }
 
-/// The context that a call carries when it is made in this span.
-pub fn context_of(span: &Span) -> Option<TraceParent> {
-    let it = span.context().span().span_context().clone();
+/// The context that a call carries when it is made now. The current `tracing` span may belong to another
+/// crate and have no context, because of the filter above. OpenTelemetry knows the nearest span that has one.
+pub fn context_of(_: &Span) -> Option<TraceParent> {
+    let it = Context::current().span().span_context().clone();
     TraceParent::new(it.trace_id().to_bytes(), it.span_id().to_bytes(), it.trace_flags().to_u8())
 }
 

@@ -79,11 +79,13 @@ async fn a_bid_over_three_nodes_is_one_trace() -> Result<()> {
         let mut spans = exporter.get_finished_spans()?;
         spans.retain(|span| span.span_context.trace_id() == number.into());
         let hosts: Vec<String> = spans.iter().filter_map(|span| field(span, "node")).collect();
-        let [account, auction] = &hosts[..] else { panic!("{spans:#?}") };
+        let [_start, account, auction] = &hosts[..] else { panic!("{spans:#?}") };
         let trace = tree(&spans, 0xFF_u64.to_be_bytes());
         let wanted = [
             format!("request POST {path}"),
             format!("  auctions {lot} {auction}"),
+            format!("    accounts start {bidder} {account}"),
+            "      sqlite".into(),
             format!("    accounts {bidder} {account}"),
             "    sqlite".into(),
         ];
