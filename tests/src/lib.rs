@@ -420,6 +420,18 @@ pub struct ReadmeOfTheDriver;
 pub struct Configuration;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/deployment.md")]
+pub struct Deployment;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/operations.md")]
+pub struct Operations;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/security.md")]
+pub struct Security;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 pub struct Embedding;
 
