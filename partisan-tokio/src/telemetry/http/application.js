@@ -2,7 +2,7 @@
 // Their names are the application's text, so they too are only ever set as text.
 
 const SHARDS = 256;
-const MAX_KEYS = 10;
+const MAX_KEYS = 5;
 const COLORS = 8;  // the classes color-0 and so on; with more nodes they repeat
 const ROLES = { host: "takes shards", "cut-off": "no majority", client: "only calls", leaving: "leaving" };
 // Nodes of 0.1.2 do not tell these.
