@@ -10,7 +10,7 @@ use super::admission::Ticket;
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
 use super::shared::Activity;
 use crate::processes::ActorContext;
-use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo};
+use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};
 
 /// The most questions that wait for the lease, or for one server, and the most pending starts of a shard.
 pub(super) const MAX_ASKING: usize = 4_096;
@@ -119,6 +119,11 @@ impl Slot {
 impl Asking {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the trace context of the first question that has one.
+    pub(super) fn trace(&self, cx: &ActorContext<'_>) -> Option<TraceParent> {
+        self.0.iter().find_map(|router| cx.trace_of(router))
     }
 
     /// Lets a router wait. Returns `false` if too many do.

@@ -104,6 +104,7 @@ mod declaration;
 mod dissent;
 mod fences;
 mod highest;
+mod missing;
 mod options;
 mod peers;
 mod quorum;

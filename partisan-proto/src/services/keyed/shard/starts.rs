@@ -13,7 +13,7 @@ use crate::services::keyed::messages::Found;
 use crate::services::keyed::shared::{Activity, Gate, Kind};
 use crate::services::keyed::slot::{Asking, MAX_ASKING, Slot, State};
 use crate::services::keyed::{Activation, KeyedError, START_TIMEOUT, check_key};
-use crate::types::{Instant, ProcessId, ReplyTo, Serial};
+use crate::types::{Instant, ProcessId, ReplyTo, Serial, TraceParent};
 
 /// A key whose server waits for admission.
 ///
@@ -136,7 +136,7 @@ impl Shard {
     fn start_pending(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(mut pending) = self.pending.remove(&key) else { return };
         self.agenda.remove(pending.due, Task::CheckPending(key.clone()));
-        match self.activate(cx, key) {
+        match self.activate(cx, key, pending.asking.trace(cx)) {
             Ok((serial, slot)) => {
                 slot.asking = pending.asking;
                 slot.ticket = pending.ticket;
@@ -154,6 +154,7 @@ impl Shard {
         &mut self,
         cx: &mut ActorContext<'_>,
         key: String,
+        trace: Option<TraceParent>,
     ) -> Result<(Serial, &mut Slot), KeyedError> {
         let Kind { options, counts, .. } = &*self.kind;
         let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
@@ -171,7 +172,7 @@ impl Shard {
         activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
         let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
         let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
-        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process));
+        let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process.traced(trace)));
         self.keys.insert(key.clone(), serial);
         self.servers.insert(serial, Slot::new(now, key, activity, is_extra));
         self.set_server_timer(serial, now + timeout);

@@ -189,7 +189,7 @@ impl Shard {
         };
         if cause == StopCause::Idle && self.phase == Phase::Serving && self.gate == Gate::Open {
             // A handler on another thread set the timer just as this process found the server idle.
-            _ = self.activate(cx, slot.key.clone());
+            _ = self.activate(cx, slot.key.clone(), None);
         } else if self.kind.options.restarts_for_timers {
             cx.send(&self.router.into(), RESTART.write(&slot.key));
         }
