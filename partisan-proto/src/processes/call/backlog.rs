@@ -3,6 +3,9 @@
 //! A connection is *overloaded* from the time when a call expires here. It then has a [`Pace`], refuses new
 //! calls while its delay is above a quarter of their time, and drops the frames that have waited
 //! for longer than they have left. The overload ends one timeout after the last such failure.
+//!
+//! Calls with a clearly longer timeout than the one that was missed are neither paced nor shed. They may be
+//! a burst that drains in time, and only impatient callers suffer from it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,8 +15,9 @@ use bytes::Bytes;
 
 use super::CallRoute;
 use super::followers::{Follower, follower_bytes};
+use super::missed::Withdrawals;
 use super::pace::Pace;
-use super::wait::Wait;
+use super::wait::{Limit, Wait};
 use crate::interface::Share;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Failure, Instant, ReplyTo, Serial, TraceParent};
@@ -64,6 +68,7 @@ struct Queue {
     /// Each with the time at which it began to wait.
     messages: OrderedMap<u64, (Instant, Outgoing)>,
     load: Load,
+    withdrawals: Withdrawals,
     /// The bytes of the followers of each share.
     follower_bytes: [usize; Share::COUNT],
 }
@@ -207,8 +212,8 @@ impl Backlog {
         let first = queue.messages.range(APPLICATION..).next();
         let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
         let delay = delay.max(pace.time_for(queue.load.request_bytes + queue.load.reply_bytes));
-        let is_late = wait.timeout_or(pace.timeout).is_some_and(|timeout| delay > timeout / 4);
-        if !is_late || pace.is_over(now) {
+        let is_late = pace.missed.timeout_of(wait, now).is_some_and(|timeout| delay > timeout / 4);
+        if !is_late || pace.is_over(now) || pace.missed.spares(wait) {
             return true;
         }
         pace.prolong(now);
@@ -244,7 +249,13 @@ impl Backlog {
             return Some(Next::Probe(self.last_position));
         }
         let (&position, (since, outgoing)) = first?;
-        let is_stale = outgoing.wait.left(now).is_some_and(|left| now.since(*since) > left);
+        let wait = &outgoing.wait;
+        let pace = pace.filter(|pace| !pace.missed.spares(wait));
+        let timeout = pace.as_ref().and_then(|pace| pace.missed.timeout_of(wait, now));
+        // The timeout of a caller on an older node is only a guess, which must not cost it an answer.
+        let timeout = timeout.filter(|_| wait.limit != Limit::Unknown);
+        let is_stale =
+            timeout.is_some_and(|it| now.since(*since) > it.saturating_sub(wait.age(now)));
         let address = outgoing.address;
         match (&outgoing.message, pace) {
             (CallMessage::Reply(_), _) if outgoing.wait.is_over(now) => {
@@ -262,10 +273,17 @@ impl Backlog {
         Some(Next::Dropped)
     }
 
-    pub(super) fn on_sent(&mut self, route: CallRoute, position: u64) {
-        let sent = self.remove(route, position).filter(|_| position != FRONT);
-        if let Some((pace, sent)) = self.paces.get_mut(&route).zip(sent) {
+    pub(super) fn on_sent(&mut self, now: Instant, route: CallRoute, position: u64) {
+        let Some(sent) = self.remove(route, position).filter(|_| position != FRONT) else { return };
+        if let Some(pace) = self.paces.get_mut(&route) {
             pace.on_sent(HEADER + sent.message.bytes());
+        }
+        // Frames of the library skip the queue, so their age says nothing about it.
+        if position >= APPLICATION
+            && sent.wait.limit != Limit::Exempt
+            && let Some(queue) = self.queues.get_mut(&route)
+        {
+            queue.withdrawals.on_served(now, sent.wait.age(now));
         }
     }
 
@@ -280,12 +298,11 @@ impl Backlog {
     /// is overloaded.
     pub(super) fn give_up(&mut self, now: Instant, address: &ReplyTo) -> bool {
         let Some((route, position)) = self.positions.get(address).copied() else { return false };
-        let waiting = self.queues.get(&route).and_then(|queue| queue.messages.get(&position));
-        if let Some((since, outgoing)) = waiting
-            && let Some(timeout) = outgoing.wait.expiry(now).filter(|timeout| !timeout.is_zero())
-            && now.since(*since) > timeout / 4
+        if let Some(queue) = self.queues.get_mut(&route)
+            && let Some((since, outgoing)) = queue.messages.get(&position)
+            && let Some(missed) = queue.withdrawals.on_gone(now, &outgoing.wait, now.since(*since))
         {
-            self.paces.entry(route).or_insert_with(Pace::new).on_expired(now, timeout);
+            self.paces.entry(route).or_insert_with(Pace::new).on_missed(now, missed);
         }
         self.remove(route, position).is_some()
     }

@@ -58,11 +58,13 @@ mod callers;
 mod counters;
 mod ended;
 mod followers;
+mod missed;
 mod open;
 mod pace;
 mod parked;
 mod queue;
 mod rules;
+mod standing;
 mod table;
 #[cfg(test)]
 mod tests;

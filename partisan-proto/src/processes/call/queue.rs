@@ -2,14 +2,19 @@
 //!
 //! A server skips the requests whose callers have gone. That alone does not end an overload: the first
 //! request of a long queue is always about to expire, so each answer comes too late. A server whose
-//! requests have expired in its queue is therefore *overloaded*, and judges requests by their delay, as
-//! CoDel does with packets. It refuses a request at once if the queue is too long for its timeout, and at
-//! its turn if too little time is left. The overload ends soon after the last refusal.
+//! callers have [missed](Missed) their timeout in its queue is therefore *overloaded*, and sheds load. It
+//! refuses a request at once if the queue is too long for its timeout, and at its turn if too little time is
+//! left. If that goes on, it also keeps the queue [short](Standing). The overload ends soon after the last
+//! refusal.
 //!
 //! Only the time in the queue counts. So a server that begins each request at once and answers late, as for
 //! a long poll, refuses nothing.
 
+use alloc::boxed::Box;
+
 use super::counters::{ServerKind, Tally};
+use super::missed::{Missed, Withdrawals};
+use super::standing::Standing;
 use super::wait::{Limit, Stage, Wait};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, ReplyTo};
@@ -56,14 +61,15 @@ pub enum Turn {
 pub(super) struct ServerQueue {
     /// The queued requests whose callers have gone.
     unwanted: OrderedSet<ReplyTo>,
-    overload: Option<Overload>,
+    withdrawals: Withdrawals,
+    overload: Option<Box<Overload>>,
 }
 
 #[derive(Debug, Default)]
 struct Overload {
     until: Instant,
-    /// The longest timeout that has expired. It stands in for those that are not known.
-    timeout: Duration,
+    missed: Missed,
+    standing: Standing,
     /// The requests at [`Stage::Counted`].
     queued: u32,
     /// The mean time from the begin of one request to that of the next, while requests wait.
@@ -83,7 +89,7 @@ impl Serving {
 impl ServerQueue {
     #[inline]
     pub(super) const fn is_idle(&self) -> bool {
-        self.overload.is_none() && self.unwanted.is_empty()
+        self.overload.is_none() && self.unwanted.is_empty() && self.withdrawals.is_empty()
     }
 
     /// Whether a request that arrives may enter the queue. An empty queue takes each.
@@ -92,15 +98,17 @@ impl ServerQueue {
         let Some(overload) = self.overload(now) else { return true };
         // The server first finishes its present request, and then needs time for this one.
         let delay = overload.interval().saturating_mul(overload.queued.saturating_add(2));
-        if let Some(timeout) = wait.timeout_or(overload.timeout)
+        if let Some(timeout) = overload.missed.timeout_of(wait, now)
             && overload.queued > 0
             && !wait.may_be_system
             && delay > timeout - timeout / 3
         {
+            overload.standing.on_too_long(now, timeout, overload.interval());
             overload.on_refused(now, tally);
             return false;
         }
-        (overload.queued, wait.stage) = (overload.queued.saturating_add(1), Stage::Counted);
+        overload.queued = overload.queued.saturating_add(1);
+        wait.stage = Stage::Counted;
         true
     }
 
@@ -146,8 +154,8 @@ impl ServerQueue {
             Stage::Refused | Stage::Postponed => return,
             Stage::Queued | Stage::Counted => wait.age(now),
         };
-        if let Some(timeout) = wait.expiry(now).filter(|timeout| delay > *timeout / 4) {
-            self.on_expired(now, timeout);
+        if let Some(missed) = self.withdrawals.on_gone(now, wait, delay) {
+            self.on_missed(now, missed);
         }
     }
 
@@ -160,6 +168,7 @@ impl ServerQueue {
     ) -> Turn {
         if begins_all {
             self.overload = None;
+            self.withdrawals = Withdrawals::default();
         }
         let is_exempt = take == Take::Exempt || begins_all;
         let has_gone = self.unwanted.remove(request);
@@ -168,22 +177,21 @@ impl ServerQueue {
         }
         let Some(wait) = wait else { return Turn::Begin(has_gone.then_some(Duration::ZERO)) };
         self.uncount(wait);
-        let (delay, left) = (wait.age(now), wait.left(now));
+        let delay = wait.age(now);
+        let left = wait.left(now);
         wait.stage = Stage::Taken(delay);
         if is_exempt {
             return Turn::Begin(left);
         }
         if let (Limit::Timeout(timeout), Some(Duration::ZERO)) = (wait.limit, left) {
-            self.on_expired(now, timeout);
+            self.on_missed(now, Missed::expired(timeout));
             return Turn::Skip;
         }
+        self.withdrawals.on_served(now, delay);
         let Some(overload) = self.overload(now) else { return Turn::Begin(left) };
         overload.kind = kind;
-        // A request that has hardly waited is begun, however slow the server seems. So the server
-        // notices when it has become faster.
-        if let Some(timeout) = wait.timeout_or(overload.timeout)
-            && delay > timeout / 8
-            && delay.saturating_add(overload.interval()) > timeout - timeout / 4
+        if let Some(timeout) = overload.missed.timeout_of(wait, now)
+            && overload.sheds(now, delay, timeout)
         {
             overload.on_refused(now, tally);
             return Turn::Refuse;
@@ -194,13 +202,13 @@ impl ServerQueue {
 
     fn overload(&mut self, now: Instant) -> Option<&mut Overload> {
         self.overload.take_if(|overload| overload.until <= now);
-        self.overload.as_mut()
+        self.overload.as_deref_mut()
     }
 
-    fn on_expired(&mut self, now: Instant, timeout: Duration) {
+    fn on_missed(&mut self, now: Instant, missed: Missed) {
         self.overload(now);
         let overload = self.overload.get_or_insert_default();
-        overload.timeout = overload.timeout.max(timeout);
+        overload.missed.merge(missed);
         overload.prolong(now);
     }
 
@@ -216,8 +224,25 @@ impl Overload {
         self.interval.unwrap_or_default()
     }
 
+    /// Decides whether to refuse the request at the head of the queue.
+    fn sheds(&mut self, now: Instant, delay: Duration, timeout: Duration) -> bool {
+        let interval = self.interval();
+        // A request that has hardly waited is begun, however slow the server seems. So the server
+        // notices when it has become faster.
+        if delay > timeout / 8 && delay.saturating_add(interval) > timeout - timeout / 4 {
+            self.standing.on_too_long(now, timeout, interval);
+            return true;
+        }
+        let Some(target) = self.standing.target(interval) else { return false };
+        // Nothing is refused while a trimmed queue fills again, but the overload is not over.
+        if delay > target / 2 {
+            self.until = self.until.max(now + target.saturating_mul(2));
+        }
+        delay > target && self.standing.is_trimming(now, timeout)
+    }
+
     fn prolong(&mut self, now: Instant) {
-        self.until = now + self.timeout / 2 + self.interval();
+        self.until = now + self.missed.timeout / 2 + self.interval();
     }
 
     fn on_refused(&mut self, now: Instant, tally: &Tally) {

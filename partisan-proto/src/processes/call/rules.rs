@@ -235,7 +235,7 @@ impl<D: CallDriver> Calls<D> {
                 if !self.try_send(route, &outgoing) {
                     return false;
                 }
-                self.0.table().backlog.on_sent(route, position);
+                self.0.table().backlog.on_sent(now, route, position);
                 if matches!(outgoing.message, CallMessage::Request(..)) {
                     self.on_request_sent(route, outgoing.address);
                 }

@@ -1,5 +1,7 @@
 //! A link that carries 50 long requests or answers a second, under a rush.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::Config;
@@ -7,7 +9,7 @@ use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::{CallOptions, Failure, LocalCluster};
 
-use super::{Load, Outcome, TIMEOUT, sweep};
+use super::{Load, MILLISECOND, Outcome, TIMEOUT, dropped_after, sweep};
 use crate::{MINUTE, pass};
 
 const CAPACITY: u32 = 50;
@@ -29,13 +31,17 @@ async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
 }
 
 /// The queue of the lane alone holds two timeouts of this link. It drains once, at the start of the rush.
-fn check_rush(request: &'static [u8], times: u32) {
+/// Callers declare a timeout, and drop their calls after [`TIMEOUT`] if it is longer.
+fn check_rush(request: &'static [u8], times: u32, declared: Duration) {
     sweep().run(move |simulation: Simulation| async move {
         let cluster = slow_link(&simulation, Config::default()).await;
         let (caller, to) = (cluster.node(0).clone(), cluster.node(1).id());
         let call = move || {
             let (caller, request) = (caller.clone(), Bytes::from_static(request));
-            async move { caller.rpc_bytes(to, "f", request, TIMEOUT).await.into() }
+            let call = async move { caller.rpc_bytes(to, "f", request, declared).await.into() };
+            async move {
+                if declared > TIMEOUT { dropped_after(TIMEOUT, call).await } else { call.await }
+            }
         };
         let seconds = tier::pick(3, 20);
         let tries = if times < 10 { 2 } else { 1 };
@@ -55,14 +61,54 @@ fn check_rush(request: &'static [u8], times: u32) {
 
 #[test]
 fn a_link_with_too_many_long_answers_does_useful_work_and_recovers_within_a_timeout() {
-    check_rush(b"", 3);
-    check_rush(b"", tier::pick(10, 50));
+    check_rush(b"", 3, TIMEOUT);
+    check_rush(b"", tier::pick(10, 50), TIMEOUT);
 }
 
 #[test]
 fn a_link_with_too_many_long_requests_does_useful_work_and_recovers_within_a_timeout() {
-    check_rush(&LONG, 3);
-    check_rush(&LONG, tier::pick(10, 50));
+    check_rush(&LONG, 3, TIMEOUT);
+    check_rush(&LONG, tier::pick(10, 50), TIMEOUT);
+}
+
+#[test]
+fn a_link_does_useful_work_for_callers_that_drop_their_calls() {
+    check_rush(b"", 3, 5 * TIMEOUT);
+    check_rush(&LONG, 3, 5 * TIMEOUT);
+}
+
+/// The uploads need 2 s of a link with a round trip of 40 ms, so the small calls expire behind them.
+#[test]
+fn impatient_callers_neither_fail_nor_slow_down_patient_uploads() {
+    sweep().run(async |simulation: Simulation| {
+        let cluster = slow_link(&simulation, Config::default()).await;
+        let to = cluster.node(1).id();
+        let network = simulation.network().clone().latency(20 * MILLISECOND, 24 * MILLISECOND);
+        network.slow(cluster.node(0).id(), to, Some(250 * LONG.len() as u64));
+        let call = |request: &'static [u8], options: CallOptions| {
+            let caller = cluster.node(0).clone();
+            move || {
+                let caller = caller.clone();
+                let call = async move {
+                    caller.rpc_bytes(to, "f", Bytes::from_static(request), options).await.into()
+                };
+                dropped_after(2 * TIMEOUT, call)
+            }
+        };
+        for options in [CallOptions::from(5 * TIMEOUT), CallOptions::default().no_timeout()] {
+            let uploads = Load { per_second: 1_000, lasts: TIMEOUT / 2, tries: 1 };
+            let small = Load { per_second: 50, lasts: 4 * TIMEOUT, tries: 1 };
+            let (uploads, small) = tokio::join!(
+                uploads.offer(call(&LONG, options)),
+                small.offer(call(b"x", (TIMEOUT / 10).into()))
+            );
+            let uploads = uploads.ended().await;
+            let small = small.ended().await;
+            assert_eq!(uploads.failed(), 0, "{uploads:?}");
+            assert!(small.refused > 0 && small.answered >= 70, "{small:?}");
+        }
+        Ok::<_, String>(())
+    });
 }
 
 /// Calls without a timeout never expire, so only the bound limits them.

@@ -1,5 +1,6 @@
 //! Servers, functions and links that get more requests than they can answer.
 
+mod callers;
 mod exempt;
 mod hosted;
 mod late;
@@ -111,6 +112,11 @@ impl<T> From<Result<T, RequestError>> for Outcome {
             Err(error) => panic!("{error}"),
         }
     }
+}
+
+/// Drops a call after some time, as a web server does at its own timeout.
+async fn dropped_after(timeout: Duration, call: impl Future<Output = Outcome>) -> Outcome {
+    tokio::time::timeout(timeout, call).await.unwrap_or(Outcome::TimedOut)
 }
 
 fn sweep() -> Sweep {

@@ -48,7 +48,7 @@ fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
 }
 
 #[test]
-fn after_a_call_has_expired_on_a_lane_only_two_portions_are_under_way() {
+fn after_a_call_has_expired_on_a_lane_only_a_window_is_in_flight() {
     let mut net = cluster(2);
     let (server, lane) = (process(pid(&net, 1, 2)), Lane::default());
     let connection = net.node(0).routes().lane(net.id(1), lane.channel, None, 0, |_| 0).unwrap();
