@@ -129,6 +129,9 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 "leases and keyed servers need sessions with nodes that are no neighbors; set \
                  `on_demand.enabled` on all nodes, or join the voters and hosts",
             ),
+            Notification::LimitReached { setting, limit } => {
+                write!(f, "processes get `SystemLimit` at the limit of {limit}; raise `{setting}`")
+            }
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

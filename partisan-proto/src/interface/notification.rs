@@ -240,6 +240,14 @@ pub enum Notification {
     /// Sessions on demand are off, and this node uses leases or keyed servers in a partial view, or has a voter
     /// that is no member. They work only while voters and hosts are its neighbors.
     NeedsOnDemand,
+    /// A process, a monitor or a link has ended with [`SystemLimit`](crate::types::ExitReason::SystemLimit),
+    /// because this node has reached a limit. Each limit is reported at most once a minute.
+    LimitReached {
+        /// The setting to raise, such as `processes.max_timers`.
+        setting: &'static str,
+        /// Its value.
+        limit: usize,
+    },
 }
 
 /// Whether a node can hold leases and get fencing numbers, as its keyed servers must.
@@ -316,6 +324,9 @@ pub enum LeaseLoss {
     /// Nodes with other options could elect a second holder: see [`LeaseStatus::OtherOptions`].
     #[error("nodes with other `LeaseOptions` are connected; give all nodes the same")]
     OtherOptions,
+    /// The lease has expired by the time of day, so another process may have held it meanwhile.
+    #[error("it expired while this machine was suspended, or the time of day jumped forward")]
+    Suspended,
 }
 
 /// The result of an exchange.

@@ -39,6 +39,7 @@ mod faults;
 mod flow;
 mod keyed;
 mod lanes;
+mod limits;
 mod machines;
 #[path = "../../src/bin/partisan-sim/memory.rs"]
 mod memory;

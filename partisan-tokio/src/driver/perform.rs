@@ -142,7 +142,9 @@ impl EventLoop {
         }
         let text = self.driver.describe(notification);
         match notification {
-            Notification::DuplicateName { .. } | Notification::LeaseLost { .. } => {
+            Notification::DuplicateName { .. }
+            | Notification::LeaseLost { .. }
+            | Notification::LimitReached { .. } => {
                 tracing::error!(target: CLUSTER, "{text}")
             }
             Notification::Leases { status: LeaseStatus::Working | LeaseStatus::Waiting(_) } => {

@@ -1,6 +1,7 @@
 //! Linking and unlinking, from either end.
 
 use super::Processes;
+use super::limits::Limit;
 use crate::interface::{Context, Lane};
 use crate::types::{ExitReason, ProcessId, Serial};
 use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
@@ -26,10 +27,10 @@ impl Processes {
             }
             let both = self.links.add(serial, other, limit)
                 && (self.links.add(other.serial, me, limit) || !self.links.remove(serial, other));
-            return (!both).then_some((other, ExitReason::SystemLimit));
+            return (!both).then(|| (other, self.limits.on_reached(cx, Limit::Links)));
         }
         if !self.links.add(serial, other, limit) {
-            return Some((other, ExitReason::SystemLimit));
+            return Some((other, self.limits.on_reached(cx, Limit::Links)));
         }
         let from = self.at(serial);
         if !self.signal(cx, other.node, Lane::default(), ProcessMessage::Link { from, to }) {
@@ -47,7 +48,7 @@ impl Processes {
             // The peer sent this before it saw the unlinking of this node. Both ends stay unlinked.
             Some(serial) if self.links.is_unlinking(serial, other) => return,
             Some(serial) if self.links.add(serial, other, cx.config.processes.max_links) => return,
-            Some(_) => ExitReason::SystemLimit,
+            Some(_) => self.limits.on_reached(cx, Limit::Links),
         };
         let target = TargetAt::Process(ProcessAt { birth: other.birth, serial: other.serial });
         let (from, to, reason, linked) = (to, target, refused, true);

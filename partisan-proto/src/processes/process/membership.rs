@@ -6,9 +6,10 @@
 use alloc::sync::Arc;
 
 use super::Processes;
+use super::limits::Limit;
 use crate::interface::{Action, Context, Signal, Transport};
 use crate::types::ordered::OrderedSet;
-use crate::types::{ExitReason, Member, MonitorId, Serial};
+use crate::types::{Member, MonitorId, Serial};
 
 /// The processes that wait for the next change. Each is notified once.
 #[derive(Debug, Default, Hash)]
@@ -52,7 +53,7 @@ impl Processes {
             return cx.act(Action::Signal { process: id.owner, signal });
         }
         if self.membership.len() >= cx.config.processes.max_monitors {
-            return self.kill(cx, transport, id.owner, ExitReason::SystemLimit);
+            return self.kill_at_limit(cx, transport, id.owner, Limit::Monitors);
         }
         self.membership.waiting.insert(id);
     }

@@ -2,6 +2,7 @@
 
 mod actor;
 mod leasing;
+mod limits;
 mod linking;
 mod links;
 mod listeners;
@@ -26,12 +27,13 @@ use core::hash::Hash;
 
 use self::leasing::Leasing;
 pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
+pub(crate) use self::limits::{Limit, LimitReports};
 use self::links::Links;
 use self::listeners::Listeners;
 use self::membership::Membership;
 use self::order::SignalOrder;
 use self::subscriptions::Subscriptions;
-pub(crate) use self::timers::Late;
+use self::timers::Late;
 use self::timers::SendLater;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
@@ -62,6 +64,7 @@ pub(crate) struct Processes {
     timers: SendLater,
     order: SignalOrder,
     leasing: Leasing,
+    limits: LimitReports,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -90,6 +93,7 @@ impl Processes {
             timers: SendLater::default(),
             order: SignalOrder::default(),
             leasing: Leasing::default(),
+            limits: LimitReports::default(),
         }
     }
 
@@ -187,7 +191,7 @@ impl Processes {
                 let monitor = MonitorId { owner: serial, number };
                 match alias {
                     Some(until) if !self.alias(cx, monitor, until) => {
-                        self.kill(cx, transport, serial, ExitReason::SystemLimit);
+                        self.kill_at_limit(cx, transport, serial, Limit::Names);
                     }
                     _ => self.monitor(cx, monitor, target, lane, tag),
                 }
@@ -195,7 +199,7 @@ impl Processes {
             ProcessAct::Alias { number } => {
                 let alias = MonitorId { owner: serial, number };
                 if !self.alias(cx, alias, AliasUntil::TakenBack) {
-                    self.kill(cx, transport, serial, ExitReason::SystemLimit);
+                    self.kill_at_limit(cx, transport, serial, Limit::Names);
                 }
             }
             ProcessAct::Unalias { number } => self.unalias(cx, MonitorId { owner: serial, number }),
@@ -262,7 +266,7 @@ impl Processes {
         let is_exempt = self.is_of_library(owner) || super::keyed::is_look(&late.payload);
         let limit = (!is_exempt).then_some(cx.config.processes.max_timers);
         if !self.timers.set(cx, timer, at, late, limit) {
-            self.kill(cx, transport, owner, ExitReason::SystemLimit);
+            self.kill_at_limit(cx, transport, owner, Limit::Timers);
         }
     }
 
@@ -276,6 +280,17 @@ impl Processes {
     ) {
         cx.act(Action::End { process: serial, reason: reason.clone() });
         self.end(cx, transport, serial, reason);
+    }
+
+    fn kill_at_limit(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        serial: Serial,
+        limit: Limit,
+    ) {
+        let reason = self.limits.on_reached(cx, limit);
+        self.kill(cx, transport, serial, reason);
     }
 
     /// Ends a process with its names, monitors, links and timers, and notifies its watchers. Linked

@@ -3,6 +3,7 @@
 //! A watcher numbers its own monitors, so setting one costs no round trip. All that depends on a
 //! monitor lives as long as the session, on both sides.
 
+use super::limits::Limit;
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
 use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
 use crate::processes::host::is_service;
@@ -43,7 +44,7 @@ impl Processes {
     /// Adds a monitor on a process of this node. If it ends at once, returns the reason.
     pub(super) fn watch(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         watcher: Watcher,
         target: &TargetAt,
         lane: Lane,
@@ -56,7 +57,7 @@ impl Processes {
             && (self.is_of_library(watcher.1.owner) || self.is_helper(target));
         let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
         let added = self.watchers.add(watcher, target, lane, limit);
-        (!added).then_some(ExitReason::SystemLimit)
+        (!added).then(|| self.limits.on_reached(cx, Limit::Monitors))
     }
 
     /// Whether a process is a server of the library, or its helper. These have limits of their own. Their

@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::limits::Limit;
 use super::subscriptions::is_about;
 use super::{Processes, Watched, send};
 use crate::config::ManagerConfig;
@@ -151,7 +152,7 @@ impl Processes {
         match self.subscriptions.add(serial, filter, cx.config.processes.max_monitors) {
             Some(true) => {}
             Some(false) => return,
-            None => return self.kill(cx, transport, serial, ExitReason::SystemLimit),
+            None => return self.kill_at_limit(cx, transport, serial, Limit::Monitors),
         }
         let manager = &cx.config.manager;
         if manager.has_partial_view()

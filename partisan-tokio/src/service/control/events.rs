@@ -85,6 +85,7 @@ fn sort(notification: &Notification) -> Option<(char, &'static str, Option<NodeI
         }
         Notification::DuplicateName { .. } => ('!', "duplicate-name", None),
         Notification::LeaseLost { .. } => ('!', "lease-lost", None),
+        Notification::LimitReached { .. } => ('!', "limit-reached", None),
         Notification::Leases { .. } => ('!', "leases", None),
         _ => return None,
     })

@@ -1,0 +1,101 @@
+//! The limits of a node agree with that of keyed servers, and each names its setting.
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use partisan_proto::{Config, Notification};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+use partisan_tokio::{
+    Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeEvent, ProcessId, SpawnOptions,
+    Topic,
+};
+
+use crate::{MINUTE, pass};
+
+/// The default of `KeyedOptions::max_servers`.
+const MAX_SERVERS: usize = 1 << 17;
+
+/// Uses four timers, a monitor and a topic handle.
+#[derive(Debug)]
+struct Device {
+    node: Node,
+    topic: Option<Topic<()>>,
+}
+
+impl Protocol for Device {
+    /// The process to monitor.
+    type Call = ProcessId;
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Device {
+    async fn handle_call(&mut self, gateway: ProcessId, cx: &AsyncContext) {
+        let topic = self.topic.insert(self.node.topic(&cx.me().to_string()).await.unwrap());
+        topic.publish(&()).await.unwrap();
+        cx.act(move |cx| _ = cx.monitor(gateway));
+        for name in ["offline", "flush", "report", "expire"] {
+            cx.set_timer(name, 10 * MINUTE);
+        }
+    }
+}
+
+/// Starts so many servers. Returns how many of them survive, and the settings whose limits were reached.
+async fn run(
+    simulation: &Simulation,
+    config: Config,
+    servers: usize,
+) -> (usize, Vec<&'static str>) {
+    let cluster =
+        LocalCluster::builder(1).config(config).driver(simulation.driver()).start().await.unwrap();
+    let node = cluster.node(0).clone();
+    let mut events = node.events();
+    let gateway = node.attach(SpawnOptions::default()).await.unwrap();
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    let create = move |_| Device { node: node.clone(), topic: None };
+    let devices =
+        Keyed::start(&leases, KeyedOptions::new("devices").unwrap(), create).await.unwrap();
+    let keys: Vec<_> = (0..servers).map(|key| key.to_string()).collect();
+    for keys in keys.chunks(500) {
+        // The count of survivors shows each failure.
+        join_all(keys.iter().map(async |key| devices.call(key, &gateway.id()).await)).await;
+    }
+    pass(MINUTE / 60).await;
+    let mut settings = Vec::new();
+    while let Some(Some(event)) = events.next().now_or_never() {
+        if let NodeEvent::Notification(Notification::LimitReached { setting, .. }) = event {
+            settings.push(setting);
+        }
+    }
+    (devices.counts().servers(), settings)
+}
+
+/// The servers and the limits shrink by the same factor, to save time.
+#[test]
+fn the_default_limits_suffice_for_the_most_keyed_servers() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| {
+        let factor = tier::pick(512, 16);
+        let mut config = Config::default();
+        config.processes.max_processes /= factor;
+        config.processes.max_names /= factor;
+        config.processes.max_monitors /= factor;
+        config.processes.max_links /= factor;
+        config.processes.max_timers /= factor;
+        let servers = MAX_SERVERS / factor;
+        assert_eq!(run(&simulation, config, servers).await, (servers, vec![]));
+        Ok::<_, String>(())
+    });
+}
+
+#[test]
+fn a_limit_that_is_reached_often_names_its_setting_once() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| {
+        let mut config = Config::default();
+        config.processes.max_monitors = 1;
+        config.processes.max_timers = 8;
+        let (_, settings) = run(&simulation, config, 10).await;
+        assert_eq!(settings, ["processes.max_monitors", "processes.max_timers"]);
+        Ok::<_, String>(())
+    });
+}
