@@ -51,6 +51,7 @@ mod runner;
 mod rush;
 mod servers;
 mod service_faults;
+mod shutdown;
 mod slow_parties;
 mod steps;
 mod voters;

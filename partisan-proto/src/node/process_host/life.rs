@@ -226,8 +226,10 @@ impl ProcessHost {
         if let Some(grace) = self.handing_over.take_if(|_| !node.is_handing_over()) {
             self.stop_processes(now, grace);
         }
-        let step = self.stop.as_mut().and_then(|stop| stop.poll(now, node.has_unsent_calls()));
-        match step {
+        let Some(stop) = &mut self.stop else { return false };
+        // The functions of a host never wait.
+        stop.observe(now, false, |process| self.processes.get(&process)?.runner.running_handler());
+        match stop.poll(now, node.has_unsent_calls()) {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
                 Some(signal) => self.signal(process, signal),
@@ -245,7 +247,7 @@ impl ProcessHost {
         true
     }
 
-    /// Runs the last step of a process that does not trap exits, and the first one if that is still due.
+    /// Lets a process end that does not trap exits. Runs its first step if that is still due.
     fn shut_down(&mut self, now: Instant, process: Serial) {
         if self.processes.get(&process).is_some_and(|it| matches!(it.state, State::Starting)) {
             self.run(now, process);

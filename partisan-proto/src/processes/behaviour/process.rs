@@ -526,6 +526,11 @@ impl<E: Engine> Actor for Behaviour<E> {
         self.engine.awaits(number)
     }
 
+    #[inline]
+    fn running_handler(&self) -> Option<u64> {
+        self.progress().0
+    }
+
     fn stops_its_children(&self) -> bool {
         E::STOPS_ITS_CHILDREN
     }

@@ -40,6 +40,8 @@ pub(crate) struct Callers {
     pub(crate) serving: Serving,
     /// The actor puts requests aside, so it asks for their turn itself.
     pub(crate) is_deferring: bool,
+    /// The node shuts down, and the actor ends as soon as its running handler has finished.
+    pub(crate) is_finishing: bool,
     pub(crate) handlers: Handlers,
     source: Source,
 }
@@ -75,7 +77,13 @@ impl Callers {
     pub(crate) fn new(name: Option<&ProcessName>) -> Self {
         let serving = Serving::new(ServerKind::Process, name.is_some_and(is_of_library));
         let handlers = Handlers::new(serving.begins_all);
-        Self { serving, is_deferring: false, handlers, source: Source::Unknown }
+        Self {
+            serving,
+            is_deferring: false,
+            is_finishing: false,
+            handlers,
+            source: Source::Unknown,
+        }
     }
 
     pub(crate) fn share(&mut self, callers: Arc<dyn SharedCallers>) {

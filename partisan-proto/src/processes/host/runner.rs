@@ -38,6 +38,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     /// What the actor said at the end of its last step.
     is_waiting: bool,
     backlog: usize,
+    running_handler: Option<u64>,
     pub(crate) callers: Callers,
 }
 
@@ -94,6 +95,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             is_keyed_server,
             is_waiting,
             backlog,
+            running_handler: None,
             callers: Callers::new(name),
         }
     }
@@ -147,6 +149,18 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[must_use]
     pub const fn backlog(&self) -> usize {
         self.backlog
+    }
+
+    /// The [running handler](Actor::running_handler) of the actor after its last step.
+    #[must_use]
+    pub const fn running_handler(&self) -> Option<u64> {
+        self.running_handler
+    }
+
+    /// Whether [`Runner::shut_down`] has left a handler running. The driver goes on with the usual steps.
+    #[must_use]
+    pub const fn is_finishing(&self) -> bool {
+        self.callers.is_finishing
     }
 
     /// The actor.
@@ -248,15 +262,19 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.run(step, |actor, cx| actor.resume(cx, task));
     }
 
-    /// Runs the last step of an actor that does not trap exits, when its node stops. The actor finishes
-    /// what is ready, such as the confirmation of a stream. It ends once its output has left.
+    /// Ends an actor that does not trap exits, when its node stops. The actor finishes what is ready, such as
+    /// the confirmation of a stream, and its [running handler](Actor::running_handler). It ends once its output
+    /// has left.
     pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
         let Step { now, serials, effects, mailboxes, catch } = step;
         if self.is_waiting {
             let mailboxes = mailboxes.map(|it| it as &mut dyn FnMut(Offer) -> bool);
             self.resume(Step { now, serials, effects, mailboxes, catch }, task);
         }
-        effects.push(Effect::End(ExitReason::Shutdown));
+        self.callers.is_finishing = self.running_handler.is_some();
+        if !self.callers.is_finishing {
+            effects.push(Effect::End(ExitReason::Shutdown));
+        }
     }
 
     #[inline]
@@ -296,14 +314,17 @@ impl<A: Actor + ?Sized> Runner<A> {
         let outcome = catch(&mut || {
             code.take().into_iter().for_each(|code| code(actor, &mut cx));
             _ = actor.is_full();
-            state = Some((actor.is_waiting(), actor.backlog()));
+            state = Some((actor.is_waiting(), actor.backlog(), actor.running_handler()));
         });
         if let Err(text) = outcome {
             tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
-            state = caught(|| (actor.is_waiting(), actor.backlog()));
+            state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
+        }
+        (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
+        if cx.is_finishing() && self.running_handler.is_none() {
+            cx.end(ExitReason::Shutdown);
         }
         self.callers.end_step();
-        (self.is_waiting, self.backlog) = state.unwrap_or_default();
     }
 }
 
@@ -323,7 +344,9 @@ impl Runner {
     /// Drops the actor. Returns the text of a panic in its `Drop`.
     pub(crate) fn drop_actor(&mut self, catch: Catch) -> Result<(), String> {
         let mut actor = Some(mem::replace(&mut self.actor, Box::new(Ended)));
-        (self.is_waiting, self.backlog) = (false, 0);
+        self.is_waiting = false;
+        self.backlog = 0;
+        self.running_handler = None;
         catch(&mut || drop(actor.take()))
     }
 }

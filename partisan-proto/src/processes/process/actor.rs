@@ -70,6 +70,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// The number of the handler that has begun and not finished, if a handler can span several steps. Each
+    /// handler has another number. A graceful shutdown lets it finish.
+    fn running_handler(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether the actor ends the processes that it has spawned before it ends itself, as a
     /// supervisor does. A node that stops leaves those processes to it.
     fn stops_its_children(&self) -> bool {

@@ -36,6 +36,11 @@ impl<'a> ActorContext<'a> {
         }
     }
 
+    /// Whether the actor must begin no further handler, because its node shuts down.
+    pub(crate) fn is_finishing(&self) -> bool {
+        self.callers.as_ref().is_some_and(|callers| callers.is_finishing)
+    }
+
     /// Whether the actor gets this input.
     #[inline]
     pub(crate) fn admits(&mut self, input: &Input) -> bool {

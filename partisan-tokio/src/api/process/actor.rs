@@ -132,6 +132,10 @@ impl ActorTask {
             if !self.effects.is_empty() {
                 self.perform_here();
             }
+            // Only after the reply has left, because a stopping supervisor may end the actor from then on.
+            if !self.needs_loop {
+                self.process.state().set_running_handler(self.runner.running_handler());
+            }
             if !self.runner.output().is_idle() || self.waits.is_some() {
                 self.poll_output(task);
             }
@@ -153,7 +157,7 @@ impl ActorTask {
     /// Runs the next step. Returns `false` if no input can come any more.
     #[inline]
     fn poll_step(&mut self, task: &mut Context<'_>) -> Poll<bool> {
-        if self.process.state().must_end() {
+        if self.must_shut_down() {
             // Without a budget, tokio's channels would tell the last step that nothing is ready.
             drop(ready!(tokio::task::coop::poll_proceed(task)));
             self.step(|runner, step| runner.shut_down(step, task));
@@ -171,12 +175,17 @@ impl ActorTask {
             Intake::Nothing => Poll::Pending,
         };
         match polled {
-            Poll::Ready(true) if !self.process.state().must_end() => self.handle_next(),
+            Poll::Ready(true) if !self.must_shut_down() => self.handle_next(),
             // Its memory is not needed while the actor waits.
             Poll::Pending if self.effects.capacity() > 0 => SPARE.set(mem::take(&mut self.effects)),
             _ => {}
         }
         polled
+    }
+
+    #[inline]
+    fn must_shut_down(&self) -> bool {
+        self.process.state().must_end() && !self.runner.is_finishing()
     }
 
     /// Lets the actor handle the next entry that its process has taken, or a run of them.
@@ -202,6 +211,10 @@ impl ActorTask {
             (IN_KEYED_SERVER.replace(runner.is_keyed_server()), runner.backlog());
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
         IN_KEYED_SERVER.set(outside);
+        // A handler may begin in a step without effects, after which the task sleeps.
+        if effects.is_empty() {
+            process.state().set_running_handler(runner.running_handler());
+        }
         if runner.backlog() != backlog {
             process.state().mailbox.set_backlog(runner.backlog());
         }

@@ -27,6 +27,8 @@ pub(crate) struct ProcessState {
     is_actor: AtomicBool,
     /// The node stops and has asked this actor, which does not trap exits, to end.
     must_end: AtomicBool,
+    /// The number of the actor's running handler plus one, or zero if none runs.
+    running_handler: AtomicU64,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -70,6 +72,7 @@ impl ProcessState {
             is_gone: AtomicBool::new(false),
             is_actor: AtomicBool::new(false),
             must_end: AtomicBool::new(false),
+            running_handler: AtomicU64::new(0),
             expected: Mutex::new(Ok(HashMap::default())),
         }
     }
@@ -87,6 +90,15 @@ impl ProcessState {
     #[inline]
     pub(crate) fn must_end(&self) -> bool {
         self.must_end.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn set_running_handler(&self, handler: Option<u64>) {
+        self.running_handler.store(handler.map_or(0, |it| it.saturating_add(1)), Ordering::Release);
+    }
+
+    pub(crate) fn running_handler(&self) -> Option<u64> {
+        self.running_handler.load(Ordering::Acquire).checked_sub(1)
     }
 
     /// A number that this process has not used before.

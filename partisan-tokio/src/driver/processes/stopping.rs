@@ -17,6 +17,8 @@ pub(crate) struct Stopping {
     /// The callers that wait for the leave of a node that retires.
     leaves: Vec<Reply>,
     replies: Vec<Reply>,
+    /// Whether functions were running in the previous turn of the event loop.
+    had_functions: bool,
 }
 
 impl EventLoop {
@@ -28,8 +30,12 @@ impl EventLoop {
         self.driver.is_stopping.store(true, Ordering::Release);
         self.driver.readiness.lock().on_stop();
         self.command(Command::HandOver, oneshot::channel().0);
-        let (leaves, replies) = (Vec::new(), vec![reply]);
-        self.processes.stopping = Some(Stopping { stop: None, leaves, replies });
+        self.processes.stopping = Some(Stopping {
+            stop: None,
+            leaves: Vec::new(),
+            replies: vec![reply],
+            had_functions: false,
+        });
     }
 
     /// Begins to stop the node for good.
@@ -51,13 +57,12 @@ impl EventLoop {
             let (now, grace) = (self.driver.clock(), self.driver.limits.process_grace);
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
-        while let Some(Stopping { stop: Some(stop), leaves, replies, .. }) =
-            &mut self.processes.stopping
-            && let Some(step) = stop.poll(
-                self.driver.clock(),
-                self.driver.calls.has_unsent() || self.core.has_unsent_calls(),
-            )
-        {
+        let Some(stopping) = &mut self.processes.stopping else { return };
+        // The answer of a function that has just ended may still be queued for the next turn.
+        let is_running = self.driver.functions.has_running();
+        let has_functions =
+            std::mem::replace(&mut stopping.had_functions, is_running) || is_running;
+        while let Some(step) = self.poll_stop(has_functions) {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),
                 StopStep::Kill(process) => {
@@ -68,8 +73,13 @@ impl EventLoop {
                     self.end_process(process, ExitReason::Killed);
                 }
                 StopStep::Goodbye => {
-                    let (leaves, replies) = (std::mem::take(leaves), std::mem::take(replies));
-                    self.processes.stopping = None;
+                    let Some(Stopping { leaves, replies, .. }) = self.processes.stopping.take()
+                    else {
+                        return;
+                    };
+                    if is_running {
+                        tracing::warn!("a function did not end in time and was canceled");
+                    }
                     self.driver.flush_followers();
                     leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
                     replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
@@ -79,10 +89,23 @@ impl EventLoop {
         }
     }
 
+    fn poll_stop(&mut self, has_functions: bool) -> Option<StopStep> {
+        // The stop is taken out while it reads the other processes.
+        let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
+        let now = self.driver.clock();
+        stop.observe(now, has_functions, |process| {
+            self.processes.state(process)?.running_handler()
+        });
+        let step = stop.poll(now, self.driver.calls.has_unsent() || self.core.has_unsent_calls());
+        self.driver.functions.restrict(stop.allows_local_functions());
+        self.processes.stopping.as_mut()?.stop = Some(stop);
+        step
+    }
+
     fn ask_to_end(&mut self, process: Serial) {
         match (self.core.shutdown_signal(process), self.processes.state(process)) {
             (Some(signal), _) => self.signal(process, signal),
-            // This signal only wakes the actor, which ends when its output has left.
+            // This signal only wakes the actor, which ends when its handler and its output are done.
             (None, Some(state)) if state.end_if_actor() => {
                 state.signal(Signal::Exit { from: state.id, reason: ExitReason::Shutdown });
             }

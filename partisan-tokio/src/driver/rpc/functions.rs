@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +50,9 @@ pub(crate) struct Functions {
     permits: Arc<Semaphore>,
     permits_max: u64,
     runners: Runners,
+    /// Whether peers and this node may still call the application's functions. A shutdown ends both.
+    allows_remote: AtomicBool,
+    allows_local: AtomicBool,
 }
 
 impl fmt::Debug for Functions {
@@ -65,6 +69,8 @@ impl Functions {
             permits: Arc::new(Semaphore::new(permits)),
             permits_max: permits as u64,
             runners: Runners::new(),
+            allows_remote: AtomicBool::new(true),
+            allows_local: AtomicBool::new(true),
         }
     }
 
@@ -111,6 +117,11 @@ impl Functions {
     ) -> Result<(), Failure> {
         let mut functions = self.functions.lock();
         let (function, kind) = functions.get_mut(name).ok_or(Failure::NoFunction)?;
+        let allows =
+            if reply_to.node == driver.me { &self.allows_local } else { &self.allows_remote };
+        if !allows.load(Ordering::Acquire) && !name.is_reserved() {
+            return Err(Failure::Overloaded);
+        }
         if kind.is_none() && !name.is_reserved() {
             *kind = Some(driver.handled.kind(ServerKind::Function, name.as_str()));
         }
@@ -144,6 +155,16 @@ impl Functions {
             permit,
         });
         Ok(())
+    }
+
+    /// Refuses further calls of peers, and those of this node unless `allows_local`.
+    pub(crate) fn restrict(&self, allows_local: bool) {
+        self.allows_remote.store(false, Ordering::Release);
+        self.allows_local.store(allows_local, Ordering::Release);
+    }
+
+    pub(crate) fn has_running(&self) -> bool {
+        (self.permits.available_permits() as u64) < self.permits_max
     }
 
     /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.

@@ -32,7 +32,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     pub(super) fn take_held(&mut self, cx: &mut ActorContext<'_>) {
-        while !self.is_paced && self.has_due_input() {
+        while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
             self.take_due_input(cx);
         }
     }
