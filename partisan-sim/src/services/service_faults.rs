@@ -40,10 +40,14 @@ pub enum ServiceFault {
     /// Callers ask for 2 to 16 times what a service can do, and repeat the requests that fail. It
     /// strikes only after [`Simulation::add_rush`].
     Rush,
+    /// A machine is suspended for a while: see [`suspend`](partisan_tokio::testing::SimulatedNetwork::suspend).
+    /// It is not in [`ServiceFault::ALL`], so name it in addition.
+    Suspend,
 }
 
 impl ServiceFault {
-    /// All classes. A later release may add some, which changes the runs of tests that use this.
+    /// All classes but [`Suspend`](Self::Suspend). A later release may add some, which changes the runs of tests
+    /// that use this.
     pub const ALL: &'static [Self] = &[
         Self::Pause,
         Self::Stop,
@@ -102,6 +106,12 @@ impl Planned {
             ServiceFault::Pause => {
                 note("pauses");
                 network.pause(id);
+                sleep(lasts).await;
+                network.resume(id);
+            }
+            ServiceFault::Suspend => {
+                note("is suspended");
+                network.suspend(id);
                 sleep(lasts).await;
                 network.resume(id);
             }

@@ -54,6 +54,7 @@ mod service_faults;
 mod shutdown;
 mod slow_parties;
 mod steps;
+mod suspend;
 mod voters;
 mod whole_api;
 

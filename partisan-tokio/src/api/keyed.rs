@@ -263,13 +263,10 @@ impl<P> fmt::Debug for Keyed<P> {
     }
 }
 
-/// Gives the servers the clocks of their machine, if it can be suspended.
+/// Gives the servers the clocks of their machine, so that they notice a suspend.
 fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
     let machine = AssertUnwindSafe(node.driver.machine.clone());
-    match machine.read_clocks() {
-        Some(first) => options.clocks(move || machine.read_clocks().unwrap_or(first)),
-        None => options,
-    }
+    options.clocks(move || machine.read_clocks())
 }
 
 /// Returns the error of the core, or the outcome for an error that only the driver has.

@@ -27,8 +27,7 @@ use crate::types::sync::Mutex;
 pub struct Leases {
     node: Node,
     client: client::Leases,
-    /// `None` on a machine that is never suspended.
-    clocks: Option<Arc<Mutex<Clocks>>>,
+    clocks: Arc<Mutex<Clocks>>,
 }
 
 /// A lease as its holder sees it: see [`Leases::hold`]. Dropping it does not give back the lease.
@@ -122,7 +121,7 @@ impl Node {
             Err(error) => return Err(error.into()),
         }
         let reading = self.driver.machine.read_clocks();
-        let clocks = reading.map(|it| Arc::new(Mutex::new(Clocks::new(it, self.driver.clock()))));
+        let clocks = Arc::new(Mutex::new(Clocks::new(reading, self.driver.clock())));
         let client = client::Leases::new(&options, self.driver.own.number());
         let leases = Leases { node: self.clone(), client, clocks };
         leases.ask(client::Leases::compare(options)).await?;
@@ -217,16 +216,15 @@ impl Leases {
     /// The time since which the clock of the node has not stood still.
     fn trusted_from(&self) -> partisan_proto::Instant {
         let driver = &self.node.driver;
-        match self.clocks.as_ref().zip(driver.machine.read_clocks()) {
-            Some((clocks, reading)) => clocks.lock().compare(reading, driver.clock()),
-            None => partisan_proto::Instant::ZERO,
-        }
+        let reading = driver.machine.read_clocks();
+        self.clocks.lock().compare(reading, driver.clock())
     }
 }
 
 impl Lease {
     /// Returns when the holder may take a step. That is at once while the lease [is valid](Lease::is_valid).
-    /// Otherwise this asks the lease server, and after a suspend it waits for a renewal.
+    /// Otherwise this asks the lease server, and after a short suspend it waits for a renewal. A lease that has
+    /// expired during a suspend is lost.
     ///
     /// # Errors
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost; [`LeaseError::Request`].
@@ -298,10 +296,9 @@ mod tests {
         let mut lease = leases.hold("writer", holder.await.unwrap()).await.unwrap();
         assert!(lease.is_valid());
         // The time of day has gone on for a minute more than the clock of the node.
-        let (steady, of_day) = node.driver.machine.read_clocks().unwrap();
+        let (steady, of_day) = node.driver.machine.read_clocks();
         let earlier = (steady, of_day - Duration::from_secs(60));
-        *leases.clocks.as_ref().unwrap().lock() =
-            Clocks::new(earlier, partisan_proto::Instant::ZERO);
+        *leases.clocks.lock() = Clocks::new(earlier, partisan_proto::Instant::ZERO);
         let resumed = node.driver.clock();
         assert!(!lease.is_valid());
         lease.check().await.unwrap();

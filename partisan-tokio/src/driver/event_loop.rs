@@ -292,7 +292,7 @@ impl EventLoop {
             .chain(self.processes.stops_at())
             .chain(self.driver.calls.wake_at())
             .min()?;
-        self.driver.started.checked_add(at.since(Instant::ZERO))
+        self.driver.steady.origin().checked_add(at.since(Instant::ZERO))
     }
 
     /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.

@@ -35,10 +35,10 @@ use crate::driver::sending::Awaited;
 use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::{Published, View};
-use crate::io::Machine;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
+use crate::io::{Machine, SteadyClock};
 use crate::types::entrance::Entrance;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -155,8 +155,8 @@ pub(crate) struct Driver {
     /// The present tags of the node.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,
-    /// The zero point of the protocol's clock.
-    pub(crate) started: tokio::time::Instant,
+    /// The protocol's clock.
+    pub(crate) steady: SteadyClock,
     pub(crate) counters: DriverCounters,
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
@@ -231,7 +231,7 @@ impl Driver {
             overviews: Overviews::default(),
             tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
             interception: Arc::new(Interception::new(limits.delayed_messages, started)),
-            started,
+            steady: machine.start_clock(),
             counters: DriverCounters::default(),
             protocol_counters: Mutex::new(Counters::default()),
             traffic: Arc::default(),
@@ -309,14 +309,14 @@ impl Driver {
 
     /// The current time on the protocol's clock.
     pub(crate) fn clock(&self) -> Instant {
-        let nanos = self.started.elapsed().as_nanos();
+        let nanos = self.steady.origin().elapsed().as_nanos();
         Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
     /// Converts a time to the protocol's clock. Times before the start of that clock become its
     /// start. `None` for a time beyond its range.
     pub(crate) fn clock_at(&self, at: tokio::time::Instant) -> Option<Instant> {
-        let nanos = at.saturating_duration_since(self.started).as_nanos();
+        let nanos = at.saturating_duration_since(self.steady.origin()).as_nanos();
         u64::try_from(nanos).ok().map(Instant::from_nanos)
     }
 

@@ -14,6 +14,7 @@ use partisan_proto::types::Seed;
 use partisan_proto::wire::Destination;
 use partisan_proto::{Address, NodeName, OpenError};
 
+use super::SteadyClock;
 use super::files::disk::Disk;
 use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
@@ -98,12 +99,19 @@ impl Machine {
         TimeOfDay::new(move || since_1970(network.wall_clock(node)))
     }
 
+    /// Starts the monotonic clock of a node.
+    pub(crate) fn start_clock(&self) -> SteadyClock {
+        SteadyClock::start(self.0.as_ref().map(|(network, node)| network.suspends(node.id())))
+    }
+
     /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
-    /// is suspended. `None` for a machine whose steady clock never stands still, as virtual time.
-    pub(crate) fn read_clocks(&self) -> Option<(Duration, Duration)> {
+    /// is suspended.
+    pub(crate) fn read_clocks(&self) -> (Duration, Duration) {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let of_day = || since_1970(SystemTime::now());
-        self.0.is_none().then(|| Clocks::read(|| ORIGIN.elapsed(), of_day))
+        match &self.0 {
+            Some((network, node)) => network.read_clocks(node.id()),
+            None => Clocks::read(|| ORIGIN.elapsed(), || since_1970(SystemTime::now())),
+        }
     }
 
     /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte

@@ -11,7 +11,9 @@ pub(crate) mod files;
 mod machine;
 pub(crate) mod network;
 pub(crate) mod simulated;
+mod steady_clock;
 pub(crate) mod tls;
 
 pub(crate) use machine::Machine;
 pub(crate) use simulated::{NodeActivity, TaskKind};
+pub(crate) use steady_clock::SteadyClock;

@@ -94,7 +94,7 @@ impl Sample {
             peers: peers(node, &view, others, status.as_ref(), &queued),
             counters: driver.counters(),
             handled: driver.handled.read(),
-            uptime: driver.started.elapsed(),
+            uptime: driver.steady.origin().elapsed(),
             status,
             stopped,
             is_stopping: driver.is_stopping(),

@@ -19,7 +19,7 @@ const STEP: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 struct Machine {
     nanos: AtomicU64,
-    suspended_secs: AtomicU64,
+    suspended_millis: AtomicU64,
     steps: Mutex<Vec<Instant>>,
     waiting: Mutex<Vec<Waker>>,
 }
@@ -40,7 +40,7 @@ impl Machine {
 
     fn lend_clocks(self: &Arc<Self>, options: &mut EndpointOptions) {
         let (one, other) = (Arc::clone(self), Arc::clone(self));
-        let suspended = move |it: &Self| Duration::from_secs(it.suspended_secs.load(Relaxed));
+        let suspended = move |it: &Self| Duration::from_millis(it.suspended_millis.load(Relaxed));
         let of_day = move || other.now().since(Instant::ZERO) + suspended(&other);
         options.set_clocks(move || one.now(), of_day);
     }
@@ -183,14 +183,27 @@ fn an_attached_holder_cannot_act_after_its_lease() {
 }
 
 #[test]
-fn after_a_suspend_a_lease_is_valid_only_when_it_was_renewed() {
+fn after_a_short_suspend_a_lease_is_valid_only_when_it_was_renewed() {
     let (mut net, machine, leases, _) = pair(true);
     let me = attach(&mut net, 1);
     let lease = hold(&mut net, &machine, &leases, me);
-    machine.suspended_secs.store(60, Relaxed);
+    machine.suspended_millis.store(100, Relaxed);
     assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Suspended));
     machine.run(&mut net, LENGTH);
     assert!(net[1].check_lease(machine.now(), &lease).is_ok());
+}
+
+#[test]
+fn a_lease_that_has_expired_during_a_suspend_is_never_valid_again() {
+    let (mut net, machine, leases, _) = pair(true);
+    let me = attach(&mut net, 1);
+    let lease = hold(&mut net, &machine, &leases, me);
+    machine.suspended_millis.store(60_000, Relaxed);
+    for _ in 0..10 {
+        assert!(net[1].check_lease(machine.now(), &lease).is_err());
+        machine.run(&mut net, LENGTH / 10);
+    }
+    assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Ended(me)));
 }
 
 #[test]
@@ -313,7 +326,7 @@ impl AsyncServer for Watch {
 #[test]
 fn the_time_of_day_is_that_of_the_clocks_or_counts_from_the_start() {
     for (has_clocks, offset) in [(false, 1_000), (true, 77)] {
-        let machine = Arc::new(Machine { suspended_secs: 77.into(), ..Machine::default() });
+        let machine = Arc::new(Machine { suspended_millis: 77_000.into(), ..Machine::default() });
         let mut net = cluster(1, |_, options| {
             options.since_1970 = 1_000 * SECOND;
             if has_clocks {

@@ -1,5 +1,6 @@
 //! Notices that a machine was suspended.
 
+use crate::processes::ActorContext;
 use crate::types::{Duration, Instant};
 
 /// The time of day may move this many milliseconds against the steady clock before that counts as a suspend.
@@ -8,7 +9,8 @@ const TOLERANCE: usize = 20;
 const READING_MAX: Duration = Duration::from_millis(5);
 
 /// Notices suspends of a machine: its steady clock stands still, and the time of day does not. Votes from
-/// before a suspend may have expired, so the holder of a lease must wait for the next renewal.
+/// before a suspend may have expired, so the holder of a lease must wait for the next renewal. If the
+/// suspend has outlasted the lease, the lease server kills the holder instead of renewing.
 ///
 /// A time of day that is set looks the same, and causes the same wait.
 ///
@@ -24,6 +26,45 @@ pub struct Clocks {
 /// atomic number on each target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Offset(pub(crate) usize);
+
+/// The time of day without its backward jumps. Unlike the steady clock it goes on during a suspend, so it
+/// tells the lease server how old its votes may be.
+#[derive(Debug, Default)]
+pub(super) struct WallClock {
+    last_time_of_day: Duration,
+    elapsed: Duration,
+}
+
+/// One moment on both clocks of the lease server.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timestamp {
+    pub(super) steady: Instant,
+    /// The reading of the [`WallClock`].
+    pub(super) wall: Duration,
+}
+
+impl WallClock {
+    pub(super) fn now(&mut self, cx: &ActorContext<'_>) -> Timestamp {
+        let time_of_day = cx.time_of_day();
+        self.elapsed =
+            self.elapsed.saturating_add(time_of_day.saturating_sub(self.last_time_of_day));
+        self.last_time_of_day = time_of_day;
+        Timestamp { steady: cx.now(), wall: self.elapsed }
+    }
+}
+
+impl Timestamp {
+    /// The time since an earlier moment, by the clock that has advanced more.
+    pub(super) fn since(self, earlier: Self) -> Duration {
+        self.steady.since(earlier.steady).max(self.wall.saturating_sub(earlier.wall))
+    }
+
+    /// Whether the steady clock has missed some of the time since an earlier moment.
+    pub(super) fn has_jumped_since(self, earlier: Self) -> bool {
+        let missed = self.since(earlier).saturating_sub(self.steady.since(earlier.steady));
+        missed > Duration::from_millis(TOLERANCE as u64)
+    }
+}
 
 impl Clocks {
     /// Takes the first reading at the time `now` of the node.

@@ -164,7 +164,7 @@ impl Asked {
 impl Fences {
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>, options: &LeaseOptions) {
         self.last_round = FIRST_ROUND | cx.now().as_nanos();
-        self.highest.start(cx.me());
+        self.highest.start(cx.now(), cx.me());
         if options.is_voter(cx.me().node) && !self.highest.raise(cx, 0) {
             // By then all rounds have ended in which this voter confirmed a number before its restart.
             self.next_recall.begin(cx.now() + options.start_wait() / 2);

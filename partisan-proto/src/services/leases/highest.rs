@@ -15,6 +15,9 @@ const RESERVE: u64 = 256;
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 /// The greatest incarnation that counts as a time of day. It leaves half of all numbers.
 const FIRST_MAX: u64 = super::MAX_FENCE / 2;
+/// How far ahead of its clock a voter without a store holds tokens back. Tokens grow one by one, so a token
+/// beyond that comes from a voter whose clock is ahead, and waiting for it could take hours.
+const MAX_LEAD: u64 = 16;
 
 /// A number that is at least as high as all that this voter has ever confirmed.
 #[derive(Debug, Default)]
@@ -24,6 +27,8 @@ pub(super) struct Highest {
     /// The lease servers with which this one began to count anew.
     founders: Vec<ProcessId>,
     store: Option<Store>,
+    /// When the lease server started.
+    started: Instant,
 }
 
 #[derive(Debug)]
@@ -51,7 +56,7 @@ impl Highest {
     pub(super) const fn with_store(server: Server, stored: Option<u64>) -> Self {
         let last = if let Some(stored) = stored { stored } else { 0 };
         let store = Store { server, stored: last, call: None, failure: None };
-        Self { number: stored, founders: Vec::new(), store: Some(store) }
+        Self { number: stored, founders: Vec::new(), store: Some(store), started: Instant::ZERO }
     }
 
     pub(super) const fn get(&self) -> Option<u64> {
@@ -60,7 +65,8 @@ impl Highest {
 
     /// Goes on above the time of day at which the node started. The stored number may be out of date: its
     /// directory was restored, or other voters have served the same database meanwhile.
-    pub(super) fn start(&mut self, me: ProcessId) {
+    pub(super) fn start(&mut self, now: Instant, me: ProcessId) {
+        self.started = now;
         self.number = self.number.map(|stored| stored.max(time_of(me)));
     }
 
@@ -114,6 +120,10 @@ impl Highest {
     /// forget that one unnoticed.
     pub(super) fn raise(&mut self, cx: &mut ActorContext<'_>, number: u64) -> bool {
         let Some(highest) = &mut self.number else { return false };
+        if self.store.is_none() && number > *highest && is_ahead_of_clock(cx, self.started, number)
+        {
+            return false;
+        }
         *highest = number.max(*highest);
         let Some(store) = &mut self.store else { return true };
         let is_due = store.stored < highest.saturating_add(RESERVE / 2);
@@ -137,6 +147,15 @@ impl Highest {
             }
         }
     }
+}
+
+/// Whether a token must wait for the clock. Voters without a store restart from the time of day in
+/// milliseconds, so they would hand out a higher token a second time.
+fn is_ahead_of_clock(cx: &ActorContext<'_>, started: Instant, token: u64) -> bool {
+    // The time of day may have been set back, or the driver may have none.
+    let counted = Duration::from_millis(time_of(cx.me())).saturating_add(cx.now().since(started));
+    let clock = u64::try_from(cx.time_of_day().max(counted).as_millis()).unwrap_or(u64::MAX);
+    (1..=MAX_LEAD).contains(&token.saturating_sub(clock))
 }
 
 /// The time of day at which the node of a lease server started, as a fencing number.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::clocks::{Timestamp, WallClock};
 use super::dissent::Dissent;
 use super::peers::{Peers, send};
 use super::tally::{Outcome, Tally};
@@ -69,7 +70,7 @@ pub(super) struct Decision {
     pub(super) kind: Kind,
     pub(super) round: u64,
     /// Votes are given after this time, so they count for at least the length of a lease from here on.
-    pub(super) began: Instant,
+    pub(super) began: Timestamp,
     pub(super) item: Item,
     pub(super) outcome: Outcome,
 }
@@ -80,6 +81,7 @@ pub(super) struct Rounds {
     pub(super) peers: Peers,
     pub(super) dissent: Dissent,
     pub(super) votes: Votes,
+    pub(super) clock: WallClock,
     /// How many answers each voter owes, if any.
     unanswered: OrderedMap<NodeId, usize>,
     open: OrderedMap<u64, Round>,
@@ -97,7 +99,7 @@ pub(super) struct Rounds {
 #[derive(Debug)]
 struct Round {
     kind: Kind,
-    began: Instant,
+    began: Timestamp,
     /// `None` for a subject that is decided.
     items: Vec<Option<(Item, Tally)>>,
     undecided: usize,
@@ -113,6 +115,7 @@ impl Rounds {
             votes: Votes::new(Instant::ZERO, options.longest(), 0),
             peers: Peers::new(options),
             dissent: Dissent::default(),
+            clock: WallClock::default(),
             unanswered: OrderedMap::new(),
             open: OrderedMap::new(),
             unconfirmed: Unconfirmed::default(),
@@ -171,8 +174,14 @@ impl Rounds {
         let question = Question { kind, options, incarnation: me.birth, subjects };
         let items: Vec<_> = items.into_iter().map(|item| Some((item, Tally::default()))).collect();
         let (asked, awaited) = (Vec::new(), Vec::new());
-        let mut round =
-            Round { kind, began: cx.now(), undecided: items.len(), items, asked, awaited };
+        let mut round = Round {
+            kind,
+            began: self.clock.now(cx),
+            undecided: items.len(),
+            items,
+            asked,
+            awaited,
+        };
         let voters = self.peers.quorum.nodes().to_vec();
         voters.iter().for_each(|voter| self.ask(cx, *voter, (number, &mut round), &question));
         self.open.insert(number, round);
@@ -413,7 +422,9 @@ impl Rounds {
 
     /// The time at which the oldest round stops waiting for its voters.
     pub(super) fn timeout(&self) -> Option<Instant> {
-        self.open.first_key_value().map(|(_, round)| round.began + self.options().shortest() / 4)
+        self.open
+            .first_key_value()
+            .map(|(_, round)| round.began.steady + self.options().shortest() / 4)
     }
 
     /// Ends the rounds whose time is over.

@@ -2,6 +2,7 @@
 
 mod results;
 mod status;
+mod suspend;
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -11,6 +12,7 @@ use core::mem;
 use bytes::Bytes;
 
 use super::bids::{Bid, BidNumber, Bids, HolderCall};
+use super::clocks::Timestamp;
 use super::fences::{Asked, Asker, Fences};
 use super::highest::Highest;
 use super::rounds::{Item, Kind, Rounds, Subject};
@@ -43,6 +45,8 @@ pub struct LeaseServer {
     to_renew: OrderedSet<(Instant, ProcessName)>,
     to_acquire: OrderedSet<(Instant, ProcessName)>,
     to_find: VecDeque<Item>,
+    /// The held leases, by the wall-clock time of their last renewal.
+    by_wall_time: OrderedSet<(Duration, ProcessName)>,
     /// The number of callers in all claims.
     callers: usize,
     /// The times of the timers that are set.
@@ -76,7 +80,7 @@ enum State {
     },
     Holder {
         /// The start of the last round that won.
-        renewed: Instant,
+        renewed: Timestamp,
     },
     /// The holder is being killed.
     Lost {
@@ -107,6 +111,7 @@ impl LeaseServer {
             to_renew: OrderedSet::new(),
             to_acquire: OrderedSet::new(),
             to_find: VecDeque::new(),
+            by_wall_time: OrderedSet::new(),
             callers: 0,
             timers: OrderedSet::new(),
             told: None,
@@ -263,9 +268,9 @@ impl LeaseServer {
         let (claim, options) = (self.claims.get(name)?, self.rounds.options());
         Some(match claim.state {
             State::Candidate { .. } => return None,
-            State::Holder { renewed } if now < options.kill_at(renewed) => {
+            State::Holder { renewed } if now < options.kill_at(renewed.steady) => {
                 match asking == Some(claim.process) {
-                    true => LeaseReply::Held(renewed + options.working_time()),
+                    true => LeaseReply::Held(renewed.steady + options.working_time()),
                     false => LeaseReply::Taken(claim.process),
                 }
             }
@@ -320,12 +325,15 @@ impl LeaseServer {
         self.monitors.remove(&claim.monitor);
         self.to_renew.remove(&(claim.due, name.clone()));
         self.to_acquire.remove(&(claim.due, name.clone()));
+        if let State::Holder { renewed } = claim.state {
+            self.by_wall_time.remove(&(renewed.wall, name.clone()));
+        }
         let options = self.rounds.options();
         let (at, callers) = match claim.state {
             State::Candidate { callers, .. } => (now, callers),
             // A killed task may finish its step, and was told that it may work until then.
-            State::Holder { renewed } if now >= options.kill_at(renewed) => {
-                (renewed + options.working_time(), Vec::new())
+            State::Holder { renewed } if now >= options.kill_at(renewed.steady) => {
+                (renewed.steady + options.working_time(), Vec::new())
             }
             State::Holder { .. } => (now, Vec::new()),
             State::Lost { until } => (until.max(now), Vec::new()),
@@ -347,6 +355,7 @@ impl LeaseServer {
     fn run(&mut self, cx: &mut ActorContext<'_>) {
         const KINDS: [Kind; 4] = [Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find];
         self.compare(cx);
+        self.kill_lapsed_holders(cx);
         self.rounds.expire(cx.now());
         self.take_decisions(cx);
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
@@ -431,7 +440,7 @@ impl LeaseServer {
             Kind::Renew => loop {
                 let name = pop_due(to_renew, now)?;
                 let claim = claims.get_mut(&name)?;
-                if matches!(claim.state, State::Holder { renewed } if now < renewed + kill_after) {
+                if matches!(claim.state, State::Holder { renewed } if now < renewed.steady + kill_after) {
                     claim.due = retry;
                     to_renew.insert((retry, name.clone()));
                     break Some(item(name, claim.process));

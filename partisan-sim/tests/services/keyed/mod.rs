@@ -51,6 +51,20 @@ fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
     });
 }
 
+#[test]
+fn no_key_is_active_twice_and_fencing_numbers_grow_when_machines_are_suspended() {
+    sweep(8).run(async |simulation: Simulation| {
+        let ledger = Ledger::start(&simulation, CALM).await;
+        for _ in 0..tier::pick(1, 3) {
+            simulation.trouble_with(20 * SECOND, &[], &[ServiceFault::Suspend]).await;
+        }
+        pass(20 * SECOND).await;
+        ledger.forget_outcomes();
+        pass(3 * SECOND).await;
+        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
+    });
+}
+
 /// Without disks, each voter must get its highest number back from the others.
 #[test]
 fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {

@@ -78,7 +78,7 @@ impl Driver {
                 }
                 Attempt::Wait(again, until) => {
                     broadcast = again;
-                    let deadline = self.started + until.since(Instant::ZERO);
+                    let deadline = self.steady.origin() + until.since(Instant::ZERO);
                     if tokio::time::timeout_at(deadline, changed).await.is_err() {
                         return Err(broadcast);
                     }

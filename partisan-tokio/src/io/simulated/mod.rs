@@ -4,6 +4,7 @@ mod activity;
 mod pause;
 mod running;
 mod stream;
+mod suspend;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,6 +26,7 @@ pub(crate) use self::pause::TaskKind;
 pub(crate) use self::running::Program;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
+pub(super) use self::suspend::Suspends;
 use crate::io::blocking::SimulatedThread;
 use crate::io::files::disk::{Disk, SimulatedDisk};
 use crate::types::error::StartError;
@@ -105,6 +107,7 @@ struct SimulatedHost {
     name: Option<NodeName>,
     programs: Vec<Arc<dyn Program>>,
     pauses: Arc<Mutex<Pauses>>,
+    suspends: Suspends,
     /// How many milliseconds its wall clock is ahead.
     clock_offset: i64,
     is_off: bool,
@@ -506,6 +509,7 @@ impl State {
                 name: None,
                 programs: Vec::new(),
                 pauses: Arc::default(),
+                suspends: Suspends::default(),
                 clock_offset: 0,
                 is_off: false,
                 disk,

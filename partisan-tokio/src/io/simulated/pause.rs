@@ -77,7 +77,7 @@ impl SimulatedNetwork {
         self.change_pauses(node, |pauses| pauses.of_machine += 1);
     }
 
-    /// Ends one pause of a node. Its tasks go on in an order that follows from the seed.
+    /// Ends one pause or suspend of a node. Its tasks go on in an order that follows from the seed.
     pub fn resume(&self, node: NodeId) {
         self.change_pauses(node, |pauses| pauses.of_machine = pauses.of_machine.saturating_sub(1));
         self.wake();
@@ -125,6 +125,9 @@ impl SimulatedNetwork {
         let pauses = Arc::clone(&state.host(node).pauses);
         let mut pauses = pauses.lock();
         change(&mut pauses);
+        if pauses.of_machine == 0 {
+            state.host(node).suspends.end();
+        }
         state.on_disturbance(node, Disturbance::Pause, pauses.of_machine > 0);
         state.on_disturbance(node, Disturbance::ReceiverPause, pauses.of_receivers > 0);
         let mut waiting = std::mem::take(&mut pauses.waiting);

@@ -41,7 +41,8 @@ impl SimulatedNetwork {
     }
 
     /// Sets the wall clock of a node's machine. It runs on from there, also after a restart. A node
-    /// reads it at its start, for its incarnation. Timers are not affected.
+    /// reads it at its start, for its incarnation. Timers are not affected. Leases treat a forward jump
+    /// as a [suspend](SimulatedNetwork::suspend).
     pub fn set_wall_clock(&self, node: NodeId, time: SystemTime) {
         let wanted = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut state = self.0.lock();
@@ -74,7 +75,7 @@ impl SimulatedNetwork {
 }
 
 impl State {
-    fn wall_millis(&mut self, node: NodeId) -> u64 {
+    pub(super) fn wall_millis(&mut self, node: NodeId) -> u64 {
         let now = BEGIN + self.began.elapsed().as_millis() as u64;
         now.saturating_add_signed(self.host(node).clock_offset).min(i64::MAX as u64)
     }

@@ -8,6 +8,7 @@ use super::{Claim, LeaseServer, State, Waiter};
 use crate::interface::LeaseLoss;
 use crate::processes::{ActorContext, Order};
 use crate::services::leases::LeaseReply;
+use crate::services::leases::clocks::Timestamp;
 use crate::services::leases::rounds::{Decision, Kind, Subject};
 use crate::services::leases::tally::Outcome;
 use crate::types::ordered::OrderedMap;
@@ -32,7 +33,7 @@ impl LeaseServer {
                 (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
                 (Kind::Renew, _) => {
                     if self.on_renew_result(cx, &name, began, outcome) {
-                        renewed.entry(began).or_default().push((process, name));
+                        renewed.entry(began.steady).or_default().push((process, name));
                     }
                 }
                 (Kind::GiveBack | Kind::Find, _) => {}
@@ -48,20 +49,23 @@ impl LeaseServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         name: &ProcessName,
-        began: Instant,
+        began: Timestamp,
         outcome: Outcome,
     ) -> bool {
         let Some(claim) = self.claims.get_mut(name) else { return false };
         let State::Holder { renewed } = claim.state else { return false };
+        // Votes that arrive after the deadline leave a gap, in which another process may have held the lease.
+        let is_in_time =
+            self.rounds.clock.now(cx).since(renewed) < self.rounds.options().kill_after();
         match outcome {
-            Outcome::Won
-                if began > renewed && cx.now() < self.rounds.options().kill_at(renewed) =>
-            {
+            // Renewals overlap, so an older round may be decided after a newer one.
+            Outcome::Won if is_in_time && began.steady > renewed.steady => {
                 self.hold(name, began);
                 return true;
             }
-            // The clock of this node has stood still, as it does while a machine is suspended.
+            // Both clocks of this node have stood still, as they may in a paused virtual machine.
             Outcome::Taken(other) => {
+                self.by_wall_time.remove(&(renewed.wall, name.clone()));
                 claim.state = State::Lost { until: cx.now() };
                 Order::Kill(claim.process.serial, name.clone(), LeaseLoss::Taken(other)).give(cx);
             }
@@ -71,11 +75,15 @@ impl LeaseServer {
     }
 
     /// Notes that a round that began at this time has won. Returns the state before.
-    fn hold(&mut self, name: &ProcessName, began: Instant) -> Option<State> {
+    fn hold(&mut self, name: &ProcessName, began: Timestamp) -> Option<State> {
         let (claim, options) = (self.claims.get_mut(name)?, self.rounds.options());
         self.to_renew.remove(&(claim.due, name.clone()));
-        claim.due = options.slot(began + options.shortest() / 4);
+        claim.due = options.slot(began.steady + options.shortest() / 4);
         self.to_renew.insert((claim.due, name.clone()));
+        if let State::Holder { renewed } = claim.state {
+            self.by_wall_time.remove(&(renewed.wall, name.clone()));
+        }
+        self.by_wall_time.insert((began.wall, name.clone()));
         Some(mem::replace(&mut claim.state, State::Holder { renewed: began }))
     }
 
@@ -83,16 +91,19 @@ impl LeaseServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         name: &ProcessName,
-        began: Instant,
+        began: Timestamp,
         outcome: Outcome,
     ) {
         let Some(claim) = self.claims.get(name) else { return };
         let (now, process, monitor) = (cx.now(), claim.process, claim.monitor);
-        let kill_at = self.rounds.options().kill_at(began);
+        let kill_at = self.rounds.options().kill_at(began.steady);
+        // The machine may have been suspended while the votes were in flight.
+        let is_in_time =
+            self.rounds.clock.now(cx).since(began) < self.rounds.options().kill_after();
         let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
         // Whether the candidate gives way to a rival, if it tries again.
         let yields = match outcome {
-            Outcome::Won if now < kill_at => {
+            Outcome::Won if is_in_time => {
                 Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
                 if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
                     self.callers -= callers.len();
@@ -108,7 +119,7 @@ impl LeaseServer {
             Outcome::Taken(other) if is_here(other) => Some(false),
             _ => None,
         };
-        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began), yields)) {
+        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began.steady), yields)) {
             return;
         }
         let reply = match outcome {

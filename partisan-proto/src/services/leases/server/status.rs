@@ -23,7 +23,9 @@ impl LeaseServer {
         }
         for (name, claim) in self.claims.iter_mut() {
             if let State::Holder { renewed } = claim.state {
-                claim.state = State::Lost { until: renewed + rounds.options().working_time() };
+                self.by_wall_time.remove(&(renewed.wall, name.clone()));
+                claim.state =
+                    State::Lost { until: renewed.steady + rounds.options().working_time() };
                 Order::Kill(claim.process.serial, name.clone(), LeaseLoss::OtherOptions).give(cx);
             }
         }

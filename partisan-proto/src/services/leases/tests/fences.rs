@@ -72,7 +72,7 @@ fn a_number_that_is_older_than_the_time_of_day_is_not_used() {
     for (stored, expected) in [(7, 100), (700, 700)] {
         let store = Server::Function(NodeId::from_u64(1), name());
         let mut highest = Highest::with_store(store, Some(stored));
-        highest.start(server(1));
+        highest.start(Instant::ZERO, server(1));
         assert_eq!(highest.get(), Some(expected));
     }
 }
