@@ -1,4 +1,4 @@
-//! Names that never belong to two processes of the cluster.
+//! Leases: distributed locks that expire.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ use crate::types::sync::Mutex;
 
 /// The leases of the cluster, for the processes of one node: see [`Node::leases`].
 #[derive(Clone, Debug)]
+#[doc(alias("lock", "distributed lock", "leader election", "singleton"))]
 pub struct Leases {
     node: Node,
     client: client::Leases,
@@ -83,7 +84,7 @@ pub enum LeaseError {
 
 /// # Leases
 impl Node {
-    /// Returns the leases of the cluster. A lease is a name that never belongs to two processes.
+    /// Returns the leases of the cluster. A lease is a distributed lock that expires.
     /// What leases promise is documented in [`partisan_proto::processes::leases`].
     ///
     /// Call this right after the start of each voter, and on each node whose processes need a lease,
@@ -192,6 +193,7 @@ impl Leases {
     ///
     /// # Errors
     /// [`LeaseError::Unavailable`] if too few voters can tell; others of [`LeaseError`].
+    #[doc(alias = "leader")]
     pub async fn holder(&self, name: &str) -> Result<Option<ProcessId>, LeaseError> {
         self.ask(self.client.holder(name)).await
     }
@@ -241,13 +243,14 @@ impl Lease {
         Ok(())
     }
 
-    /// Gets a fencing number: one that is greater than those of all earlier holders of this lease, and than
-    /// those that this holder got before. Pass it with each write, and let the database refuse a lower number
+    /// Gets a fencing token: one that is greater than those of all earlier holders of this lease, and than
+    /// those that this holder got before. Pass it with each write, and let the database refuse a lower token
     /// than it has seen. Each call asks the voters twice.
     ///
     /// # Errors
     /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters have their
-    /// highest number.
+    /// highest token.
+    #[doc(alias("fencing token", "epoch"))]
     pub async fn fence(&self) -> Result<u64, LeaseError> {
         self.check_holder()?;
         self.leases.ask(self.lease.fence()).await

@@ -1,30 +1,30 @@
-//! When a lease server repeats a question that may fail for a long time.
+//! The backoff between retries of a request that may fail for a long time.
 
 use crate::types::{Duration, Instant};
 
-/// The pauses between tries grow from a sixteenth of a lease to a whole one.
+/// The delays between tries grow from a sixteenth of a lease to a whole one.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// The time of the next try.
     pub(super) at: Option<Instant>,
-    /// The earliest time for a try. The pauses grow from here.
+    /// The earliest time for a try. The delays grow from here.
     from: Instant,
 }
 
 impl Backoff {
-    /// Tries at this time, and then often again.
+    /// Schedules a try at this time, and resets the backoff.
     pub(super) fn begin(&mut self, at: Instant) {
         self.from = self.from.max(at);
         self.at = Some(self.from);
     }
 
-    /// Tries at once if a try is planned, because it may work now.
-    pub(super) fn hurry(&mut self, now: Instant) {
+    /// Brings a scheduled retry forward, because it may succeed now.
+    pub(super) fn expedite(&mut self, now: Instant) {
         self.from = self.from.max(now);
         self.at = self.at.and(Some(self.from));
     }
 
-    /// Returns whether a try is due, once.
+    /// Consumes the scheduled try if it is due.
     pub(super) fn take(&mut self, now: Instant) -> bool {
         self.at.take_if(|at| *at <= now).is_some()
     }

@@ -1,4 +1,4 @@
-//! The requests of holders that only travel within a node, and that can be taken back.
+//! Cancel-safe requests for a lease, called *bids*. They travel only within a node.
 //!
 //! A caller may give up before the votes come, or when the answer is already on its way. The server cannot
 //! see the second case. So each request for a lease has a number, and the caller's driver withdraws that
@@ -16,7 +16,7 @@ use crate::types::{NodeId, ProcessId, ProcessName, Target, read_whole};
 /// The first byte of a [`HolderCall`]. No other call to a lease server begins with it.
 const CALL_MARK: u8 = 0x42;
 const WITHDRAWAL: Mark = Mark::new(*b"lw");
-/// A holder that has asked this often without a withdrawal keeps its lease whatever it withdraws.
+/// The most bids that are tracked for a holder. Beyond that, no withdrawal ends its lease.
 pub(super) const MAX_BIDS: usize = 64;
 
 /// Tells the bids of one node apart.

@@ -4,9 +4,9 @@ use crate::processes::ActorContext;
 use crate::types::{Duration, Instant};
 
 /// The time of day may move this many milliseconds against the steady clock before that counts as a suspend.
-const TOLERANCE: usize = 20;
+const TOLERANCE_MILLIS: usize = 20;
 /// How long the reading of both clocks may take.
-const READING_MAX: Duration = Duration::from_millis(5);
+const MAX_READING_TIME: Duration = Duration::from_millis(5);
 
 /// Notices suspends of a machine: its steady clock stands still, and the time of day does not. Votes from
 /// before a suspend may have expired, so the holder of a lease must wait for the next renewal. If the
@@ -62,7 +62,7 @@ impl Timestamp {
     /// Whether the steady clock has missed some of the time since an earlier moment.
     pub(super) fn has_jumped_since(self, earlier: Self) -> bool {
         let missed = self.since(earlier).saturating_sub(self.steady.since(earlier.steady));
-        missed > Duration::from_millis(TOLERANCE as u64)
+        missed > Duration::from_millis(TOLERANCE_MILLIS as u64)
     }
 }
 
@@ -79,7 +79,7 @@ impl Clocks {
         of_day: impl Fn() -> Duration,
     ) -> (Duration, Duration) {
         let read = || (steady(), of_day());
-        let is_close = |(began, _): &(Duration, _)| steady() < *began + READING_MAX;
+        let is_close = |(began, _): &(Duration, _)| steady() < *began + MAX_READING_TIME;
         core::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read)
     }
 
@@ -108,7 +108,7 @@ impl Offset {
 
     #[inline]
     pub(crate) fn is_near(self, other: Self) -> bool {
-        self.0.wrapping_sub(other.0).min(other.0.wrapping_sub(self.0)) <= TOLERANCE
+        self.0.wrapping_sub(other.0).min(other.0.wrapping_sub(self.0)) <= TOLERANCE_MILLIS
     }
 }
 

@@ -1,14 +1,14 @@
-//! What a lease server does about nodes with other options.
+//! Prevents split brain between connected nodes whose options disagree.
 //!
-//! Nodes whose options do not agree with ours *contradict* this node if they include a majority of their own
-//! voters, because they could then elect a second holder. One node alone contradicts no cluster. Of two such
-//! nodes alone, the older one contradicts the younger one.
+//! Such nodes *contradict* this node if they include a majority of their own voters, because they could then
+//! elect a second holder. A lone node never contradicts a cluster, so one misconfigured node causes no outage.
+//! Between two lone nodes, the one that started first wins.
 
 use alloc::format;
 use alloc::string::{String, ToString};
 
 use super::LeaseOptions;
-use super::options::Terms;
+use super::options::VoterSet;
 use super::peers::Peers;
 use super::quorum::is_majority;
 use crate::types::{Instant, NodeId};
@@ -32,16 +32,17 @@ pub(super) struct Difference {
 }
 
 impl Dissent {
-    /// Follows the peers. Returns whether the node is contradicted now, and was not before.
+    /// Compares options with the peers. Returns whether this node has just become contradicted.
     pub(super) fn update(&mut self, now: Instant, peers: &mut Peers) -> bool {
         let was_contradicted = self.contradiction.is_some();
         if core::mem::take(&mut peers.has_changed) {
             let differing = peers.servers.keys().find(|node| peers.differs(**node));
             self.difference = differing.map(|node| Difference::to(peers, *node));
             if let Some(rival) = differing.and_then(|_| own_rival(peers)) {
-                (self.contradiction, self.ends_at) = (Some(Difference::to(peers, rival)), None);
+                self.contradiction = Some(Difference::to(peers, rival));
+                self.ends_at = None;
             } else if was_contradicted {
-                self.ends_at.get_or_insert_with(|| now + peers.options.longest());
+                self.ends_at.get_or_insert_with(|| now + peers.options.max_length());
             }
         }
         if self.ends_at.take_if(|at| *at <= now).is_some() {
@@ -50,8 +51,8 @@ impl Dissent {
         !was_contradicted && self.contradiction.is_some()
     }
 
-    /// Whether this node votes for another node that has these options. It judges for a node before 0.1.3,
-    /// which would go on although it is contradicted.
+    /// Whether this node votes for another node that has these options. A node before 0.1.3 does not stop
+    /// when it is contradicted, so its voters check that on its behalf.
     pub(super) fn allows(&self, peers: &Peers, asking: &LeaseOptions) -> bool {
         self.contradiction.is_none()
             && asking.agrees_with(&peers.options)
@@ -61,7 +62,8 @@ impl Dissent {
 
 impl Difference {
     fn to(peers: &Peers, node: NodeId) -> Self {
-        let (ours, theirs) = (&peers.options, peers.options_of(node));
+        let ours = &peers.options;
+        let theirs = peers.options_of(node);
         let name = peers.servers.get(&node).and_then(|server| server.name.as_ref());
         let name = name.map_or_else(|| ours.name_of(node), ToString::to_string);
         let alike = |other: &&NodeId| **other != node && peers.options_of(**other) == theirs;
@@ -83,26 +85,26 @@ impl Difference {
 
 /// A node that contradicts this one.
 fn own_rival(peers: &Peers) -> Option<NodeId> {
-    // These do not tell their options and never stop, so two of them count as a majority.
+    // Nodes before 0.1.3 do not report their options and never stop, so two of them count as a majority.
     let mut older = peers.servers.iter().filter(|(_, server)| server.options.is_none());
     let older = older.nth(1).map(|(node, _)| *node);
     let is_alone = peers.quorum.is_met(|node| node == peers.me)
         && !peers.servers.keys().any(|node| peers.agrees(*node));
-    let is_senior = |node: &NodeId| {
+    let is_older = |node: &NodeId| {
         let incarnation = peers.servers.get(node).map(|server| server.incarnation);
         (incarnation, *node) < (Some(peers.incarnation), peers.me)
     };
-    let senior = || electing(peers, &peers.options).map(|(node, _)| node).find(is_senior);
+    let senior = || electing(peers, &peers.options).map(|(node, _)| node).find(is_older);
     rival(peers, &peers.options).or(older).or_else(|| is_alone.then(senior).flatten())
 }
 
 /// A node that contradicts these options, and is not alone.
 fn rival(peers: &Peers, options: &LeaseOptions) -> Option<NodeId> {
-    let has_company = |(node, theirs): &(NodeId, &LeaseOptions)| {
+    let has_ally = |(node, theirs): &(NodeId, &LeaseOptions)| {
         let others = peers.servers.keys().chain([&peers.me]).filter(|other| *other != node);
         others.filter_map(|other| peers.options_of(*other)).any(|it| it.agrees_with(theirs))
     };
-    electing(peers, options).find(has_company).map(|(node, _)| node)
+    electing(peers, options).find(has_ally).map(|(node, _)| node)
 }
 
 /// The peers that can elect a holder without any voter that agrees with these options.
@@ -112,10 +114,10 @@ fn electing<'a>(
 ) -> impl Iterator<Item = (NodeId, &'a LeaseOptions)> {
     let differing =
         |node| peers.servers.get(&node)?.options.as_ref().filter(|it| !it.agrees_with(options));
-    let is_elective = move |terms: &Terms| {
-        let serves = |theirs: &LeaseOptions| theirs.terms().any(|it| it == terms);
-        is_majority(&terms.voters, |voter| differing(voter).is_some_and(serves))
+    let has_quorum = move |set: &VoterSet| {
+        let serves = |theirs: &LeaseOptions| theirs.voter_sets().any(|it| it == set);
+        is_majority(&set.voters, |voter| differing(voter).is_some_and(serves))
     };
     let all = peers.servers.keys().filter_map(move |node| Some((*node, differing(*node)?)));
-    all.filter(move |(_, theirs)| theirs.terms().any(is_elective))
+    all.filter(move |(_, theirs)| theirs.voter_sets().any(has_quorum))
 }

@@ -1,12 +1,12 @@
-//! Gets fencing numbers from the voters, and answers as a voter.
+//! Gets fencing tokens from the voters, and answers as a voter.
 //!
-//! A number takes two questions, which many holders share. The first reads the highest number of a
-//! majority. The second raises a majority to the next number. Any two majorities share a voter, so a
-//! later holder reads at least that number. A voter confirms only for a process that has its vote, so a
-//! holder whose clock has stood still cannot get a number above that of its successor.
+//! A token takes two rounds, which many holders share. The first reads the highest token of a quorum. The
+//! second raises a quorum to the next token. Any two quorums share a voter, so a later holder reads at least
+//! that token. A voter confirms only for a process that has its vote, so a holder whose clock has stood still
+//! cannot get a token above that of its successor.
 //!
-//! A *carry* is the same two questions for no holder. It brings the highest number to new voters. After a
-//! request has failed, it also finds out when the voters confirm numbers again.
+//! A *sync* is the same two rounds without a holder. It propagates the highest token to new voters. After a
+//! request has failed, it also detects when the voters confirm tokens again.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;
-use super::highest::{Highest, Memory};
+use super::highest::{HighestToken, TokenReport};
 use super::peers::{Peers, send};
 use super::quorum::is_majority;
 use super::rounds::Rounds;
@@ -32,15 +32,16 @@ use crate::wire::LeaseMessage;
 const QUESTION: u8 = 4;
 /// The first bytes of a [`FenceRequest`] and of its reply.
 const MARK: &[u8] = b"\xFFfence";
-/// Rounds about fencing numbers count from here, and rounds about votes stay below.
+/// Rounds about fencing tokens count from here, and rounds about votes stay below.
 const FIRST_ROUND: u64 = 1 << 63;
 /// The most holders in one question. With the longest names they fit into one message.
 const MAX_HOLDERS: usize = 96;
-/// The shortest pause between two tries.
-const MIN_PAUSE: Duration = Duration::from_millis(5);
+/// The shortest delay between two attempts.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
 
-/// Asks the lease server of a node for a fencing number. It is a plain message, and so is its reply.
+/// Asks the lease server of a node for a fencing token. It is a plain message, and so is its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("fencing token", "epoch"))]
 pub struct FenceRequest {
     /// The name of the lease.
     pub name: ProcessName,
@@ -50,16 +51,17 @@ pub struct FenceRequest {
     pub reply_to: ProcessId,
 }
 
-/// A request for a fencing number, by a message or by a call.
+/// A request for a fencing token, by a message or by a call.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct TokenRequest {
     pub(super) name: ProcessName,
     pub(super) holder: ProcessId,
-    pub(super) by: Asker,
+    pub(super) by: Requester,
 }
 
+/// Where the reply to a request goes.
 #[derive(Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     Message(ProcessId),
     Call(Caller<Option<u64>>),
 }
@@ -67,46 +69,47 @@ pub(super) enum Asker {
 /// What a lease server asks a voter. The encoding is a part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Question {
-    /// This lease server lacks its highest number.
-    Recall(ProcessId),
-    /// Raise your highest number to this one, for these holders. Zero only reads it.
+    /// This lease server lacks its highest token.
+    Recover(ProcessId),
+    /// Raises the highest token to this one, for these holders. Zero only reads it.
     Raise(u64, Vec<(ProcessName, ProcessId)>),
 }
 
 /// What a voter answers. The encoding is a part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// The node is no voter, or cannot confirm the number yet.
+    /// The node is no voter, or cannot confirm the token yet.
     Unavailable,
-    Recalled(Memory),
-    /// The highest number, and for each holder whether it has the vote.
+    Recovered(TokenReport),
+    /// The highest token, and for each holder whether it has the vote.
     Raised(u64, Vec<bool>),
 }
 
-/// The fencing numbers of one lease server.
+/// The fencing tokens of one lease server.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    pub(super) highest: Highest,
+    pub(super) highest: HighestToken,
     last_round: u64,
-    /// When this voter next asks for its highest number, if it lacks it.
-    next_recall: Backoff,
-    recall: Option<Round>,
-    /// Since when a carry is needed.
-    carry_since: Option<Instant>,
-    next_carry: Backoff,
-    carry: Option<Ballot>,
-    waiting: VecDeque<Want>,
-    paused_until: Instant,
+    /// When this voter next asks for its highest token, if it lacks it.
+    next_recovery: Backoff,
+    recovery: Option<Round>,
+    /// Since when a sync is needed.
+    sync_since: Option<Instant>,
+    next_sync: Backoff,
+    sync: Option<Ballot>,
+    waiting: VecDeque<Pending>,
+    backoff_until: Instant,
     ballot: Option<Ballot>,
-    /// The requests that have ended, each with its number if it got one.
-    pub(super) results: Vec<(Asked, Option<u64>)>,
+    /// The requests that have ended, each with its token if it got one.
+    pub(super) results: Vec<(TokenRequest, Option<u64>)>,
     /// The leases whose requests are tried again. A renewal gets the votes that their holders lack.
     pub(super) to_renew: Vec<ProcessName>,
 }
 
+/// A request that has no token yet.
 #[derive(Debug)]
-struct Want {
-    request: Asked,
+struct Pending {
+    request: TokenRequest,
     since: Instant,
 }
 
@@ -119,13 +122,13 @@ struct Round {
     answers: Vec<(NodeId, Answer)>,
 }
 
-/// A round that reads or raises the highest number for some holders, or for none in a carry.
+/// A round that reads or raises the highest token for some holders, or for none in a sync.
 #[derive(Debug)]
 struct Ballot {
     round: Round,
     /// Zero while the ballot reads.
     fence: u64,
-    wants: Vec<Want>,
+    requests: Vec<Pending>,
 }
 
 impl FenceRequest {
@@ -136,27 +139,27 @@ impl FenceRequest {
     }
 
     /// Reads a message as the reply. The inner `None` says that the process does not hold the lease, or
-    /// that too few voters confirm a number.
+    /// that too few voters confirm a token.
     #[must_use]
     pub fn read_reply(payload: &[u8]) -> Option<Option<u64>> {
         read_whole(payload.strip_prefix(MARK)?).ok()
     }
 }
 
-impl Asked {
+impl TokenRequest {
     /// Reads a message as a [`FenceRequest`].
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         let FenceRequest { name, holder, reply_to } =
             read_whole(payload.strip_prefix(MARK)?).ok()?;
-        Some(Self { name, holder, by: Asker::Message(reply_to) })
+        Some(Self { name, holder, by: Requester::Message(reply_to) })
     }
 
     pub(super) fn reply(&self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         match self.by {
-            Asker::Message(to) => {
+            Requester::Message(to) => {
                 cx.send(&to.into(), write_behind(MARK, &fence).unwrap_or_default())
             }
-            Asker::Call(caller) => caller.reply(cx, &fence),
+            Requester::Call(caller) => caller.reply(cx, &fence),
         }
     }
 }
@@ -166,34 +169,34 @@ impl Fences {
         self.last_round = FIRST_ROUND | cx.now().as_nanos();
         self.highest.start(cx.now(), cx.me());
         if options.is_voter(cx.me().node) && !self.highest.raise(cx, 0) {
-            // By then all rounds have ended in which this voter confirmed a number before its restart.
-            self.next_recall.begin(cx.now() + options.start_wait() / 2);
+            // By then all rounds have ended in which this voter confirmed a token before its restart.
+            self.next_recovery.begin(cx.now() + options.start_wait() / 2);
         }
         if options.previous.is_some() {
-            self.carry(cx.now(), cx.now());
+            self.sync(cx.now(), cx.now());
         }
     }
 
-    /// Begins a carry, which has been needed since `since`. One that is under way may have read too early.
-    pub(super) fn carry(&mut self, now: Instant, since: Instant) {
-        self.carry_since.get_or_insert(since);
-        self.carry = None;
-        self.next_carry.begin(now);
+    /// Begins a sync, which has been needed since `since`. It replaces one in flight, whose read may be stale.
+    pub(super) fn sync(&mut self, now: Instant, since: Instant) {
+        self.sync_since.get_or_insert(since);
+        self.sync = None;
+        self.next_sync.begin(now);
     }
 
-    /// From when on the carry that is needed has taken too long.
+    /// When the pending sync counts as overdue.
     pub(super) fn overdue_at(&self, options: &LeaseOptions) -> Option<Instant> {
-        Some(self.carry_since? + options.shortest() / 2)
+        Some(self.sync_since? + options.min_length() / 2)
     }
 
-    pub(super) fn request(&mut self, now: Instant, request: Asked) {
+    pub(super) fn request(&mut self, now: Instant, request: TokenRequest) {
         match self.waiting.len() < MAX_LEASES {
-            true => self.waiting.push_back(Want { request, since: now }),
+            true => self.waiting.push_back(Pending { request, since: now }),
             false => self.results.push((request, None)),
         }
     }
 
-    /// Handles the mail that concerns fencing numbers, and leaves the rest.
+    /// Handles the mail that concerns fencing tokens, and leaves the rest.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds, mail: &mut Mail) {
         for (from, message) in mail.messages.extract_if(.., |(_, it)| it.round >= FIRST_ROUND) {
             let LeaseMessage { round, is_answer, content } = message;
@@ -211,65 +214,69 @@ impl Fences {
         }
         let peers = &rounds.peers;
         if mail.routes.iter().any(|(node, _)| peers.quorum.nodes().contains(node)) {
+            // A disconnected voter will never answer, and a new one may complete a quorum.
             let can_answer = |voter: &NodeId| peers.route(*voter) >= VoterRoute::Fences;
             self.rounds().for_each(|round| round.awaited.retain(can_answer));
-            self.next_recall.hurry(cx.now());
-            self.next_carry.hurry(cx.now());
+            self.next_recovery.expedite(cx.now());
+            self.next_sync.expedite(cx.now());
         }
     }
 
     /// Ends the rounds that are decided, and begins those that are due. Returns when to call this again.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds) -> Option<Instant> {
-        let (now, peers) = (cx.now(), &rounds.peers);
-        self.run_recall(cx, peers);
+        let now = cx.now();
+        let peers = &rounds.peers;
+        self.run_recovery(cx, peers);
         self.highest.raise(cx, 0);
         loop {
             if let Some(ballot) = self.ballot.take_if(|ballot| ballot.is_decided(now, peers)) {
-                self.conclude(cx, rounds, ballot);
-            } else if self.ballot.is_none() && !self.waiting.is_empty() && now >= self.paused_until
+                self.on_ballot_decided(cx, rounds, ballot);
+            } else if self.ballot.is_none() && !self.waiting.is_empty() && now >= self.backoff_until
             {
-                let wants = self.waiting.drain(..self.waiting.len().min(MAX_HOLDERS)).collect();
-                self.ballot = Some(self.begin_ballot(cx, rounds, 0, wants));
+                let requests = self.waiting.drain(..self.waiting.len().min(MAX_HOLDERS)).collect();
+                self.ballot = Some(self.begin_ballot(cx, rounds, 0, requests));
             } else {
                 break;
             }
         }
-        self.run_carry(cx, rounds);
-        let is_paused = self.ballot.is_none() && !self.waiting.is_empty();
-        let paused_until = is_paused.then_some(self.paused_until);
-        let due = [self.next_recall.at, self.next_carry.at, paused_until, self.highest.retry_at()];
+        self.run_sync(cx, rounds);
+        let is_backing_off = self.ballot.is_none() && !self.waiting.is_empty();
+        let backoff_until = is_backing_off.then_some(self.backoff_until);
+        let due =
+            [self.next_recovery.at, self.next_sync.at, backoff_until, self.highest.retry_at()];
         self.rounds().map(|round| round.until).chain(due.into_iter().flatten()).min()
     }
 
-    fn run_recall(&mut self, cx: &mut ActorContext<'_>, peers: &Peers) {
+    fn run_recovery(&mut self, cx: &mut ActorContext<'_>, peers: &Peers) {
         let now = cx.now();
-        if self.next_recall.take(now) {
-            self.recall = Some(self.ask(cx, peers, &Question::Recall(cx.me())));
+        if self.next_recovery.take(now) {
+            self.recovery = Some(self.ask(cx, peers, &Question::Recover(cx.me())));
         }
-        let Some(round) = self.recall.take_if(|round| round.is_over(now)) else { return };
-        let memories = round.answers.iter().filter_map(|(voter, answer)| match answer {
-            Answer::Recalled(memory) => Some((*voter, *memory)),
+        let Some(round) = self.recovery.take_if(|round| round.is_over(now)) else { return };
+        let reports = round.answers.iter().filter_map(|(voter, answer)| match answer {
+            Answer::Recovered(report) => Some((*voter, *report)),
             _ => None,
         });
-        self.highest.recall(cx.me(), peers, &memories.collect::<Vec<_>>());
+        self.highest.recover(cx.me(), peers, &reports.collect::<Vec<_>>());
         if self.highest.get().is_none() {
             // Too few voters may be connected for a long time. A new one is asked at once.
-            self.next_recall.on_failure(now, peers.options.shortest());
+            self.next_recovery.on_failure(now, peers.options.min_length());
         }
     }
 
-    fn run_carry(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds) {
-        let (now, peers) = (cx.now(), &rounds.peers);
-        if self.next_carry.take(now) {
-            self.carry = Some(self.begin_ballot(cx, rounds, 0, Vec::new()));
+    fn run_sync(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds) {
+        let now = cx.now();
+        let peers = &rounds.peers;
+        if self.next_sync.take(now) {
+            self.sync = Some(self.begin_ballot(cx, rounds, 0, Vec::new()));
         }
-        while let Some(ballot) = self.carry.take_if(|ballot| ballot.is_decided(now, peers)) {
+        while let Some(ballot) = self.sync.take_if(|ballot| ballot.is_decided(now, peers)) {
             if !ballot.is_confirmed(peers, None) {
-                self.next_carry.on_failure(now, peers.options.shortest());
+                self.next_sync.on_failure(now, peers.options.min_length());
             } else if ballot.fence == 0 {
-                self.carry = Some(self.begin_ballot(cx, rounds, ballot.next_fence(), Vec::new()));
+                self.sync = Some(self.begin_ballot(cx, rounds, ballot.next_fence(), Vec::new()));
             } else {
-                self.carry_since = None;
+                self.sync_since = None;
             }
         }
     }
@@ -279,31 +286,40 @@ impl Fences {
         cx: &mut ActorContext<'_>,
         rounds: &Rounds,
         fence: u64,
-        wants: Vec<Want>,
+        requests: Vec<Pending>,
     ) -> Ballot {
-        let holders = wants.iter().map(|want| (want.request.name.clone(), want.request.holder));
+        let holders =
+            requests.iter().map(|pending| (pending.request.name.clone(), pending.request.holder));
         let question = Question::Raise(fence, holders.collect());
         let mut round = self.ask(cx, &rounds.peers, &question);
         round.answers.push((cx.me().node, self.answer(cx, rounds, &question)));
-        Ballot { round, fence, wants }
+        Ballot { round, fence, requests }
     }
 
     /// Goes on with the holders that a majority has confirmed. The others try again for half a lease.
-    fn conclude(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds, mut ballot: Ballot) {
-        let (now, length, mut confirmed) = (cx.now(), rounds.options().shortest(), Vec::new());
-        for (place, want) in mem::take(&mut ballot.wants).into_iter().enumerate() {
-            let waited = now.since(want.since);
-            if ballot.is_confirmed(&rounds.peers, Some(place)) {
-                confirmed.push(want);
+    fn on_ballot_decided(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        rounds: &Rounds,
+        mut ballot: Ballot,
+    ) {
+        let now = cx.now();
+        let length = rounds.options().min_length();
+        let mut confirmed = Vec::new();
+        for (index, pending) in mem::take(&mut ballot.requests).into_iter().enumerate() {
+            let waited = now.since(pending.since);
+            if ballot.is_confirmed(&rounds.peers, Some(index)) {
+                confirmed.push(pending);
             } else if waited < length / 2 {
-                self.paused_until = now + MIN_PAUSE + (waited / 4).min(length / 32);
-                self.to_renew.push(want.request.name.clone());
-                self.waiting.push_back(want);
+                self.backoff_until = now + MIN_BACKOFF + (waited / 4).min(length / 32);
+                self.to_renew.push(pending.request.name.clone());
+                self.waiting.push_back(pending);
             } else {
-                if self.carry_since.is_none() {
-                    self.carry(now, want.since);
+                // The sync keeps probing, so the health check recovers without another request.
+                if self.sync_since.is_none() {
+                    self.sync(now, pending.since);
                 }
-                self.results.push((want.request, None));
+                self.results.push((pending.request, None));
             }
         }
         if ballot.fence > 0 {
@@ -315,11 +331,12 @@ impl Fences {
 
     fn ask(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, question: &Question) -> Round {
         self.last_round += 1;
-        let (number, content) = (self.last_round, write_question(question));
+        let number = self.last_round;
+        let content = write_question(question);
         let mut awaited = peers.quorum.nodes().to_vec();
         awaited.retain(|voter| peers.route(*voter) >= VoterRoute::Fences);
         awaited.iter().for_each(|voter| send(cx, *voter, (number, false), content.clone()));
-        let until = cx.now() + peers.options.shortest() / 4;
+        let until = cx.now() + peers.options.min_length() / 4;
         Round { number, until, awaited, answers: Vec::new() }
     }
 
@@ -332,7 +349,7 @@ impl Fences {
     ) -> Answer {
         match question {
             _ if !rounds.options().is_voter(cx.me().node) => Answer::Unavailable,
-            Question::Recall(asking) => Answer::Recalled(self.highest.memory(cx.me(), *asking)),
+            Question::Recover(asking) => Answer::Recovered(self.highest.report(cx.me(), *asking)),
             Question::Raise(fence, holders) => {
                 let has_vote = |(name, holder): &(ProcessName, ProcessId)| {
                     rounds.votes.owner(cx.now(), name).is_some_and(|it| it.process == *holder)
@@ -346,15 +363,15 @@ impl Fences {
     }
 
     fn rounds(&mut self) -> impl Iterator<Item = &mut Round> {
-        let ballots = self.ballot.iter_mut().chain(&mut self.carry);
-        self.recall.iter_mut().chain(ballots.map(|ballot| &mut ballot.round))
+        let ballots = self.ballot.iter_mut().chain(&mut self.sync);
+        self.recovery.iter_mut().chain(ballots.map(|ballot| &mut ballot.round))
     }
 }
 
 impl Round {
     fn on_answer(&mut self, voter: NodeId, answer: Answer) {
-        if let Some(place) = self.awaited.iter().position(|other| *other == voter) {
-            self.awaited.remove(place);
+        if let Some(index) = self.awaited.iter().position(|other| *other == voter) {
+            self.awaited.remove(index);
             self.answers.push((voter, answer));
         }
     }
@@ -376,24 +393,24 @@ impl Ballot {
         self.raised().map(|(_, highest, _)| highest).max().unwrap_or(0).saturating_add(1)
     }
 
-    /// Whether enough voters have confirmed the ballot, for the holder at this place if there is one.
+    /// Whether enough voters have confirmed the ballot, for the holder at this index if there is one.
     ///
-    /// During a change, one set of voters may include nodes that keep no number. They count as if they had
-    /// confirmed: no holder relies on that set alone before they restart, and each restart begins a carry.
-    fn is_confirmed(&self, peers: &Peers, place: Option<usize>) -> bool {
-        let has_vote = |votes: &[bool]| place.is_none_or(|place| votes.get(place) == Some(&true));
+    /// During a change, one set of voters may include nodes that keep no token. They count as if they had
+    /// confirmed: no holder relies on that set alone before they restart, and each restart begins a sync.
+    fn is_confirmed(&self, peers: &Peers, index: Option<usize>) -> bool {
+        let has_vote = |votes: &[bool]| index.is_none_or(|index| votes.get(index) == Some(&true));
         let confirms = |voter| {
             !peers.differs(voter)
                 && self.raised().any(|(it, _, votes)| it == voter && has_vote(votes))
         };
         peers.quorum.is_met(|voter| confirms(voter) || peers.is_guest_voter(voter))
-            && peers.options.terms().any(|terms| is_majority(&terms.voters, confirms))
+            && peers.options.voter_sets().any(|set| is_majority(&set.voters, confirms))
     }
 
     fn is_decided(&self, now: Instant, peers: &Peers) -> bool {
-        let is_confirmed = |place| self.is_confirmed(peers, place);
+        let is_confirmed = |index| self.is_confirmed(peers, index);
         self.round.is_over(now)
-            || is_confirmed(None) && (0..self.wants.len()).map(Some).all(is_confirmed)
+            || is_confirmed(None) && (0..self.requests.len()).map(Some).all(is_confirmed)
     }
 }
 

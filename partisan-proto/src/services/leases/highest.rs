@@ -1,4 +1,4 @@
-//! The highest fencing number of one voter, and how it outlasts a restart.
+//! The highest fencing token of one voter, and how it outlasts a restart.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,22 +9,22 @@ use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant, NodeId, ProcessId, write_whole};
 
-/// A voter stores a number this far above its highest, so that few questions wait for its disk.
+/// A voter stores a token this far above its highest, so that few questions wait for its disk.
 const RESERVE: u64 = 256;
-/// The pause after a store that failed.
-const STORE_PAUSE: Duration = Duration::from_secs(1);
-/// The greatest incarnation that counts as a time of day. It leaves half of all numbers.
-const FIRST_MAX: u64 = super::MAX_FENCE / 2;
+/// The delay after a store that failed.
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The greatest incarnation that counts as a time of day. It leaves half of all tokens.
+const MAX_INITIAL_TOKEN: u64 = super::MAX_FENCE / 2;
 /// How far ahead of its clock a voter without a store holds tokens back. Tokens grow one by one, so a token
 /// beyond that comes from a voter whose clock is ahead, and waiting for it could take hours.
 const MAX_LEAD: u64 = 16;
 
-/// A number that is at least as high as all that this voter has ever confirmed.
+/// A token that is at least as high as all that this voter has ever confirmed.
 #[derive(Debug, Default)]
-pub(super) struct Highest {
-    /// `None` until the voter has its number back.
-    number: Option<u64>,
-    /// The lease servers with which this one began to count anew.
+pub(super) struct HighestToken {
+    /// `None` until the voter has recovered it.
+    token: Option<u64>,
+    /// The lease servers with which this one bootstrapped the tokens.
     founders: Vec<ProcessId>,
     store: Option<Store>,
     /// When the lease server started.
@@ -35,105 +35,112 @@ pub(super) struct Highest {
 struct Store {
     server: Server,
     stored: u64,
-    /// The call that is open, and the number that it stores.
+    /// The call that is open, and the token that it stores.
     call: Option<(u64, u64)>,
     /// Why the last call has failed, and when the next one may begin.
     failure: Option<(String, Instant)>,
 }
 
-/// What another voter says to one that lacks its number.
+/// What another voter says to one that lacks its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum Memory {
-    /// This lease server lacks its number too.
+pub(super) enum TokenReport {
+    /// This lease server lacks its token too.
     Lost(ProcessId),
-    /// The highest number of the voter.
+    /// The highest token of the voter.
     Kept(u64),
-    /// As `Kept`. The voter began to count anew together with the asking one.
+    /// As `Kept`. The voter bootstrapped together with the asking one, which therefore has nothing else to recover.
     Founded(u64),
 }
 
-impl Highest {
+impl HighestToken {
     pub(super) const fn with_store(server: Server, stored: Option<u64>) -> Self {
         let last = if let Some(stored) = stored { stored } else { 0 };
         let store = Store { server, stored: last, call: None, failure: None };
-        Self { number: stored, founders: Vec::new(), store: Some(store), started: Instant::ZERO }
+        Self { token: stored, founders: Vec::new(), store: Some(store), started: Instant::ZERO }
     }
 
     pub(super) const fn get(&self) -> Option<u64> {
-        self.number
+        self.token
     }
 
-    /// Goes on above the time of day at which the node started. The stored number may be out of date: its
+    /// Goes on above the time of day at which the node started. The stored token may be out of date: its
     /// directory was restored, or other voters have served the same database meanwhile.
     pub(super) fn start(&mut self, now: Instant, me: ProcessId) {
         self.started = now;
-        self.number = self.number.map(|stored| stored.max(time_of(me)));
+        self.token = self.token.map(|stored| stored.max(initial_token(me)));
     }
 
-    /// Why the number cannot be stored at present.
+    /// Why the token cannot be stored at present.
     pub(super) fn store_error(&self) -> Option<&str> {
         Some(&self.store.as_ref()?.failure.as_ref()?.0)
     }
 
-    /// When to call [`Highest::raise`], so that a store that has failed is tried again.
+    /// When to call [`HighestToken::raise`], so that a store that has failed is tried again.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         Some(self.store.as_ref().filter(|store| store.call.is_none())?.failure.as_ref()?.1)
     }
 
     /// What the lease server `me` says to `asking`.
-    pub(super) fn memory(&self, me: ProcessId, asking: ProcessId) -> Memory {
-        match self.number {
-            None => Memory::Lost(me),
-            Some(number) if self.founders.contains(&asking) => Memory::Founded(number),
-            Some(number) => Memory::Kept(number),
+    pub(super) fn report(&self, me: ProcessId, asking: ProcessId) -> TokenReport {
+        match self.token {
+            None => TokenReport::Lost(me),
+            Some(token) if self.founders.contains(&asking) => TokenReport::Founded(token),
+            Some(token) => TokenReport::Kept(token),
         }
     }
 
-    /// Takes the number back from what other voters said in one round, if they are enough. During a change,
+    /// Recovers the token from the reports of one round, if they are enough. During a change,
     /// both sets of voters must be enough.
-    pub(super) fn recall(&mut self, me: ProcessId, peers: &Peers, memories: &[(NodeId, Memory)]) {
-        let (mut highest, mut is_founder) = (time_of(me), false);
-        let (mut lost, mut kept) = (alloc::vec![me], Vec::new());
-        for &(voter, memory) in memories {
-            match memory {
-                Memory::Lost(server) => lost.push(server),
-                Memory::Kept(number) | Memory::Founded(number) => {
-                    highest = highest.max(number);
-                    is_founder |= memory == Memory::Founded(number);
+    pub(super) fn recover(
+        &mut self,
+        me: ProcessId,
+        peers: &Peers,
+        reports: &[(NodeId, TokenReport)],
+    ) {
+        let mut highest = initial_token(me);
+        let mut is_founder = false;
+        let mut lost = alloc::vec![me];
+        let mut kept = Vec::new();
+        for &(voter, report) in reports {
+            match report {
+                TokenReport::Lost(server) => lost.push(server),
+                TokenReport::Kept(token) | TokenReport::Founded(token) => {
+                    highest = highest.max(token);
+                    is_founder |= report == TokenReport::Founded(token);
                     kept.push(voter);
                 }
             }
         }
-        // Each majority that has confirmed a number includes one of the voters that have kept theirs.
+        // Each majority that has confirmed a token includes one of the voters that have kept theirs.
         let is_covered = |voters| is_founder || !is_majority(voters, |it| !kept.contains(&it));
         let is_lost = |voter| lost.iter().any(|it| it.node == voter) || peers.is_guest_voter(voter);
-        let sets = || peers.options.terms().map(|terms| &terms.voters[..]);
+        let sets = || peers.options.voter_sets().map(|set| &set.voters[..]);
         if sets().all(is_covered) {
-            self.number = Some(highest);
+            self.token = Some(highest);
         } else if sets().all(|voters| is_covered(voters) || is_majority(voters, is_lost)) {
-            self.number = Some(lost.iter().copied().map(time_of).fold(highest, u64::max));
+            // A majority has lost its tokens, so waiting would not help. Bootstrap from the clocks.
+            self.token = Some(lost.iter().copied().map(initial_token).fold(highest, u64::max));
             self.founders = lost;
         }
     }
 
-    /// Raises the number. Returns whether the voter may confirm `number`: a restart cannot make it
+    /// Raises the token. Returns whether the voter may confirm `token`: a restart cannot make it
     /// forget that one unnoticed.
-    pub(super) fn raise(&mut self, cx: &mut ActorContext<'_>, number: u64) -> bool {
-        let Some(highest) = &mut self.number else { return false };
-        if self.store.is_none() && number > *highest && is_ahead_of_clock(cx, self.started, number)
-        {
+    pub(super) fn raise(&mut self, cx: &mut ActorContext<'_>, token: u64) -> bool {
+        let Some(highest) = &mut self.token else { return false };
+        if self.store.is_none() && token > *highest && is_ahead_of_clock(cx, self.started, token) {
             return false;
         }
-        *highest = number.max(*highest);
+        *highest = token.max(*highest);
         let Some(store) = &mut self.store else { return true };
         let is_due = store.stored < highest.saturating_add(RESERVE / 2);
-        let is_paused = store.failure.as_ref().is_some_and(|(_, until)| cx.now() < *until);
-        if is_due && store.call.is_none() && !is_paused {
+        let is_backing_off = store.failure.as_ref().is_some_and(|(_, until)| cx.now() < *until);
+        if is_due && store.call.is_none() && !is_backing_off {
             let next = highest.saturating_add(RESERVE);
             let payload = write_whole(&next).unwrap_or_default();
             store.call = Some((cx.call(store.server.clone(), payload, None), next));
         }
-        number <= store.stored
+        token <= store.stored
     }
 
     /// Handles the answer of the store. Ignores other signals.
@@ -142,8 +149,11 @@ impl Highest {
             && let Some((_, stored)) = store.call.take_if(|(call, _)| call == number)
         {
             match result {
-                Ok(_) => (store.stored, store.failure) = (stored, None),
-                Err(error) => store.failure = Some((error.to_string(), now + STORE_PAUSE)),
+                Ok(_) => {
+                    store.stored = stored;
+                    store.failure = None;
+                }
+                Err(error) => store.failure = Some((error.to_string(), now + STORE_RETRY_DELAY)),
             }
         }
     }
@@ -153,12 +163,13 @@ impl Highest {
 /// milliseconds, so they would hand out a higher token a second time.
 fn is_ahead_of_clock(cx: &ActorContext<'_>, started: Instant, token: u64) -> bool {
     // The time of day may have been set back, or the driver may have none.
-    let counted = Duration::from_millis(time_of(cx.me())).saturating_add(cx.now().since(started));
+    let counted =
+        Duration::from_millis(initial_token(cx.me())).saturating_add(cx.now().since(started));
     let clock = u64::try_from(cx.time_of_day().max(counted).as_millis()).unwrap_or(u64::MAX);
     (1..=MAX_LEAD).contains(&token.saturating_sub(clock))
 }
 
-/// The time of day at which the node of a lease server started, as a fencing number.
-fn time_of(server: ProcessId) -> u64 {
-    server.birth.0.min(FIRST_MAX)
+/// The time of day at which the node of a lease server started, as a fencing token.
+fn initial_token(server: ProcessId) -> u64 {
+    server.birth.0.min(MAX_INITIAL_TOKEN)
 }

@@ -1,9 +1,8 @@
-//! Leases: names that never belong to two processes of the cluster.
+//! Leases: distributed locks that expire, granted by a quorum, with fencing tokens.
 //!
-//! A process holds a lease as long as more than half of the *voters* agree. The voters are a set
-//! of nodes, the same for all. Use leases where two processes at once would do harm, such as two
-//! writers of one file. Where a name must always be available, use the cluster names of
-//! [`groups`](super::groups).
+//! At most one process of the cluster holds a lease at a time. Use leases for leader election, and wherever two
+//! processes at once would do harm, such as two writers of one file. Where a name must stay available during a
+//! network partition, use the cluster names of [`groups`](super::groups).
 //!
 //! Each node that votes or holds leases runs a [`LeaseServer`] under the name [`LEASE_SERVER`]:
 //!
@@ -21,56 +20,88 @@
 //! # }
 //! ```
 //!
-//! **Promised**, whatever happens to nodes and connections:
-//! 1. At any time at most one process holds a lease. A holder that cannot renew its lease is killed
-//!    before another process can get it. This needs clocks that run at the same speed, within an eighth.
-//!    The node itself keeps the time of the kill, and tells of it with
-//!    [`Notification::LeaseLost`](crate::Notification::LeaseLost).
-//! 2. While more than half of the voters are live and connected to a node, its processes can get every
-//!    lease that is free. The lease of a process that ends is free at once; that of a node that dies,
-//!    after [`LeaseOptions::length`].
+//! # Protocol
+//!
+//! The *voters* are a fixed set of nodes, the same for all. A *quorum* is a majority of them. Each voter has one
+//! vote for each lease name, which it gives to one process for the [length](LeaseOptions::length) of a lease.
+//! The lease server of a node collects votes for that node's processes, which pass through three states:
+//!
+//! ```text
+//!             a quorum votes           no renewal in time
+//! candidate ------------------> holder -------------------> lost: the node kills the process
+//!     |                           |
+//!     +-- fails, ends or releases +--> its votes are released
+//! ```
+//!
+//! A *round* is one request to all voters. It covers many leases, so their cost is linear in their number.
+//!
+//! | request | what a voter does |
+//! |---|---|
+//! | acquire, renew | It gives its vote unless another process has it. |
+//! | release | It frees its vote, unless it gave the vote in a later round. |
+//! | find | It names the process that has its vote. |
+//! | raise | It reports or raises its highest fencing token, and says whether the holder has its vote. |
+//! | recover | It reports its highest token to a voter that has restarted without one. |
+//! | introduction | It compares the sender's options with its own. |
+//!
+//! After a split vote, the candidate with the smallest identifier keeps its votes and retries. The others release
+//! theirs and back off.
+//!
+//! # Why it is safe
+//!
+//! - Any two quorums share a voter, and a voter votes for one process at a time.
+//! - A holder counts from before it asked, and a voter from when it answered. The holder renews after 1/4 of the
+//!   length, is killed after 3/4, and may finish a step until 7/8. The last eighth allows for clock drift.
+//! - The node kills the holder, not the lease server, because a kill that waits in a mailbox comes too late.
+//! - A renewal counts only if it succeeds before the holder's deadline, so the votes never have a gap. The
+//!   monotonic clock may stop while a machine is suspended, so the deadline also applies by the time of day.
+//! - Votes are kept in memory. A voter therefore gives none for one length after its start, until those that it
+//!   has forgotten have expired. Only a [single node](LeaseOptions::single_node) does not wait.
+//!
+//! # Guarantees
+//!
+//! These hold whatever happens to nodes and connections:
+//!
+//! 1. At any time at most one process holds a lease, provided that clock rates differ by less than an eighth. A
+//!    holder that cannot renew its lease is killed before another process can get it.
+//!    [`Notification::LeaseLost`](crate::Notification::LeaseLost) reports that.
+//! 2. While a quorum is live and connected to a node, its processes can get every lease that is free. The lease of
+//!    a process that ends is free at once; that of a node that dies, after [`LeaseOptions::length`].
 //! 3. Of candidates that ask for a free lease at the same time, one gets it. [`LeaseReply::Taken`] names a
-//!    process that more than half of the voters have elected.
+//!    process that a quorum has elected.
 //! 4. Votes travel on the membership connection, so the messages of the application do not delay them.
+//! 5. A holder can ask for a *fencing token* ([`FenceRequest`]). It is greater than all tokens that earlier
+//!    holders of that lease got, and than those that this holder got before it asked. A database that refuses
+//!    lower tokens than it has seen is thus safe from a stale holder.
 //!
-//! 5. A holder can ask for a *fencing number* ([`FenceRequest`]). It is greater than all numbers that
-//!    earlier holders of that lease got, and than those that this holder got before it asked. A database
-//!    that refuses lower numbers than it has seen is thus safe from a holder that goes on too long.
+//! # Limits
 //!
-//! **Not promised.**
-//! - A process that does not return to its driver, or a machine that stops for a while, can go on
-//!   with what it was doing after its lease has ended. So compare the time with that of
-//!   [`LeaseReply::Held`] in each step that must not happen twice. The clock of a node may stand
-//!   still while its machine is suspended, so a driver must also compare it with the time of day ([`Clocks`]).
-//! - Voters keep their votes in memory, so they give none for the length of a lease after their
-//!   start. Only a [single node](LeaseOptions::single_node) does not wait.
+//! - A kill cannot stop a process that does not yield, nor precede its first step after a suspend. So compare the
+//!   time with that of [`LeaseReply::Held`] in each step that must not happen twice. A driver must also check
+//!   for a suspend ([`Clocks`]).
+//! - A forward jump of the time of day looks like a suspend, and kills the holders whose deadline it passes.
+//! - A node loses its leases when it is cut off from the voters for some seconds.
 //! - Votes are not relayed. Outside a full mesh, holders reach the voters by sessions on demand.
-//! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel,
-//!   and these promises do not cover its holders.
+//! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel, and the
+//!   guarantees do not cover its holders.
 //!
-//! **How it works.** A server asks all voters about many leases in one message, so the cost of keeping
-//! leases is linear in their number. If candidates split the votes, the one with the smallest identifier
-//! keeps its votes and asks again. The others give back theirs and ask again later.
+//! # Fencing tokens and restarts
 //!
-//! The node, and not this server, kills a holder: a holder that must look at a clock forgets to, and a kill
-//! that waits in a queue comes too late. The price is that a node loses its leases when it is cut off from
-//! the voters for some seconds.
+//! Each voter keeps one highest token for all leases. After a restart it confirms no token until it has recovered
+//! that one:
 //!
-//! **Fencing numbers and restarts.** Each voter keeps one highest number for all leases. It confirms no
-//! number until it has that one back:
 //! - from its store ([`LeaseServer::with_store`]); or
-//! - from so many other voters that each majority includes one of them: two of three, three of five.
+//! - from so many other voters that each quorum includes one of them: two of three, three of five.
 //!
-//! In both cases it goes on above its incarnation, which is the time of day in milliseconds. So numbers also grow
-//! when the stored one is out of date. If more than half of the voters lack their number at one time, as at the
-//! first start, they begin anew: above the numbers of the voters that answer, and above their own incarnations.
-//! Only in these two cases does the growth depend on clocks. Voters without
-//! [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) are not asked, and count as unreachable here.
+//! It then continues above its incarnation, which is the time of day in milliseconds. So tokens also grow when
+//! the stored one is out of date. If a majority of the voters lack their token at one time, as at the first
+//! start, they bootstrap: they begin above the tokens of the voters that answer, and above their own
+//! incarnations. Only in these two cases does the growth depend on clocks. A voter without a store keeps tokens
+//! from overtaking its clock. Voters without [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) count as unreachable.
 //!
-//! A voter without its number still votes. Votes carry no number: a holder gets one afterwards, from a majority
-//! of voters that have theirs. Each such majority includes a voter that knows the last number. If votes waited
-//! too, the first upgraded voter among older ones would never vote, and leases without fencing numbers would
-//! need more voters than a majority.
+//! A voter that lacks its token still votes. That is safe because votes carry no token: a holder gets one
+//! afterwards, from a quorum of voters that have theirs. If votes waited too, the first upgraded voter among
+//! older ones would never vote, and leases without tokens would need more voters than a majority.
 //!
 //! # Changing the options
 //!
@@ -89,13 +120,13 @@
 //!   that the first rollout has missed is no second holder until most voters of B have dropped A. From then on
 //!   it is contradicted, if it or the voters of A are connected to them.
 //! - A node with both counts with the shorter length as a holder, and with the longer one as a voter.
-//! - A node with both carries the highest fencing number to all voters when it starts, and again whenever a
-//!   node of another rollout goes.
+//! - A node with both propagates the highest fencing token to all voters when it starts, and again whenever a
+//!   node of another rollout disconnects.
 //!
 //! Connected lease servers compare their options. A node is *contradicted* if nodes that it does not vote
 //! for include a majority of their own voters. One node alone contradicts no cluster. A contradicted node
 //! kills its holders, and gives no votes until the others have been gone for the length of a lease.
-//! [`LeaseStatus`] tells of it. Nodes that are not connected cannot notice each other.
+//! [`LeaseStatus`] reports it. Nodes that are not connected cannot notice each other.
 
 mod backoff;
 mod bids;
@@ -140,16 +171,16 @@ pub const FENCE_STORE: &str = "partisan.leases.store";
 /// The greatest number of leases that the processes of one node may hold together.
 pub const MAX_LEASES: usize = 1 << 16;
 
-/// The greatest fencing number of a lease.
+/// The greatest fencing token of a lease.
 pub const MAX_FENCE: u64 = (1 << 43) - 1;
 
 /// A request to the lease server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseCall {
-    /// Get a lease for a process of this node. The process holds it until it ends or gives it back. A
+    /// Get a lease for a process of this node. The process holds it until it ends or releases it. A
     /// holder that asks again learns until when it may work.
     Acquire(ProcessName, ProcessId),
-    /// Give back the lease of a process of this node.
+    /// Release the lease of a process of this node.
     Release(ProcessName, ProcessId),
     /// Get the process that holds a lease.
     Holder(ProcessName),

@@ -18,17 +18,18 @@ pub(super) const MAX_NAMED: usize = 16;
 /// with [`LeaseOptions::previous`].
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "Encoded", into = "Encoded")]
+#[doc(alias("quorum", "voters"))]
 pub struct LeaseOptions {
-    pub(super) current: Terms,
-    pub(super) previous: Option<Terms>,
+    pub(super) current: VoterSet,
+    pub(super) previous: Option<VoterSet>,
     pub(super) is_single_node: bool,
     /// The names of the voters, as far as they are known. They serve only descriptions.
     pub(super) names: Vec<NodeName>,
 }
 
-/// One set of voters, with its length. Two holders under the same terms need a common voter.
+/// One set of voters, with its length. Two holders under the same set need a common voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Terms {
+pub(super) struct VoterSet {
     pub(super) voters: Vec<NodeId>,
     pub(super) length: Duration,
 }
@@ -52,7 +53,7 @@ impl LeaseOptions {
         names.sort_unstable_by_key(NodeName::id);
         names.dedup();
         let voters = names.iter().map(NodeName::id).collect();
-        Self { names, ..Self::of(Terms { voters, length: Duration::from_secs(10) }) }
+        Self { names, ..Self::of(VoterSet { voters, length: Duration::from_secs(10) }) }
     }
 
     /// Makes `node` the only voter, and the only node whose processes may hold leases. No vote is
@@ -71,6 +72,7 @@ impl LeaseOptions {
     /// node, a name is free after this time. Holders renew their leases from a quarter of it on, and
     /// are killed a quarter before its end.
     #[must_use]
+    #[doc(alias = "ttl")]
     pub fn length(mut self, length: Duration) -> Self {
         self.current.length = length.max(Duration::from_secs(1));
         self
@@ -85,7 +87,8 @@ impl LeaseOptions {
     /// use partisan_proto::processes::leases::LeaseOptions;
     ///
     /// let names = ["a@h1", "b@h2", "c@h3", "d@h4", "e@h5"].map(|name| NodeName::new(name).unwrap());
-    /// let (three, five) = (LeaseOptions::new(&names[..3]), LeaseOptions::new(&names));
+    /// let three = LeaseOptions::new(&names[..3]);
+    /// let five = LeaseOptions::new(&names);
     /// let first_rollout = five.clone().previous(three);
     /// let second_rollout = five;
     /// # assert_ne!(first_rollout, second_rollout);
@@ -93,6 +96,7 @@ impl LeaseOptions {
     ///
     /// The options of a [single node](Self::single_node) count here as those of `new` with that voter.
     #[must_use]
+    #[doc(alias("reconfiguration", "joint consensus"))]
     pub fn previous(mut self, previous: Self) -> Self {
         self.names.extend(previous.names);
         Self { previous: Some(previous.current), is_single_node: false, ..self }
@@ -107,57 +111,57 @@ impl LeaseOptions {
     /// Whether a node is one of the voters, or of the previous ones.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.terms().any(|terms| terms.voters.contains(&node))
+        self.voter_sets().any(|set| set.voters.contains(&node))
     }
 
     /// Returns how long a holder may work after it asked for the votes that it got. The rest of the length
     /// makes up for clocks of other speeds.
     #[must_use]
     pub fn working_time(&self) -> Duration {
-        self.shortest() * 7 / 8
+        self.min_length() * 7 / 8
     }
 
-    pub(super) const fn of(current: Terms) -> Self {
+    pub(super) const fn of(current: VoterSet) -> Self {
         Self { current, previous: None, is_single_node: false, names: Vec::new() }
     }
 
-    pub(super) fn terms(&self) -> impl Iterator<Item = &Terms> {
+    pub(super) fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
         [&self.current].into_iter().chain(&self.previous)
     }
 
-    /// The terms that a node had before the change began, if it takes part in one.
-    pub(super) fn oldest(&self) -> &Terms {
+    /// The voter set that a node had before the change began, if it takes part in one.
+    pub(super) fn oldest(&self) -> &VoterSet {
         self.previous.as_ref().unwrap_or(&self.current)
     }
 
     /// Whether two different nodes with these options vote for each other. Two changes at once do not agree:
     /// each could let go of the voters that the other one relies on.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
-        let is_shared = |terms| other.terms().any(|theirs| theirs == terms);
+        let is_shared = |set| other.voter_sets().any(|theirs| theirs == set);
         match (&self.previous, &other.previous) {
             _ if self.is_single_node || other.is_single_node => false,
             (Some(_), Some(_)) => self == other,
-            _ => self.terms().any(is_shared),
+            _ => self.voter_sets().any(is_shared),
         }
     }
 
-    /// The length with which holders count.
-    pub(super) fn shortest(&self) -> Duration {
+    /// The length that holders assume. During a change it is the shorter one, so they stop early enough.
+    pub(super) fn min_length(&self) -> Duration {
         self.current.length.min(self.oldest().length)
     }
 
-    /// The length with which voters count.
-    pub(super) fn longest(&self) -> Duration {
+    /// The length that voters assume. During a change it is the longer one, so no vote expires too early.
+    pub(super) fn max_length(&self) -> Duration {
         self.current.length.max(self.oldest().length)
     }
 
     /// How long a voter waits after its start, until all votes of its earlier incarnation have expired.
     pub(super) fn start_wait(&self) -> Duration {
-        if self.is_single_node { Duration::ZERO } else { self.longest() }
+        if self.is_single_node { Duration::ZERO } else { self.max_length() }
     }
 
     pub(crate) fn kill_after(&self) -> Duration {
-        self.shortest() * 3 / 4
+        self.min_length() * 3 / 4
     }
 
     /// The time at which a holder is killed whose last round began at `renewed`.
@@ -167,7 +171,7 @@ impl LeaseOptions {
 
     /// Rounds a time down, so that renewals that are due at about the same time share a message.
     pub(super) fn slot(&self, at: Instant) -> Instant {
-        let width = nanoseconds(self.shortest() / 32).max(1);
+        let width = nanoseconds(self.min_length() / 32).max(1);
         Instant::from_nanos(at.as_nanos() / width * width)
     }
 
@@ -181,7 +185,7 @@ impl LeaseOptions {
     pub(super) fn describe(&self, other: Option<&Self>) -> String {
         let is_plain = |options: &Self| options.previous.is_none() && !options.is_single_node;
         let theirs = other.filter(|other| is_plain(self) && is_plain(other)).map(|it| &it.current);
-        let describe = |Terms { voters, length }: &Terms| {
+        let describe = |VoterSet { voters, length }: &VoterSet| {
             let mut names: Vec<_> =
                 voters.iter().take(MAX_NAMED).map(|voter| self.name_of(*voter)).collect();
             names.sort_unstable();
@@ -194,7 +198,7 @@ impl LeaseOptions {
                 _ => format!("the voters [{names}] with the length {length:?}"),
             }
         };
-        self.terms().map(describe).collect::<Vec<_>>().join(", previously ")
+        self.voter_sets().map(describe).collect::<Vec<_>>().join(", previously ")
     }
 }
 
@@ -221,9 +225,9 @@ impl Eq for LeaseOptions {}
 
 impl From<LeaseOptions> for Encoded {
     fn from(options: LeaseOptions) -> Self {
-        let Terms { mut voters, length } = options.current;
+        let VoterSet { mut voters, length } = options.current;
         voters.extend(match options.previous {
-            Some(Terms { voters, length }) => {
+            Some(VoterSet { voters, length }) => {
                 [vec![END, NodeId::from_u64(nanoseconds(length))], voters].concat()
             }
             None => Vec::from_iter(options.is_single_node.then_some(END)),
@@ -237,13 +241,13 @@ impl From<Encoded> for LeaseOptions {
         let end = voters.iter().position(|voter| *voter == END).unwrap_or(voters.len());
         let rest = voters.split_off(end);
         let previous = match &rest[..] {
-            [_, length, voters @ ..] => Some(Terms {
+            [_, length, voters @ ..] => Some(VoterSet {
                 voters: voters.to_vec(),
                 length: Duration::from_nanos(length.as_u64()),
             }),
             _ => None,
         };
-        Self { previous, is_single_node: rest == [END], ..Self::of(Terms { voters, length }) }
+        Self { previous, is_single_node: rest == [END], ..Self::of(VoterSet { voters, length }) }
     }
 }
 

@@ -38,7 +38,8 @@ pub(super) struct Peers {
     pub(super) compare: Backoff,
     /// Whether `servers` has changed.
     pub(super) has_changed: bool,
-    /// Whether a server has gone that agreed with this one, and was at another step of a change.
+    /// Whether a compatible server at another step of a reconfiguration has gone. It may have issued tokens
+    /// that the new voters lack.
     pub(super) has_step_ended: bool,
 }
 
@@ -107,7 +108,7 @@ impl Peers {
         self.servers.contains_key(&node) && !self.agrees(node)
     }
 
-    /// Whether a node gives votes, but keeps no fencing number because its own options do not name it.
+    /// Whether a node gives votes, but keeps no fencing token because its own options do not name it.
     pub(super) fn is_guest_voter(&self, node: NodeId) -> bool {
         self.agrees(node) && self.options_of(node).is_some_and(|options| !options.is_voter(node))
     }
@@ -116,6 +117,7 @@ impl Peers {
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: &mut Mail) {
         self.name = mail.name.take().or_else(|| self.name.take());
         for &(node, route) in &mail.routes {
+            // The peer may have restarted with other options between two sessions.
             self.set(node, None);
             match route {
                 VoterRoute::Unreachable => _ = self.routes.remove(&node),
@@ -145,9 +147,9 @@ impl Peers {
             Ok(LeaseReply::Done) => Some(self.for_older_nodes()),
             Ok(LeaseReply::OtherOptions(_)) => None,
             // Its lease server may start later, and will not say so.
-            _ => return self.compare.on_failure(cx.now(), self.options.shortest()),
+            _ => return self.compare.on_failure(cx.now(), self.options.min_length()),
         };
-        self.on_told(node, false);
+        self.on_counted(node, false);
         self.set(node, Some(Server { options, name: None, incarnation: Incarnation(0) }));
     }
 
@@ -196,7 +198,7 @@ impl Peers {
     /// A node without a lease server answers with nothing.
     fn on_introduction(&mut self, from: NodeId, introduction: Option<Introduction>) {
         let server = introduction.map(|it| {
-            self.on_told(from, it.counts_receiver && it.options.agrees_with(&self.options));
+            self.on_counted(from, it.counts_receiver && it.options.agrees_with(&self.options));
             let options = LeaseOptions { names: it.voter_names.to_vec(), ..it.options };
             let name = Some(it.name).filter(|name| name.id() == from);
             Server { options: Some(options), name, incarnation: it.incarnation }
@@ -204,12 +206,14 @@ impl Peers {
         self.set(from, server);
     }
 
-    fn on_told(&mut self, from: NodeId, is_counted: bool) {
+    /// Notes whether a peer counts the votes of this node. Only a voter can tell that nobody does.
+    fn on_counted(&mut self, from: NodeId, is_counted: bool) {
         if is_counted || self.options.is_voter(from) {
             self.is_counted = Some(is_counted || self.is_counted == Some(true));
         }
     }
 
+    /// Records the lease server of a node, or with `None` that it has gone.
     pub(super) fn set(&mut self, node: NodeId, server: Option<Server>) {
         let options = server.as_ref().and_then(|server| server.options.as_ref());
         if let Some(options) = options.filter(|it| it.agrees_with(&self.options)) {

@@ -1,7 +1,7 @@
-//! Which voters are enough.
+//! Which sets of voters are a quorum.
 //!
-//! More than half of the voters are enough. But a voter that still serves older terms counts only together
-//! with a majority of their voters, since a holder under those terms may exist.
+//! Normally any majority is. During a reconfiguration, a voter that still serves the old voter set counts only
+//! together with a majority of that set, because the old set may have elected a holder (joint consensus).
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::types::NodeId;
 /// The voters that one node needs.
 #[derive(Debug)]
 pub(super) struct Quorum {
-    /// Each of the node's own voters, with the voters of the oldest terms that it serves.
+    /// Each of the node's own voters, with the voters of the oldest voter set that it serves.
     voters: Vec<(NodeId, Vec<NodeId>)>,
     /// The previous voters of the node's own options.
     previous: Vec<NodeId>,
@@ -43,7 +43,7 @@ impl Quorum {
         &self.nodes
     }
 
-    /// Whether the nodes for which `has` holds are enough.
+    /// Whether the nodes for which `has` holds are a quorum.
     pub(super) fn is_met(&self, has: impl Fn(NodeId) -> bool) -> bool {
         let counts = |(voter, oldest): &&(_, Vec<_>)| has(*voter) && is_majority(oldest, &has);
         2 * self.voters.iter().filter(counts).count() > self.voters.len()

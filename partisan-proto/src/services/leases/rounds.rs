@@ -34,7 +34,7 @@ const MAX_UNANSWERED: usize = 256;
 /// What a round asks for. The encoding is a part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
-    GiveBack,
+    Release,
     Renew,
     Acquire,
     Find,
@@ -56,7 +56,7 @@ pub(super) struct Subject {
     pub(super) name: ProcessName,
     /// The process of the sender. It has no meaning for [`Kind::Find`].
     pub(super) process: Serial,
-    /// For [`Kind::GiveBack`], the last attempt whose votes are given back. Votes are asked for with the
+    /// For [`Kind::Release`], the last attempt whose votes are released. Votes are asked for with the
     /// number of the round as their attempt.
     pub(super) attempt: u64,
 }
@@ -89,7 +89,7 @@ pub(super) struct Rounds {
     /// The number of undecided rounds of each kind.
     undecided: [usize; 4],
     last: u64,
-    /// The calls to voters, each with its round, its voter and the place of its subject.
+    /// The calls to voters, each with its round, its voter and the index of its subject.
     calls: PendingCalls<LeaseReply, (u64, NodeId, usize)>,
     /// The number of the [`Order::Receive`].
     receiving: u64,
@@ -112,7 +112,7 @@ struct Round {
 impl Rounds {
     pub(super) fn new(options: LeaseOptions) -> Self {
         Self {
-            votes: Votes::new(Instant::ZERO, options.longest(), 0),
+            votes: Votes::new(Instant::ZERO, options.max_length(), 0),
             peers: Peers::new(options),
             dissent: Dissent::default(),
             clock: WallClock::default(),
@@ -128,9 +128,10 @@ impl Rounds {
     }
 
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>) {
-        (self.peers.me, self.peers.incarnation) = (cx.me().node, cx.me().birth);
+        self.peers.me = cx.me().node;
+        self.peers.incarnation = cx.me().birth;
         let options = &self.peers.options;
-        self.votes = Votes::new(cx.now() + options.start_wait(), options.longest(), MAX_VOTES);
+        self.votes = Votes::new(cx.now() + options.start_wait(), options.max_length(), MAX_VOTES);
         // Greater than the rounds of an earlier server of this node, whose messages may still arrive.
         self.last = cx.now().as_nanos();
         self.receiving = Order::Receive.give(cx);
@@ -156,7 +157,9 @@ impl Rounds {
         kind: Kind,
         mut next: impl FnMut() -> Option<Item>,
     ) -> bool {
-        let (mut items, mut bytes, max) = (Vec::new(), 0, self.subjects_max());
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let max = self.max_subjects();
         while items.len() < max
             && bytes < MAX_NAME_BYTES
             && let Some(item) = next()
@@ -168,12 +171,14 @@ impl Rounds {
             return false;
         }
         self.last += 1;
-        let (number, me) = (self.last, cx.me());
+        let number = self.last;
+        let me = cx.me();
         let subjects = items.iter().map(|(subject, _)| subject.clone()).collect();
         let options = self.options().clone();
         let question = Question { kind, options, incarnation: me.birth, subjects };
         let items: Vec<_> = items.into_iter().map(|item| Some((item, Tally::default()))).collect();
-        let (asked, awaited) = (Vec::new(), Vec::new());
+        let asked = Vec::new();
+        let awaited = Vec::new();
         let mut round = Round {
             kind,
             began: self.clock.now(cx),
@@ -190,9 +195,9 @@ impl Rounds {
             true => self.answer(cx.now(), me.node, number, &question),
             false => Vec::new(),
         };
-        if kind == Kind::GiveBack {
+        if kind == Kind::Release {
             let others = voters.iter().copied().filter(|voter| *voter != me.node).collect();
-            let until = cx.now() + self.options().longest();
+            let until = cx.now() + self.options().max_length();
             self.unconfirmed.add((number, until), others, question.subjects);
         }
         for voter in voters {
@@ -205,7 +210,7 @@ impl Rounds {
         true
     }
 
-    fn subjects_max(&self) -> usize {
+    fn max_subjects(&self) -> usize {
         let Self { peers, .. } = self;
         let is_called = |voter| voter != peers.me && peers.route(voter) == VoterRoute::Calls;
         let takes_many = |voter| voter == peers.me || peers.route(voter) >= VoterRoute::Messages;
@@ -214,7 +219,7 @@ impl Rounds {
         if needs_calls { MAX_SUBJECTS_OF_CALLS } else { MAX_SUBJECTS }
     }
 
-    /// Asks a voter, if it can be asked. The caller gets the verdicts of this node.
+    /// Sends the question to a voter, unless it is unreachable or lags. [`Rounds::begin`] adds this node's own verdicts.
     fn ask(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -229,7 +234,7 @@ impl Rounds {
         let for_older = || Question { options: self.peers.for_older_nodes(), ..question.clone() };
         let sent = match self.peers.route(voter) {
             VoterRoute::Unreachable => 0,
-            VoterRoute::Calls if question.kind == Kind::GiveBack => {
+            VoterRoute::Calls if question.kind == Kind::Release => {
                 for Subject { name, process, attempt } in &question.subjects {
                     let process = ProcessId { serial: *process, ..cx.me() };
                     let cast = LeaseCast::GiveBack(name.clone(), process, *attempt);
@@ -240,12 +245,13 @@ impl Rounds {
             }
             _ if owed >= MAX_UNANSWERED => 0,
             VoterRoute::Calls => {
-                let (question, before) = (for_older(), self.calls.len());
-                let timeout = Some(self.peers.options.shortest() / 4);
-                for (place, subject) in question.subjects.iter().enumerate() {
+                let question = for_older();
+                let before = self.calls.len();
+                let timeout = Some(self.peers.options.min_length() / 4);
+                for (index, subject) in question.subjects.iter().enumerate() {
                     let call = call(cx.me(), number, &question, subject);
                     if let Ok(pending) = LeaseServer::on(voter).call(cx, &call, timeout) {
-                        self.calls.push(pending, (number, voter, place));
+                        self.calls.push(pending, (number, voter, index));
                     }
                 }
                 self.calls.len() - before
@@ -283,7 +289,8 @@ impl Rounds {
         question: &Question,
     ) -> Vec<Verdict> {
         let Question { kind, options, incarnation, subjects } = question;
-        if *kind != Kind::GiveBack && !self.allows(from, options) {
+        // Releasing a vote is safe under any options.
+        if *kind != Kind::Release && !self.allows(from, options) {
             return vec![Verdict::OtherOptions; subjects.len().min(MAX_SUBJECTS)];
         }
         // A node that begins a change must not take shards from the others before its new voters vote.
@@ -291,8 +298,8 @@ impl Rounds {
         let verdict = |Subject { name, process, attempt }: &Subject| {
             let process = ProcessId { node: from, birth: *incarnation, serial: *process };
             match kind {
-                Kind::GiveBack => {
-                    self.votes.give_back(name, process, *attempt);
+                Kind::Release => {
+                    self.votes.release(name, process, *attempt);
                     Verdict::Yes
                 }
                 Kind::Find if is_early => Verdict::Unavailable,
@@ -331,7 +338,7 @@ impl Rounds {
 
     /// Handles the answers to calls. Ignores other signals.
     pub(super) fn on_signal(&mut self, signal: &Signal) {
-        if let Some(((round, voter, place), reply)) = self.calls.take(signal) {
+        if let Some(((round, voter, index), reply)) = self.calls.take(signal) {
             self.on_answered(voter);
             let verdict = match reply {
                 Ok(LeaseReply::Done | LeaseReply::Free) => Verdict::Yes,
@@ -342,11 +349,11 @@ impl Rounds {
                 Ok(LeaseReply::OtherOptions(_)) => Verdict::OtherOptions,
                 _ => Verdict::Unavailable,
             };
-            self.count(round, voter, [(place, verdict)].into_iter());
+            self.count(round, voter, [(index, verdict)].into_iter());
         }
     }
 
-    /// Returns the votes to give back again, because a voter that has returned may still keep them.
+    /// Returns the votes to release again, because a voter that has returned may still keep them.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) -> Vec<Subject> {
         let Mail { routes, messages, .. } = mail;
         for (from, LeaseMessage { round, is_answer, content }) in messages {
@@ -363,6 +370,7 @@ impl Rounds {
                 send(cx, from, (round, true), content);
             }
         }
+        // A voter that has reconnected may have missed releases. One that has disconnected will never answer.
         let mut again = Vec::new();
         for (voter, route) in routes {
             if route > VoterRoute::Unreachable {
@@ -378,8 +386,8 @@ impl Rounds {
 
     fn on_answer(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
         let Some(round) = self.open.get_mut(&number) else { return };
-        let Some(place) = round.awaited.iter().position(|other| *other == voter) else { return };
-        round.awaited.remove(place);
+        let Some(index) = round.awaited.iter().position(|other| *other == voter) else { return };
+        round.awaited.remove(index);
         self.on_answered(voter);
         self.count_all(number, voter, verdicts, Verdict::Unavailable);
     }
@@ -394,10 +402,11 @@ impl Rounds {
     /// Counts a voter for all subjects of a round, with `otherwise` for each verdict that is missing.
     fn count_all(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict], otherwise: Verdict) {
         let subjects = self.open.get(&number).map_or(0, |round| round.items.len());
-        let verdict = |place| (place, verdicts.get(place).copied().unwrap_or(otherwise));
+        let verdict = |index| (index, verdicts.get(index).copied().unwrap_or(otherwise));
         self.count(number, voter, (0..subjects).map(verdict));
     }
 
+    /// Counts the verdicts of a voter, each with the index of its subject, and records what they decide.
     fn count(
         &mut self,
         number: u64,
@@ -406,14 +415,15 @@ impl Rounds {
     ) {
         let Some(round) = self.open.get_mut(&number) else { return };
         let was_undecided = round.undecided > 0;
-        for (place, verdict) in verdicts {
-            let Some(Some((_, tally))) = round.items.get_mut(place) else { continue };
+        for (index, verdict) in verdicts {
+            let Some(Some((_, tally))) = round.items.get_mut(index) else { continue };
             tally.count(voter, verdict);
-            self.decisions.extend(round.decide(number, place, &self.peers));
+            self.decisions.extend(round.decide(number, index, &self.peers));
         }
         if round.undecided == 0 {
             round.items = Vec::new();
             self.undecided[round.kind as usize] -= usize::from(was_undecided);
+            // A decided round stays open for its slow voters, so that `unanswered` stays exact.
             if round.awaited.is_empty() {
                 self.open.remove(&number);
             }
@@ -424,7 +434,7 @@ impl Rounds {
     pub(super) fn timeout(&self) -> Option<Instant> {
         self.open
             .first_key_value()
-            .map(|(_, round)| round.began.steady + self.options().shortest() / 4)
+            .map(|(_, round)| round.began.steady + self.options().min_length() / 4)
     }
 
     /// Ends the rounds whose time is over.
@@ -441,16 +451,16 @@ impl Rounds {
         let Some(mut round) = self.open.remove(&number) else { return };
         self.undecided[round.kind as usize] -= usize::from(round.undecided > 0);
         round.asked.clear();
-        for place in 0..round.items.len() {
-            self.decisions.extend(round.decide(number, place, &self.peers));
+        for index in 0..round.items.len() {
+            self.decisions.extend(round.decide(number, index, &self.peers));
         }
         round.awaited.into_iter().for_each(|voter| self.on_answered(voter));
     }
 }
 
 impl Round {
-    fn decide(&mut self, round: u64, place: usize, peers: &Peers) -> Option<Decision> {
-        let slot = self.items.get_mut(place)?;
+    fn decide(&mut self, round: u64, index: usize, peers: &Peers) -> Option<Decision> {
+        let slot = self.items.get_mut(index)?;
         let outcome = slot.as_ref()?.1.outcome(peers, &self.asked)?;
         let (item, _) = slot.take()?;
         self.undecided -= 1;
@@ -460,7 +470,8 @@ impl Round {
 
 /// The call that asks about one subject.
 fn call(me: ProcessId, attempt: u64, question: &Question, subject: &Subject) -> LeaseCall {
-    let (name, holder) = (subject.name.clone(), ProcessId { serial: subject.process, ..me });
+    let name = subject.name.clone();
+    let holder = ProcessId { serial: subject.process, ..me };
     match question.kind {
         Kind::Find => LeaseCall::Voted(name),
         _ => LeaseCall::Vote(VoteRequest {

@@ -1,4 +1,6 @@
-//! The server of a node for leases.
+//! The lease server: it keeps the claims of its node's processes, and schedules the rounds for them.
+//!
+//! Each input only updates claims and queues. [`LeaseServer::run`] then does all that is due.
 
 mod results;
 mod status;
@@ -13,8 +15,8 @@ use bytes::Bytes;
 
 use super::bids::{Bid, BidNumber, Bids, HolderCall};
 use super::clocks::Timestamp;
-use super::fences::{Asked, Asker, Fences};
-use super::highest::Highest;
+use super::fences::{Fences, Requester, TokenRequest};
+use super::highest::HighestToken;
 use super::rounds::{Item, Kind, Rounds, Subject};
 use super::{LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES};
 use crate::interface::{Server, Signal};
@@ -33,15 +35,17 @@ use crate::types::{
 /// Votes for processes of all nodes, and holds the leases of those of its own. See the
 /// [module](super).
 #[derive(Debug)]
+#[doc(alias("lock", "leader election"))]
 pub struct LeaseServer {
     rounds: Rounds,
     fences: Fences,
     /// At most one process of this node asks for the votes of a name. So the end of one request never
-    /// gives back the votes of another.
+    /// releases the votes of another.
     claims: OrderedMap<ProcessName, Claim>,
+    /// The lease of each monitor on a candidate or a holder.
     monitors: OrderedMap<u64, ProcessName>,
-    /// What waits for a round of each kind, by the time at which it is due.
-    to_give_back: OrderedSet<(Instant, Subject)>,
+    /// The queues for the four kinds of rounds. The first three are ordered by due time.
+    to_release: OrderedSet<(Instant, Subject)>,
     to_renew: OrderedSet<(Instant, ProcessName)>,
     to_acquire: OrderedSet<(Instant, ProcessName)>,
     to_find: VecDeque<Item>,
@@ -51,8 +55,8 @@ pub struct LeaseServer {
     callers: usize,
     /// The times of the timers that are set.
     timers: OrderedSet<Instant>,
-    /// What the node was told last.
-    told: Option<Condition>,
+    /// The condition that was last reported to the node.
+    reported: Option<Condition>,
     /// Whether the node hands over before it leaves. A new lease would stay blocked for its length.
     is_leaving: bool,
 }
@@ -63,8 +67,8 @@ struct Claim {
     process: ProcessId,
     bids: Bids,
     monitor: u64,
-    /// Rounds up to this one do not count: their votes may have been given back.
-    after: u64,
+    /// Rounds up to this one do not count: their votes may have been released.
+    stale_round: u64,
     /// The time of its entry in `to_renew` or `to_acquire`.
     due: Instant,
     state: State,
@@ -72,12 +76,14 @@ struct Claim {
 
 #[derive(Debug)]
 enum State {
+    /// The process waits for a quorum.
     Candidate {
         since: Instant,
         tries: u32,
         /// The requests for this name.
         callers: Vec<Waiter>,
     },
+    /// The process holds the lease.
     Holder {
         /// The start of the last round that won.
         renewed: Timestamp,
@@ -107,25 +113,25 @@ impl LeaseServer {
             fences: Fences::default(),
             claims: OrderedMap::new(),
             monitors: OrderedMap::new(),
-            to_give_back: OrderedSet::new(),
+            to_release: OrderedSet::new(),
             to_renew: OrderedSet::new(),
             to_acquire: OrderedSet::new(),
             to_find: VecDeque::new(),
             by_wall_time: OrderedSet::new(),
             callers: 0,
             timers: OrderedSet::new(),
-            told: None,
+            reported: None,
             is_leaving: false,
         }
     }
 
-    /// Lets a voter keep its highest fencing number across restarts.
+    /// Lets a voter keep its highest fencing token across restarts.
     ///
     /// The server calls `store` with a `u64` in the postcard format, rarely and one call at a time. `store`
     /// answers once a loss of power cannot undo the number. `stored` is the last such number, if there is one.
     #[must_use]
     pub fn with_store(mut self, store: Server, stored: Option<u64>) -> Self {
-        self.fences.highest = Highest::with_store(store, stored);
+        self.fences.highest = HighestToken::with_store(store, stored);
         self
     }
 
@@ -135,7 +141,7 @@ impl LeaseServer {
         ServerRef::named(node, ProcessName::new(LEASE_SERVER).expect("the constant name is valid"))
     }
 
-    /// Serves a call whose name is as servers keep it.
+    /// Serves a call whose lease name is already in its wire form.
     fn serve(&mut self, cx: &mut ActorContext<'_>, call: LeaseCall, caller: Caller<LeaseReply>) {
         let reply = match call {
             LeaseCall::Acquire(name, process) => {
@@ -169,8 +175,9 @@ impl LeaseServer {
                 }
             }
             HolderCall::Fence(name, holder) => {
-                let (name, by) = (Namespace::Leases.to_wire(&name), Asker::Call(Caller::new(from)));
-                self.ask_fence(cx, Asked { name, holder, by });
+                let name = Namespace::Leases.to_wire(&name);
+                let by = Requester::Call(Caller::new(from));
+                self.ask_fence(cx, TokenRequest { name, holder, by });
             }
         }
         self.run(cx);
@@ -179,7 +186,7 @@ impl LeaseServer {
     fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
         if let Some(notice) = Notice::read(cx, from, payload) {
             self.is_leaving = notice != Notice::Left;
-        } else if let Some(mut request) = Asked::read(payload) {
+        } else if let Some(mut request) = TokenRequest::read(payload) {
             // Shards and applications ask in the same way, and only the holder tells their names apart.
             if !self.is_from_holder(cx.now(), &request) {
                 request.name = Namespace::Leases.to_wire(&request.name);
@@ -190,7 +197,7 @@ impl LeaseServer {
         }
     }
 
-    fn ask_fence(&mut self, cx: &mut ActorContext<'_>, request: Asked) {
+    fn ask_fence(&mut self, cx: &mut ActorContext<'_>, request: TokenRequest) {
         match self.is_from_holder(cx.now(), &request) {
             true => self.fences.request(cx.now(), request),
             false => request.reply(cx, None),
@@ -207,6 +214,7 @@ impl LeaseServer {
                 waiter.caller.reply(cx, &LeaseReply::Unavailable);
             }
         }
+        // The grant may have crossed the withdrawal. Then the caller does not know that it holds the lease.
         if claim.process == bid.process && claim.bids.withdraw(bid.number) {
             self.release(cx, name, bid.process);
         }
@@ -226,13 +234,14 @@ impl LeaseServer {
         if let Some(node) = self.contradicted_by() {
             return Some(LeaseReply::OtherOptions(node));
         }
-        let (now, is_full) = (cx.now(), self.claims.len() >= MAX_LEASES);
+        let now = cx.now();
+        let is_full = self.claims.len() >= MAX_LEASES;
         match self.claims.get_mut(&name) {
             Some(claim @ Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
                 if claim.process == process {
                     claim.bids.add(bid, true);
                 }
-                return self.reply_about(now, &name, Some(process));
+                return self.local_reply(now, &name, Some(process));
             }
             _ if self.callers >= MAX_LEASES => return Some(LeaseReply::Full),
             Some(Claim {
@@ -246,12 +255,14 @@ impl LeaseServer {
             None if self.is_leaving => return Some(LeaseReply::Unavailable),
             None if is_full => return Some(LeaseReply::Full),
             None => {
-                let (monitor, after) = (cx.monitor(process), self.rounds.last());
+                let monitor = cx.monitor(process);
+                let stale_round = self.rounds.last();
                 let state = State::Candidate { since: now, tries: 0, callers: vec![waiter] };
                 let bids = Bids::new(bid);
                 self.monitors.insert(monitor, name.clone());
                 self.to_acquire.insert((now, name.clone()));
-                self.claims.insert(name, Claim { process, bids, monitor, after, due: now, state });
+                self.claims
+                    .insert(name, Claim { process, bids, monitor, stale_round, due: now, state });
             }
         }
         self.callers += 1;
@@ -259,13 +270,14 @@ impl LeaseServer {
     }
 
     /// What a process is told about a lease that is held on this node. `None` if it is not.
-    fn reply_about(
+    fn local_reply(
         &self,
         now: Instant,
         name: &ProcessName,
         asking: Option<ProcessId>,
     ) -> Option<LeaseReply> {
-        let (claim, options) = (self.claims.get(name)?, self.rounds.options());
+        let claim = self.claims.get(name)?;
+        let options = self.rounds.options();
         Some(match claim.state {
             State::Candidate { .. } => return None,
             State::Holder { renewed } if now < options.kill_at(renewed.steady) => {
@@ -274,6 +286,7 @@ impl LeaseServer {
                     false => LeaseReply::Taken(claim.process),
                 }
             }
+            // The holder is being killed, and its `Down` has not arrived yet.
             State::Holder { .. } | State::Lost { .. } => LeaseReply::Unavailable,
         })
     }
@@ -284,14 +297,15 @@ impl LeaseServer {
         name: ProcessName,
         caller: Caller<LeaseReply>,
     ) -> Option<LeaseReply> {
-        let reply = self.reply_about(now, &name, None);
-        let reply =
-            reply.or_else(|| (self.to_find.len() >= MAX_LEASES).then_some(LeaseReply::Full));
-        if reply.is_none() {
-            self.to_find
-                .push_back((Subject { name, process: Serial::NODE, attempt: 0 }, Some(caller)));
+        if let Some(reply) = self.local_reply(now, &name, None) {
+            return Some(reply);
         }
-        reply
+        if self.to_find.len() >= MAX_LEASES {
+            return Some(LeaseReply::Full);
+        }
+        let subject = Subject { name, process: Serial::NODE, attempt: 0 };
+        self.to_find.push_back((subject, Some(caller)));
+        None
     }
 
     fn release(&mut self, cx: &mut ActorContext<'_>, name: ProcessName, process: ProcessId) {
@@ -319,7 +333,7 @@ impl LeaseServer {
         }
     }
 
-    /// Removes a claim and gives back its votes. Returns the requests that wait for it.
+    /// Removes a claim and releases its votes. Returns the requests that wait for it.
     fn remove(&mut self, now: Instant, name: &ProcessName) -> Vec<Waiter> {
         let Some(claim) = self.claims.remove(name) else { return Vec::new() };
         self.monitors.remove(&claim.monitor);
@@ -338,39 +352,47 @@ impl LeaseServer {
             State::Holder { .. } => (now, Vec::new()),
             State::Lost { until } => (until.max(now), Vec::new()),
         };
-        self.give_back(at, name, claim.process);
+        self.release_votes(at, name, claim.process);
         self.callers -= callers.len();
         callers
     }
 
-    /// Gives back the votes of all rounds so far. If too many wait for that, these votes expire instead.
-    fn give_back(&mut self, at: Instant, name: &ProcessName, process: ProcessId) {
-        if self.to_give_back.len() < MAX_LEASES {
-            let (name, process, attempt) = (name.clone(), process.serial, self.rounds.last());
-            self.to_give_back.insert((at, Subject { name, process, attempt }));
+    /// Releases the votes of all rounds so far. If too many wait for that, these votes expire instead.
+    fn release_votes(&mut self, at: Instant, name: &ProcessName, process: ProcessId) {
+        if self.to_release.len() < MAX_LEASES {
+            let name = name.clone();
+            let process = process.serial;
+            let attempt = self.rounds.last();
+            self.to_release.insert((at, Subject { name, process, attempt }));
         }
     }
 
     /// Acts on the results of rounds, begins the rounds that are due, and sets the timer.
     fn run(&mut self, cx: &mut ActorContext<'_>) {
-        const KINDS: [Kind; 4] = [Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find];
-        self.compare(cx);
+        const KINDS: [Kind; 4] = [Kind::Release, Kind::Renew, Kind::Acquire, Kind::Find];
+        self.compare_options(cx);
         self.kill_lapsed_holders(cx);
         self.rounds.expire(cx.now());
-        self.take_decisions(cx);
+        self.apply_decisions(cx);
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
-            self.take_decisions(cx);
+            self.apply_decisions(cx);
         }
-        let others = [self.run_fences(cx), self.tell_node(cx), self.rounds.timeout()];
+        let others = [self.run_fences(cx), self.report_condition(cx), self.rounds.timeout()];
+        self.set_timer(cx, others.into_iter().flatten().min());
+    }
+
+    /// Sets a timer for the next round that can begin, or for `other_deadline` if that is earlier.
+    fn set_timer(&mut self, cx: &mut ActorContext<'_>, other_deadline: Option<Instant>) {
         let due = [
-            (Kind::GiveBack, self.to_give_back.first().map(|(at, _)| *at)),
+            (Kind::Release, self.to_release.first().map(|(at, _)| *at)),
             (Kind::Renew, self.to_renew.first().map(|(at, _)| *at)),
             (Kind::Acquire, self.to_acquire.first().map(|(at, _)| *at)),
         ];
         let due =
             due.into_iter().filter_map(|(kind, at)| at.filter(|_| self.rounds.can_begin(kind)));
+        // Timers are never canceled. Forget those that have fired, and add one only if it is the earliest.
         self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
-        if let Some(at) = due.chain(others.into_iter().flatten()).min()
+        if let Some(at) = due.chain(other_deadline).min()
             && self.timers.first().is_none_or(|first| at < *first)
         {
             self.timers.insert(at);
@@ -378,14 +400,16 @@ impl LeaseServer {
         }
     }
 
-    /// Gives out the fencing numbers that the voters have confirmed. Returns when more is to do.
+    /// Gives out the fencing tokens that the voters have confirmed. Returns when more is to do.
     fn run_fences(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         let due = self.fences.run(cx, &self.rounds);
         for (request, fence) in mem::take(&mut self.fences.results) {
+            // The holder may have lost its lease while the token was in flight.
             let fence = fence.filter(|_| self.is_from_holder(cx.now(), &request));
             request.reply(cx, fence);
         }
-        // A voter that has elected the holder may be gone, and another one may have refused it.
+        // A token needs a quorum of live voters that vote for the holder. One of those that elected it may be
+        // gone, so renew early to collect the other votes.
         for name in mem::take(&mut self.fences.to_renew) {
             if let Some(claim) = self.claims.get_mut(&name)
                 && self.to_renew.remove(&(claim.due, name.clone()))
@@ -397,20 +421,20 @@ impl LeaseServer {
         due
     }
 
-    fn is_from_holder(&self, now: Instant, request: &Asked) -> bool {
-        let reply = self.reply_about(now, &request.name, Some(request.holder));
+    fn is_from_holder(&self, now: Instant, request: &TokenRequest) -> bool {
+        let reply = self.local_reply(now, &request.name, Some(request.holder));
         matches!(reply, Some(LeaseReply::Held(_)))
     }
 
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         if let Some(mut mail) = self.rounds.take_mail(cx, signal) {
             self.rounds.peers.on_mail(cx, &mut mail);
-            // Before any vote is given.
-            self.compare(cx);
+            // The same mail may hold a conflicting introduction and a request for votes.
+            self.compare_options(cx);
             self.fences.on_mail(cx, &self.rounds, &mut mail);
-            let room = MAX_LEASES.saturating_sub(self.to_give_back.len());
+            let room = MAX_LEASES.saturating_sub(self.to_release.len());
             for subject in self.rounds.on_mail(cx, mail).into_iter().take(room) {
-                self.to_give_back.insert((cx.now(), subject));
+                self.to_release.insert((cx.now(), subject));
             }
         } else {
             self.fences.highest.on_signal(cx.now(), signal);
@@ -421,16 +445,17 @@ impl LeaseServer {
 
     /// Begins a round with what is due. Returns `false` if nothing is.
     fn begin(&mut self, cx: &mut ActorContext<'_>, kind: Kind) -> bool {
-        let (now, options) = (cx.now(), self.rounds.options());
+        let now = cx.now();
+        let options = self.rounds.options();
         // The next try of a renewal does not wait for the end of this one.
-        let (retry, kill_after) =
-            (options.slot(now + options.shortest() / 8), options.kill_after());
-        let Self { rounds, claims, to_give_back, to_renew, to_acquire, to_find, .. } = self;
+        let retry = options.slot(now + options.min_length() / 8);
+        let kill_after = options.kill_after();
+        let Self { rounds, claims, to_release, to_renew, to_acquire, to_find, .. } = self;
         let item = |name, process: ProcessId| {
             (Subject { name, process: process.serial, attempt: 0 }, None)
         };
         rounds.begin(cx, kind, || match kind {
-            Kind::GiveBack => pop_due(to_give_back, now).map(|subject| (subject, None)),
+            Kind::Release => pop_due(to_release, now).map(|subject| (subject, None)),
             Kind::Find => to_find.pop_front(),
             Kind::Acquire => {
                 let name = pop_due(to_acquire, now)?;
@@ -440,6 +465,7 @@ impl LeaseServer {
             Kind::Renew => loop {
                 let name = pop_due(to_renew, now)?;
                 let claim = claims.get_mut(&name)?;
+// Renewing for a holder that is being killed would only delay the failover.
                 if matches!(claim.state, State::Holder { renewed } if now < renewed.steady + kill_after) {
                     claim.due = retry;
                     to_renew.insert((retry, name.clone()));
@@ -477,7 +503,7 @@ impl GenServer for LeaseServer {
             LeaseCall::Acquire(name, process) => LeaseCall::Acquire(to_wire(name), process),
             LeaseCall::Release(name, process) => LeaseCall::Release(to_wire(name), process),
             LeaseCall::Holder(name) => LeaseCall::Holder(to_wire(name)),
-            of_server => of_server,
+            from_peer => from_peer,
         };
         self.serve(cx, call, caller);
         CallResult::later()
@@ -495,7 +521,7 @@ impl GenServer for LeaseServer {
 
     fn handle_cast(&mut self, cast: LeaseCast, _: &mut ActorContext<'_>) -> Next<Self> {
         let LeaseCast::GiveBack(name, holder, attempt) = cast;
-        self.rounds.votes.give_back(&name, holder, attempt);
+        self.rounds.votes.release(&name, holder, attempt);
         Next::Wait
     }
 
@@ -518,14 +544,14 @@ impl GenServer for LeaseServer {
     }
 
     /// The node kills the holders that are left. Their votes expire, because a killed task may finish its
-    /// step. All other votes are given back.
+    /// step. All other votes are released.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         for (name, claim) in mem::take(&mut self.claims) {
             if matches!(claim.state, State::Candidate { .. }) {
-                self.give_back(cx.now(), &name, claim.process);
+                self.release_votes(cx.now(), &name, claim.process);
             }
         }
-        while self.begin(cx, Kind::GiveBack) {}
+        while self.begin(cx, Kind::Release) {}
     }
 }
 

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::options::Terms;
+use super::options::VoterSet;
 use super::peers::Peers;
 use super::quorum::is_majority;
 use super::votes::{Owner, Verdict};
@@ -46,7 +46,7 @@ impl Tally {
         };
         let rivals = || self.0.iter().filter_map(|(voter, _)| owner(*voter));
         let has_vote = |rival: Owner, voter| owner(voter).filter(|it| it.process == rival.process);
-        // Votes of different attempts prove nothing: the candidate may have given back one before it got
+        // Votes of different attempts prove nothing: the candidate may have released one before it got
         // the other.
         let has_won = |rival: &Owner| {
             let is_same = |it: Owner| rival.is_holder || it.attempt == rival.attempt;
@@ -56,6 +56,7 @@ impl Tally {
             return Some(Outcome::Taken(holder.process));
         }
         let is_open = |voter| asked.contains(&voter) && verdict(voter).is_none();
+        // Wait while an outstanding verdict can still elect this candidate or a rival.
         let leads = |rival| elects(peers, rival, |it| has_vote(rival, it).is_some());
         let may_win =
             |rival| elects(peers, rival, |it| has_vote(rival, it).is_some() || is_open(it));
@@ -63,6 +64,7 @@ impl Tally {
         if !rivals().any(leads) && (can_win || rivals().any(may_win)) {
             return None;
         }
+        // Nobody wins this round. It is a split vote if a quorum is able to vote at all.
         let can_vote = |voter| is_yes(voter) || owner(voter).is_some() || is_open(voter);
         let best = rivals().min_by_key(|rival| (!rival.is_holder, rival.process));
         let differs = self.0.iter().rfind(|(_, verdict)| *verdict == Verdict::OtherOptions);
@@ -77,7 +79,7 @@ impl Tally {
 /// Whether these votes are enough for a process. A node that has not begun a change needs only the previous voters.
 fn elects(peers: &Peers, rival: Owner, has: impl Fn(NodeId) -> bool) -> bool {
     let theirs = peers.options_of(rival.process.node);
-    let is_behind = |terms: &&Terms| theirs.is_none_or(|options| options.current == **terms);
+    let is_behind = |set: &&VoterSet| theirs.is_none_or(|options| options.current == **set);
     let previous = peers.options.previous.as_ref().filter(is_behind);
-    peers.quorum.is_met(&has) || previous.is_some_and(|terms| is_majority(&terms.voters, &has))
+    peers.quorum.is_met(&has) || previous.is_some_and(|set| is_majority(&set.voters, &has))
 }

@@ -1,7 +1,7 @@
-//! Votes that were given back while a voter may have been away.
+//! Votes that were released while a voter may have been away.
 //!
 //! Such a voter keeps its vote for the length of a lease. If another voter restarts meanwhile, the name
-//! has no majority. So the server gives the votes back again when the voter returns.
+//! has no majority. So the server releases the votes again when the voter returns.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ use super::rounds::Subject;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, NodeId};
 
-/// The rounds that gave votes back and that some voter has not answered, by their numbers.
+/// The rounds that released votes and that some voter has not answered, by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
     rounds: OrderedMap<u64, Round>,
@@ -80,7 +80,8 @@ mod tests {
     fn a_round_is_kept_until_all_confirm_its_votes_expire_or_room_is_needed() {
         let subject =
             Subject { name: ProcessName::new("a").unwrap(), process: Serial(1), attempt: 1 };
-        let ([a, b], at) = ([1, 2].map(NodeId::from_u64), Instant::from_secs);
+        let [a, b] = [1, 2].map(NodeId::from_u64);
+        let at = Instant::from_secs;
         let mut unconfirmed = Unconfirmed::default();
         for number in 1..=3 {
             unconfirmed.add((number, at(number)), vec![a, b], vec![subject.clone()]);

@@ -13,7 +13,7 @@ pub const MAX_VOTES: usize = 1 << 22;
 #[derive(Debug)]
 pub(super) struct Votes {
     length: Duration,
-    /// The time from which on votes are given.
+    /// When this voter begins to vote.
     begin: Instant,
     /// The time at which expired votes are removed next.
     sweep: Instant,
@@ -55,11 +55,12 @@ pub(super) enum Verdict {
 impl Votes {
     /// Creates the votes of a node that gives them from `begin` on.
     pub(super) fn new(begin: Instant, length: Duration, max: usize) -> Self {
-        let (given, next) = (OrderedMap::new(), OrderedMap::new());
+        let given = OrderedMap::new();
+        let next = OrderedMap::new();
         Self { length, begin, sweep: begin, given, next, max }
     }
 
-    /// The time from which on votes are given.
+    /// When this voter begins to vote.
     pub(super) const fn begin(&self) -> Instant {
         self.begin
     }
@@ -82,7 +83,8 @@ impl Votes {
                 }
                 return Verdict::Taken(other);
             }
-            // A request that comes late must not let the end of its attempt free the vote.
+            // A delayed request must not lower the attempt. The release of that old attempt would free a vote
+            // on which a newer one relies.
             Some(before) if before.attempt > owner.attempt => owner = before,
             None if self.given.len() >= self.max && !self.given.contains_key(name) => {
                 return Verdict::Unavailable;
@@ -99,7 +101,7 @@ impl Votes {
     }
 
     /// Frees a vote, unless it was given for a later attempt.
-    pub(super) fn give_back(&mut self, name: &ProcessName, process: ProcessId, attempt: u64) {
+    pub(super) fn release(&mut self, name: &ProcessName, process: ProcessId, attempt: u64) {
         let same = |vote: &Vote| vote.owner.process == process && vote.owner.attempt <= attempt;
         if self.next.get(name).is_some_and(same) {
             self.next.remove(name);

@@ -15,28 +15,31 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId, ProcessName};
 
 /// How long a candidate tries again while the votes are split, at most.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The shortest pause between two tries.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
+const SPLIT_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest delay between two attempts.
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
 
 impl LeaseServer {
-    pub(super) fn take_decisions(&mut self, cx: &mut ActorContext<'_>) {
+    /// Applies the decided rounds, and gives the node the new deadlines of the renewed leases.
+    pub(super) fn apply_decisions(&mut self, cx: &mut ActorContext<'_>) {
         let mut renewed: OrderedMap<Instant, Vec<_>> = OrderedMap::new();
         for Decision { kind, round, began, item, outcome } in mem::take(&mut self.rounds.decisions)
         {
             let (Subject { name, process, .. }, caller) = item;
             let outcome = self.contradicted_by().map_or(outcome, Outcome::OtherOptions);
-            let counts = |claim: &Claim| claim.process.serial == process && round > claim.after;
+            let is_current =
+                |claim: &Claim| claim.process.serial == process && round > claim.stale_round;
             match (kind, caller) {
                 (Kind::Find, Some(caller)) => caller.reply(cx, &reply_of(outcome)),
-                _ if !self.claims.get(&name).is_some_and(counts) => {}
+                // The claim was withdrawn or replaced while the round was in flight.
+                _ if !self.claims.get(&name).is_some_and(is_current) => {}
                 (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
                 (Kind::Renew, _) => {
                     if self.on_renew_result(cx, &name, began, outcome) {
                         renewed.entry(began.steady).or_default().push((process, name));
                     }
                 }
-                (Kind::GiveBack | Kind::Find, _) => {}
+                (Kind::Release | Kind::Find, _) => {}
             }
         }
         for (began, leases) in renewed {
@@ -74,11 +77,12 @@ impl LeaseServer {
         false
     }
 
-    /// Notes that a round that began at this time has won. Returns the state before.
+    /// Makes the claim a holder from `began` on, and schedules its renewal. Returns the previous state.
     fn hold(&mut self, name: &ProcessName, began: Timestamp) -> Option<State> {
-        let (claim, options) = (self.claims.get_mut(name)?, self.rounds.options());
+        let claim = self.claims.get_mut(name)?;
+        let options = self.rounds.options();
         self.to_renew.remove(&(claim.due, name.clone()));
-        claim.due = options.slot(began.steady + options.shortest() / 4);
+        claim.due = options.slot(began.steady + options.min_length() / 4);
         self.to_renew.insert((claim.due, name.clone()));
         if let State::Holder { renewed } = claim.state {
             self.by_wall_time.remove(&(renewed.wall, name.clone()));
@@ -95,20 +99,22 @@ impl LeaseServer {
         outcome: Outcome,
     ) {
         let Some(claim) = self.claims.get(name) else { return };
-        let (now, process, monitor) = (cx.now(), claim.process, claim.monitor);
+        let now = cx.now();
+        let process = claim.process;
+        let monitor = claim.monitor;
         let kill_at = self.rounds.options().kill_at(began.steady);
         // The machine may have been suspended while the votes were in flight.
         let is_in_time =
             self.rounds.clock.now(cx).since(began) < self.rounds.options().kill_after();
         let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
-        // Whether the candidate gives way to a rival, if it tries again.
+        // `Some` if a retry may succeed. It says whether the candidate first releases its votes for a rival.
         let yields = match outcome {
             Outcome::Won if is_in_time => {
                 Order::KillAt(kill_at, vec![(process.serial, name.clone())]).give(cx);
                 if let Some(State::Candidate { callers, .. }) = self.hold(name, began) {
                     self.callers -= callers.len();
                     for Waiter { process: asking, caller, .. } in callers {
-                        let reply = self.reply_about(now, name, Some(asking));
+                        let reply = self.local_reply(now, name, Some(asking));
                         caller.reply(cx, &reply.unwrap_or(LeaseReply::Unavailable));
                     }
                 }
@@ -119,7 +125,9 @@ impl LeaseServer {
             Outcome::Taken(other) if is_here(other) => Some(false),
             _ => None,
         };
-        if yields.is_some_and(|yields| self.try_again(now, name, now.since(began.steady), yields)) {
+        if yields
+            .is_some_and(|yields| self.schedule_retry(now, name, now.since(began.steady), yields))
+        {
             return;
         }
         let reply = match outcome {
@@ -132,28 +140,28 @@ impl LeaseServer {
     }
 
     /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps
-    /// its votes and asks again first. The others give back theirs, so it wins.
-    fn try_again(
+    /// its votes and asks again first. The others release theirs, so it wins.
+    fn schedule_retry(
         &mut self,
         now: Instant,
         name: &ProcessName,
         took: Duration,
         yields: bool,
     ) -> bool {
-        let length = self.rounds.options().shortest();
+        let length = self.rounds.options().min_length();
         let Some(claim) = self.claims.get_mut(name) else { return false };
         let State::Candidate { since, tries, .. } = &mut claim.state else { return false };
         *tries += 1;
-        if *tries > 2 && now.since(*since) >= PATIENCE.min(length / 2) {
+        if *tries > 2 && now.since(*since) >= SPLIT_VOTE_TIMEOUT.min(length / 2) {
             return false;
         }
-        let pause = took.max(MIN_PAUSE * *tries).min(length / 32);
-        claim.due = now + pause * if yields { 4 } else { 1 };
-        claim.after = self.rounds.last();
+        let delay = took.max(MIN_BACKOFF * *tries).min(length / 32);
+        claim.due = now + delay * if yields { 4 } else { 1 };
+        claim.stale_round = self.rounds.last();
         self.to_acquire.insert((claim.due, name.clone()));
         let process = claim.process;
         if yields {
-            self.give_back(now, name, process);
+            self.release_votes(now, name, process);
         }
         true
     }

@@ -11,12 +11,12 @@ use crate::services::leases::dissent::Dissent;
 use crate::types::{Instant, NodeId};
 
 impl LeaseServer {
-    /// Follows the options of the peers. Kills all holders if they contradict this node.
-    pub(super) fn compare(&mut self, cx: &mut ActorContext<'_>) {
+    /// Compares options with the peers. Kills all holders if they contradict this node.
+    pub(super) fn compare_options(&mut self, cx: &mut ActorContext<'_>) {
         let rounds = &mut self.rounds;
         rounds.peers.run(cx);
         if mem::take(&mut rounds.peers.has_step_ended) && rounds.options().previous.is_some() {
-            self.fences.carry(cx.now(), cx.now());
+            self.fences.sync(cx.now(), cx.now());
         }
         if !rounds.dissent.update(cx.now(), &mut rounds.peers) {
             return;
@@ -37,41 +37,45 @@ impl LeaseServer {
     }
 
     /// Tells the node of a new condition. Returns when time alone may change it.
-    pub(super) fn tell_node(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
-        let (now, peers, begin) = (cx.now(), &self.rounds.peers, self.rounds.votes.begin());
+    pub(super) fn report_condition(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
+        let now = cx.now();
+        let peers = &self.rounds.peers;
+        let begin = self.rounds.votes.begin();
         // Until a voter has told otherwise, a change of the voters may count on this node.
         let is_counted = now < begin && peers.is_counted != Some(false);
         let votes_from = (peers.options.is_voter(peers.me) || is_counted).then_some(begin);
         let voters = peers.quorum.nodes().to_vec();
         let condition = Condition { votes_from, status: self.status(now), voters };
-        if self.told.as_ref() != Some(&condition) {
+        if self.reported.as_ref() != Some(&condition) {
             Order::Condition(condition.clone()).give(cx);
-            self.told = Some(condition);
+            self.reported = Some(condition);
         }
         let overdue = self.fences.overdue_at(&peers.options);
         let times = [Some(begin), self.rounds.dissent.ends_at, peers.compare.at, overdue];
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
-    /// The most serious thing that keeps this node from its work.
+    /// The most serious problem of this node, if it has any.
     fn status(&self, now: Instant) -> LeaseStatus {
-        let (peers, highest) = (&self.rounds.peers, &self.fences.highest);
+        let peers = &self.rounds.peers;
+        let highest = &self.fences.highest;
         let Dissent { difference, contradiction, .. } = &self.rounds.dissent;
-        let (options, is_voter) = (&peers.options, peers.options.is_voter(peers.me));
+        let options = &peers.options;
+        let is_voter = peers.options.is_voter(peers.me);
         let is_confirmed = peers.quorum.is_met(|node| peers.agrees(node));
-        let is_young = now < self.rounds.votes.begin();
+        let is_starting = now < self.rounds.votes.begin();
         let unconfirmed = difference.as_ref().filter(|_| !is_confirmed);
         if let Some(it) = contradiction.as_ref().or(unconfirmed) {
             LeaseStatus::OtherOptions(it.text.clone())
         } else if let Some(error) = highest.store_error() {
             LeaseStatus::NotStored(error.into())
-        } else if is_young && (is_voter || peers.is_counted == Some(true)) {
+        } else if is_starting && (is_voter || peers.is_counted == Some(true)) {
             LeaseStatus::Waiting(options.start_wait())
-        } else if !is_young && !is_confirmed {
+        } else if !is_starting && !is_confirmed {
             LeaseStatus::NoMajority
         } else if is_voter && highest.get().is_none() {
             LeaseStatus::NoNumber
-        } else if !is_young && self.fences.overdue_at(options).is_some_and(|at| at <= now) {
+        } else if !is_starting && self.fences.overdue_at(options).is_some_and(|at| at <= now) {
             LeaseStatus::NoFences
         } else if let Some(difference) = difference {
             LeaseStatus::Stray(difference.text.clone())

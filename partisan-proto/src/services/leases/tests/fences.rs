@@ -1,4 +1,4 @@
-//! Tests of fencing numbers. Tests on whole nodes are in the service simulator.
+//! Tests of fencing tokens. Tests on whole nodes are in the service simulator.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::{Effect, Mail, Order, Solo};
 use crate::services::leases::fences::{Answer, Question, write_question};
-use crate::services::leases::highest::{Highest, Memory};
+use crate::services::leases::highest::{HighestToken, TokenReport};
 use crate::services::leases::peers::Peers;
 use crate::services::leases::*;
 use crate::types::{Bounded, CallError, Duration, Incarnation, Serial, read_whole, write_whole};
@@ -28,21 +28,21 @@ fn name() -> ProcessName {
     ProcessName::new("w").unwrap()
 }
 
-/// Lets server 1 recall its number from the servers 2, 3 and so on.
-fn recall(options: LeaseOptions, memories: &[Memory]) -> Highest {
-    let memories: Vec<_> = (2..).map(NodeId::from_u64).zip(memories.iter().copied()).collect();
-    let mut highest = Highest::default();
-    highest.recall(server(1), &Peers::new(options), &memories);
+/// Lets server 1 recover its number from the servers 2, 3 and so on.
+fn recover(options: LeaseOptions, reports: &[TokenReport]) -> HighestToken {
+    let reports: Vec<_> = (2..).map(NodeId::from_u64).zip(reports.iter().copied()).collect();
+    let mut highest = HighestToken::default();
+    highest.recover(server(1), &Peers::new(options), &reports);
     highest
 }
 
-fn recalled(voters: u64, memories: &[Memory]) -> Option<u64> {
-    recall(options(&Vec::from_iter(1..=voters)), memories).get()
+fn recalled(voters: u64, reports: &[TokenReport]) -> Option<u64> {
+    recover(options(&Vec::from_iter(1..=voters)), reports).get()
 }
 
 #[test]
 fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
-    let (kept, lost) = (Memory::Kept, |number| Memory::Lost(server(number)));
+    let (kept, lost) = (TokenReport::Kept, |number| TokenReport::Lost(server(number)));
     assert_eq!(recalled(3, &[kept(700)]), None);
     assert_eq!(recalled(3, &[kept(700), kept(900)]), Some(900));
     assert_eq!(recalled(5, &[kept(700), kept(900), lost(4)]), None);
@@ -52,26 +52,26 @@ fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
 #[test]
 fn a_majority_without_numbers_begins_above_its_incarnations() {
     assert_eq!(recalled(1, &[]), Some(100));
-    assert_eq!(recalled(3, &[Memory::Lost(server(2)), Memory::Kept(900)]), Some(900));
-    let first = recall(three_voters(), &[Memory::Lost(server(2))]);
-    assert_eq!(recalled(3, &[first.memory(server(1), server(2))]), Some(200), "it took part");
-    assert_eq!(recalled(3, &[first.memory(server(1), server(3))]), None);
+    assert_eq!(recalled(3, &[TokenReport::Lost(server(2)), TokenReport::Kept(900)]), Some(900));
+    let first = recover(three_voters(), &[TokenReport::Lost(server(2))]);
+    assert_eq!(recalled(3, &[first.report(server(1), server(2))]), Some(200), "it took part");
+    assert_eq!(recalled(3, &[first.report(server(1), server(3))]), None);
 }
 
 #[test]
 fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
     let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
-    let (kept, lost) = (Memory::Kept, Memory::Lost(server(2)));
-    assert_eq!(recall(both(), &[lost, kept(700)]).get(), None);
-    assert_eq!(recall(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
+    let (kept, lost) = (TokenReport::Kept, TokenReport::Lost(server(2)));
+    assert_eq!(recover(both(), &[lost, kept(700)]).get(), None);
+    assert_eq!(recover(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
 }
 
 #[test]
 fn a_number_that_is_older_than_the_time_of_day_is_not_used() {
-    assert_eq!(recalled(3, &[Memory::Kept(7), Memory::Kept(9)]), Some(100));
+    assert_eq!(recalled(3, &[TokenReport::Kept(7), TokenReport::Kept(9)]), Some(100));
     for (stored, expected) in [(7, 100), (700, 700)] {
         let store = Server::Function(NodeId::from_u64(1), name());
-        let mut highest = Highest::with_store(store, Some(stored));
+        let mut highest = HighestToken::with_store(store, Some(stored));
         highest.start(Instant::ZERO, server(1));
         assert_eq!(highest.get(), Some(expected));
     }
@@ -81,7 +81,7 @@ fn three_voters() -> LeaseOptions {
     options(&[1, 2, 3])
 }
 
-/// A voter that has run for a lease. The others take only calls, so it lacks its highest number.
+/// A voter that has run for a lease. The others take only calls, so it lacks its highest token.
 fn one_of_three() -> Solo<ServerProcess<LeaseServer>> {
     let mut solo = Solo::start(ServerProcess::new(LeaseServer::new(three_voters())));
     solo.advance(LENGTH);

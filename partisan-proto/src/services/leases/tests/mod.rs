@@ -7,7 +7,7 @@ mod fences;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
-use super::options::Terms;
+use super::options::VoterSet;
 use super::peers::Peers;
 use super::rounds::{Kind, Question, Subject};
 use super::tally::{Outcome, Tally};
@@ -37,7 +37,7 @@ fn process(number: u64) -> ProcessId {
 
 fn options(voters: &[u64]) -> LeaseOptions {
     let voters = voters.iter().copied().map(NodeId::from_u64).collect();
-    LeaseOptions::of(Terms { voters, length: LENGTH })
+    LeaseOptions::of(VoterSet { voters, length: LENGTH })
 }
 
 fn candidate(number: u64, attempt: u64) -> Owner {
@@ -57,12 +57,12 @@ fn a_vote_belongs_to_one_process_until_it_expires() {
     assert_eq!(votes.ask(at(15), &name, holder(1, 2)), Verdict::Yes);
     assert_eq!(votes.ask(at(22), &name, candidate(2, 1)), Verdict::Taken(holder(1, 2)));
     assert_eq!(votes.ask(at(23), &name, candidate(2, 1)), Verdict::Yes);
-    votes.give_back(&name, process(2), 0);
-    votes.give_back(&name, process(1), 9);
+    votes.release(&name, process(2), 0);
+    votes.release(&name, process(1), 9);
     assert_eq!(votes.owner(at(24), &name), Some(candidate(2, 1)), "this was for others");
     let other = ProcessName::new("other").unwrap();
     assert_eq!(votes.ask(at(24), &other, candidate(1, 3)), Verdict::Unavailable, "the limit");
-    votes.give_back(&name, process(2), 1);
+    votes.release(&name, process(2), 1);
     assert_eq!(votes.ask(at(24), &other, candidate(1, 3)), Verdict::Yes);
 }
 
@@ -71,7 +71,7 @@ fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
     let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
     votes.ask(at(9), &name, candidate(1, 2));
     votes.ask(at(9), &name, candidate(1, 1));
-    votes.give_back(&name, process(1), 1);
+    votes.release(&name, process(1), 1);
     assert_eq!(votes.owner(at(9), &name), Some(candidate(1, 2)));
 }
 
@@ -80,7 +80,7 @@ fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
     let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
     votes.ask(at(9), &name, candidate(2, 1));
     assert_eq!(votes.ask(at(9), &name, holder(1, 5)), Verdict::Taken(candidate(2, 1)));
-    votes.give_back(&name, process(2), 1);
+    votes.release(&name, process(2), 1);
     assert_eq!(votes.ask(at(9), &name, candidate(3, 1)), Verdict::Taken(holder(1, 5)));
 }
 
@@ -107,7 +107,7 @@ fn only_an_elected_process_is_named() {
 fn questions_and_verdicts_keep_their_encoding() {
     let options = options(&[2]);
     let subject = Subject { name: ProcessName::new("w").unwrap(), process: Serial(5), attempt: 6 };
-    for (number, kind) in (0..).zip([Kind::GiveBack, Kind::Renew, Kind::Acquire, Kind::Find]) {
+    for (number, kind) in (0..).zip([Kind::Release, Kind::Renew, Kind::Acquire, Kind::Find]) {
         let (options, subjects) = (options.clone(), vec![subject.clone()]);
         let question = Question { kind, options, incarnation: Incarnation(3), subjects };
         assert_eq!(write_whole(&question).unwrap()[..], [number, 1, 2, 8, 0, 3, 1, 1, b'w', 5, 6]);
