@@ -156,7 +156,8 @@ fn repeated_and_false_call_outcomes_are_reported() {
     let found = |target: Target, errors: &[CallError]| {
         let (server, payload) = (Server::Process(target), Bytes::from_static(b"?"));
         let lane = Lane::default();
-        let ask = ProcessAct::Call { number: 1, server, payload, timeout: None, lane };
+        let timeout = Some(Duration::from_secs(5));
+        let ask = ProcessAct::Call { number: 1, server, payload, timeout, lane };
         let answer = |error: &CallError| {
             let signal = Signal::Answer { number: 1, result: Err(error.clone()) };
             Action::Signal { process: owner, signal }

@@ -104,7 +104,10 @@ impl Outcomes {
                 known.was_nobody_since(target, asked.step)
             }
             (Err(CallError::Failed(Failure::Overloaded)), server) => {
-                known.was_full_since(server.node(), asked.step)
+                let caller = id(world, step.node);
+                let is_shed = asked.timeout.is_some()
+                    && known.lanes.was_overloaded_since(caller, server.node(), asked.step);
+                is_shed || known.was_full_since(server.node(), asked.step)
             }
             (Err(CallError::Failed(Failure::Exited(reason))), _) => ended(reason),
             _ => false,

@@ -1,4 +1,4 @@
-//! Records which connections were lost, and when.
+//! Records which connections were lost or overloaded, and when.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,10 @@ pub(super) struct Lanes {
     /// The last step in which a connection broke, by node and peer. The peer is `None` if it is
     /// unknown.
     broken: BTreeMap<(usize, Option<NodeId>), u64>,
+    /// The open connections that have been full, each with the [`expired_calls`] of its node before that.
+    congested: BTreeMap<(usize, ConnectionId), u64>,
+    /// The last step in which a lane could shed load, by node and peer.
+    overloaded: BTreeMap<(NodeId, NodeId), u64>,
 }
 
 impl Lanes {
@@ -27,6 +31,11 @@ impl Lanes {
                 self.open.extend(peer.map(|peer| ((node, connection), peer)));
             }
             Happened::Closed(connection) => self.broke(node, connection, now),
+            Happened::Congested(connection) => {
+                self.congested
+                    .entry((node, connection))
+                    .or_insert_with(|| expired_calls(world, node));
+            }
             _ => {}
         }
         for action in step.actions {
@@ -34,15 +43,36 @@ impl Lanes {
                 self.broke(node, *connection, now);
             }
         }
+        self.note_overload(world, node, now);
+    }
+
+    /// A lane may shed load only if it has been full, a call has expired since, and calls still wait for room.
+    fn note_overload(&mut self, world: &World, node: usize, now: u64) {
+        for (lane, before) in self.congested.iter().filter(|((of, _), _)| *of == node) {
+            if world.hosts()[node].node().is_some_and(|it| it.has_unsent_calls())
+                && expired_calls(world, node) > *before
+                && let Some(peer) = self.open.get(lane)
+            {
+                self.overloaded.insert((id(world, node), *peer), now);
+            }
+        }
+    }
+
+    /// Whether either end of a lane between two nodes could shed load at some time since this step.
+    pub(super) fn was_overloaded_since(&self, node: NodeId, peer: NodeId, step: u64) -> bool {
+        let ends = [(node, peer), (peer, node)];
+        ends.iter().any(|end| self.overloaded.get(end).is_some_and(|last| *last >= step))
     }
 
     fn broke(&mut self, node: usize, connection: ConnectionId, now: u64) {
         let peer = self.open.remove(&(node, connection));
+        self.congested.remove(&(node, connection));
         self.broken.insert((node, peer), now);
     }
 
     pub(super) fn crashed(&mut self, node: usize) {
         self.open.retain(|(of, _), _| *of != node);
+        self.congested.retain(|(of, _), _| *of != node);
     }
 
     /// Whether the node lost a connection to another one since this step.
@@ -50,4 +80,10 @@ impl Lanes {
         let lost = |peer| self.broken.get(&(node, peer)).is_some_and(|broken| *broken >= step);
         lost(Some(peer)) || lost(None)
     }
+}
+
+/// How many calls of a node have timed out, and how many of its answers it has dropped.
+fn expired_calls(world: &World, node: usize) -> u64 {
+    let calls = world.hosts()[node].node().map(|node| node.counters().calls);
+    calls.map_or(0, |calls| calls.timeouts + calls.unsent)
 }

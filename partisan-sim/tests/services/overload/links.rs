@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::Config;
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload;
 use partisan_sim::services::Simulation;
-use partisan_sim::tier;
+use partisan_sim::{Scenario, tier};
 use partisan_tokio::{CallOptions, Failure, LocalCluster};
 
 use super::{Load, MILLISECOND, Outcome, TIMEOUT, dropped_after, sweep};
@@ -109,6 +111,22 @@ fn impatient_callers_neither_fail_nor_slow_down_patient_uploads() {
         }
         Ok::<_, String>(())
     });
+}
+
+/// With this seed a lane is full for 13 s. Answers expire behind it, and it then refuses a call.
+#[test]
+fn the_checker_of_outcomes_accepts_a_refusal_by_an_overloaded_lane() {
+    let scenario = Scenario {
+        seed: 7_100_135,
+        load: workload::Load::Processes,
+        faults: FaultClass::every(),
+        bootstrap: None,
+        trace: Some((100_000, Some(1))),
+        ..Scenario::default()
+    };
+    let report = scenario.run();
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    assert!(report.trace.iter().any(|line| line.contains("Failed(Overloaded)")));
 }
 
 /// Calls without a timeout never expire, so only the bound limits them.
