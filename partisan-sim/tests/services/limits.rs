@@ -57,7 +57,7 @@ async fn run(
     let devices =
         Keyed::start(&leases, KeyedOptions::new("devices").unwrap(), create).await.unwrap();
     let keys: Vec<_> = (0..servers).map(|key| key.to_string()).collect();
-    for keys in keys.chunks(500) {
+    for keys in keys.chunks(10) {
         // The count of survivors shows each failure.
         join_all(keys.iter().map(async |key| devices.call(key, &gateway.id()).await)).await;
     }
@@ -92,9 +92,9 @@ fn the_default_limits_suffice_for_the_most_keyed_servers() {
 fn a_limit_that_is_reached_often_names_its_setting_once() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| {
         let mut config = Config::default();
-        config.processes.max_monitors = 1;
-        config.processes.max_timers = 8;
-        let (_, settings) = run(&simulation, config, 10).await;
+        config.processes.max_monitors = 30;
+        config.processes.max_timers = 4 * 40;
+        let (_, settings) = run(&simulation, config, 50).await;
         assert_eq!(settings, ["processes.max_monitors", "processes.max_timers"]);
         Ok::<_, String>(())
     });

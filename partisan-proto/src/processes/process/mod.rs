@@ -27,13 +27,13 @@ use core::hash::Hash;
 
 use self::leasing::Leasing;
 pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
-pub(crate) use self::limits::{Limit, LimitReports};
+use self::limits::{Limit, LimitReports};
 use self::links::Links;
 use self::listeners::Listeners;
 use self::membership::Membership;
 use self::order::SignalOrder;
 use self::subscriptions::Subscriptions;
-use self::timers::Late;
+pub(crate) use self::timers::Late;
 use self::timers::SendLater;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
