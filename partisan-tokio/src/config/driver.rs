@@ -65,8 +65,8 @@ pub struct DriverConfig {
     /// default is 5 s.
     #[serde(with = "duration_text")]
     pub answer_deadline: Duration,
-    /// How long processes that trap exits may take to end when the node stops. Then they are
-    /// killed. Default 5 s.
+    /// How long processes that trap exits may take to end when the node stops, and running functions and
+    /// handlers to finish. Then they are killed. Default 5 s.
     #[serde(with = "duration_text")]
     pub process_grace: Duration,
     /// The maximum number of registered functions that run for requests at a time: 1 to 1,048,576.

@@ -246,8 +246,10 @@ async fn functions_can_be_removed_and_have_their_own_set_of_names() {
 }
 
 #[tokio::test]
-async fn stopping_a_node_ends_its_running_functions() {
-    let (a, b) = pair().await;
+async fn stopping_a_node_ends_the_functions_that_outlast_the_grace() {
+    let hasty =
+        DriverConfig { process_grace: Duration::from_millis(50), ..DriverConfig::default() };
+    let (a, b) = pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
     let running = Arc::new(Semaphore::new(0));
     let begun = Arc::clone(&running);
     a.register_function("forever", move |()| {

@@ -23,9 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// complete. It spawns no process from then on. So keyed servers end first, while all that they
 /// need still runs.
 ///
-/// 1. The functions and handlers in flight finish, while the processes that they may call still run. The next
-///    phase begins after half of the grace at the latest, because they may be waiting for one of those to end.
-///    They are killed after the whole grace.
+/// 1. The functions and handlers in flight finish, while the processes that they may call still run. They may be
+///    waiting for one of those to end, so the next phase begins after half of the grace, or 2.5 s at most. They
+///    are killed after the whole grace.
 /// 2. The node asks its processes to end. A supervisor ends its children itself, in reverse order.
 ///    The servers of the library go on, so they renew leases and give back those of ended holders.
 ///    A process that is left after the grace is killed.
@@ -92,7 +92,7 @@ impl Stop {
         Self {
             grace,
             began: now,
-            until: now + grace / 2,
+            until: now + head_start(grace),
             phase: Phase::InFlight,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
@@ -202,7 +202,11 @@ impl Stop {
         }
         let (phase, time) = match self.phase {
             Phase::Processes if has_work => return None,
-            Phase::InFlight | Phase::Processes => (Phase::Services, SERVICES_TIME),
+            Phase::InFlight | Phase::Processes => {
+                // The head start comes out of this phase, so it does not raise the bound on the whole stop.
+                let overrun = now.since(self.began + self.grace).min(head_start(self.grace));
+                (Phase::Services, SERVICES_TIME.min(self.grace).saturating_sub(overrun))
+            }
             Phase::Services => (Phase::Unsent, UNSENT_TIME),
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
         };
@@ -213,4 +217,9 @@ impl Stop {
         }
         self.poll(now, has_unsent)
     }
+}
+
+/// For how long the work in flight may delay the end of the other processes.
+fn head_start(grace: Duration) -> Duration {
+    grace.min(SERVICES_TIME) / 2
 }

@@ -256,6 +256,30 @@ fn a_stop_ends_free_processes_then_orphans_then_services() {
     assert_eq!(stop.poll(late + SECOND, true), Some(StopStep::Goodbye));
 }
 
+#[test]
+fn a_hung_handler_neither_shortens_the_grace_of_others_nor_raises_the_bound_on_a_stop() {
+    let mut stop = Stop::new(NOW, SECOND * 5);
+    let [hung, slow, service] = [1, 2, 3].map(Serial);
+    stop.add(hung, Role::Free);
+    stop.add(slow, Role::Free);
+    stop.add(service, Role::Service);
+    let mut now = NOW;
+    let mut kills = Vec::new();
+    loop {
+        stop.observe(now, false, |process| (process == hung).then_some(1));
+        match stop.poll(now, false) {
+            None => now = stop.wake_at(),
+            Some(StopStep::Ask(_)) => {}
+            Some(StopStep::Kill(process)) => {
+                stop.on_ended(process);
+                kills.push((process, now.since(NOW).as_millis()));
+            }
+            Some(StopStep::Goodbye) => break,
+        }
+    }
+    assert_eq!(kills, [(hung, 5_000), (slow, 7_500), (service, 10_000)]);
+}
+
 /// Panics in each call, until it has panicked `self.0` times.
 #[derive(Debug)]
 struct Panics(usize);
