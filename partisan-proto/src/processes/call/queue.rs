@@ -238,7 +238,7 @@ impl Overload {
         if delay > target / 2 {
             self.until = self.until.max(now + target.saturating_mul(2));
         }
-        delay > target && self.standing.is_trimming(now, timeout)
+        self.standing.trims(now, delay, timeout, interval)
     }
 
     fn prolong(&mut self, now: Instant) {

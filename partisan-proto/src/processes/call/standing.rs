@@ -21,6 +21,8 @@ pub(super) struct Standing {
     /// sending a burst that drains in time, so they are spared.
     trimmed_timeout: Duration,
     trim_until: Instant,
+    /// Varies the target delay, in eighths of the service time.
+    jitter: u32,
 }
 
 /// Requests with about the same timeout that have found the queue too long, in close succession.
@@ -36,7 +38,11 @@ impl Standing {
     pub(super) fn on_too_long(&mut self, now: Instant, timeout: Duration, service_time: Duration) {
         let streak = &mut self.streak;
         let target = target_delay(streak.timeout, service_time);
-        if now.since(streak.last_at) > target || is_clearly_longer(timeout, streak.timeout) {
+        // A mild overload refuses only one request for several that it serves.
+        let max_gap = target.saturating_add(service_time.saturating_mul(4)).min(streak.timeout / 4);
+        if now.since(streak.last_at) > max_gap.max(target)
+            || is_clearly_longer(timeout, streak.timeout)
+        {
             *streak = Streak { timeout, first_at: now, last_at: now };
         } else if !is_clearly_longer(streak.timeout, timeout) {
             streak.last_at = now;
@@ -48,9 +54,26 @@ impl Standing {
         }
     }
 
-    /// Whether requests with this timeout are refused beyond the [target delay](Self::target).
-    pub(super) fn is_trimming(&self, now: Instant, timeout: Duration) -> bool {
-        now < self.trim_until && !is_clearly_longer(timeout, self.trimmed_timeout)
+    /// Decides whether to refuse the request at the head of the queue, which has waited for `delay`.
+    pub(super) fn trims(
+        &mut self,
+        now: Instant,
+        delay: Duration,
+        timeout: Duration,
+        service_time: Duration,
+    ) -> bool {
+        if self.trim_until <= now || is_clearly_longer(timeout, self.trimmed_timeout) {
+            return false;
+        }
+        // A caller's second call arrives in step with the server's answers. With a fixed target, such calls
+        // could always just miss their turn, which would waste the work for the first ones.
+        let jitter = service_time / 8 * self.jitter;
+        let is_late =
+            delay.saturating_sub(jitter) > target_delay(self.trimmed_timeout, service_time);
+        if !is_late {
+            self.jitter = (self.jitter + 5) % 8;
+        }
+        is_late
     }
 
     /// The target delay. `None` if the queue has not stood yet.

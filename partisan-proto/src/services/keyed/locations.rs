@@ -16,10 +16,13 @@ use hashbrown::HashMap;
 
 use super::KeyedError;
 use super::messages::unserved;
+use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, CommandError, Failure, NodeId, ProcessId};
 
 /// The most keys in one part. This also bounds the harm of keys whose hashes collide.
 pub(super) const MAX_PER_PART: usize = 1_024;
+/// How many timeouts after a refusal are attributed to overload.
+const TIMEOUTS_PER_REFUSAL: u8 = 8;
 
 /// One of the [`Locations::PARTS`] parts of what a node remembers about servers. A part that has 1,024 keys
 /// is emptied for the next.
@@ -29,6 +32,9 @@ pub(super) const MAX_PER_PART: usize = 1_024;
 #[derive(Debug, Default)]
 pub struct Locations {
     servers: HashMap<Box<str>, Location, FixedState>,
+    /// The servers that shed load, each with the timeouts that it may still cause. This is apart from `servers`,
+    /// because refusals also arrive while a location is being looked up.
+    overloaded: OrderedMap<ProcessId, u8>,
 }
 
 #[derive(Debug)]
@@ -89,10 +95,29 @@ impl Locations {
             CallError::Failed(Failure::Exited(reason)) => *reason == unserved(server),
             _ => false,
         };
-        if is_unserved || error == CallError::Timeout {
+        if is_unserved || self.suspects(server, &error) {
             self.forget(key, server);
         }
         if is_unserved { Ok(()) } else { Err(KeyedError::of_server(error)) }
+    }
+
+    /// Decides whether a failure suggests that a server is gone. One that sheds load is alive, and looking it up
+    /// again would cost the next calls a round trip that makes them time out too.
+    fn suspects(&mut self, server: ProcessId, error: &CallError) -> bool {
+        match error {
+            CallError::Failed(Failure::Overloaded) => {
+                if self.overloaded.len() >= MAX_PER_PART {
+                    self.overloaded = OrderedMap::new();
+                }
+                self.overloaded.insert(server, TIMEOUTS_PER_REFUSAL);
+            }
+            CallError::Timeout => match self.overloaded.get_mut(&server) {
+                Some(left @ 1..) => *left -= 1,
+                _ => return true,
+            },
+            _ => {}
+        }
+        false
     }
 
     pub(super) fn get(&self, key: &str) -> Option<ProcessId> {

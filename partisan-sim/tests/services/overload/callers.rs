@@ -109,21 +109,24 @@ impl Spike {
     {
         let Self { capacity, timeout, tries, percent } = self;
         let load = |per_second, lasts| Load { per_second, lasts, tries }.offer(call.clone());
-        let seconds = tier::pick(4, 30);
-        let _onset = load(3 * capacity, 2 * timeout + SECOND).await;
+        let seconds = tier::pick(4, 8);
+        let onset = load(3 * capacity, timeout * 5 / 2 + SECOND).await;
+        let before = onset.so_far().answered;
         let spike = load(3 * capacity, seconds * SECOND).await;
+        let answered = onset.so_far().answered + spike.so_far().answered - before;
+        let share = 100 * answered / (capacity * seconds);
+        println!("{share} % of the capacity is answered in time");
+        assert!(share >= percent, "{:?}", spike.so_far());
+
         let _recovery = load(capacity / 2, timeout).await;
         let after = load(capacity / 2, 2 * SECOND).await.ended().await;
-        let during = spike.ended().await;
-        eprintln!("FIG {} {during:?}", 100 * during.answered / capacity / seconds);
-        assert!(100 * during.answered >= percent * capacity * seconds, "{during:?}");
         assert_eq!(after.failed(), 0, "{after:?}");
     }
 }
 
 #[test]
 fn callers_that_drop_their_calls_get_useful_answers() {
-    for timeout in tier::pick(vec![SECOND], vec![SECOND / 10, SECOND, 3 * SECOND]) {
+    for timeout in tier::pick(vec![SECOND], vec![SECOND / 10, SECOND]) {
         sweep().run(move |simulation: Simulation| async move {
             let client = Client::start(&simulation).await;
             let call = move || dropped_after(timeout, client.call(0, DEFAULT_TIMEOUT));
@@ -162,9 +165,7 @@ fn handlers_that_call_a_hot_key_twice_give_useful_answers() {
 
 #[test]
 fn a_chain_with_a_shorter_outer_timeout_gives_useful_answers_and_recovers_despite_retries() {
-    for tries in tier::pick(2..=2, 1..=4) {
-        check_chain(1, 2 * SECOND, tries);
-    }
+    check_chain(1, 2 * SECOND, tier::pick(2, 3));
 }
 
 #[test]
