@@ -41,6 +41,7 @@ mod faults;
 mod flow;
 mod keyed;
 mod lanes;
+mod limits;
 mod machines;
 #[path = "../../src/bin/partisan-sim/memory.rs"]
 mod memory;
@@ -53,8 +54,10 @@ mod runner;
 mod rush;
 mod servers;
 mod service_faults;
+mod shutdown;
 mod slow_parties;
 mod steps;
+mod suspend;
 mod voters;
 mod whole_api;
 

@@ -1,4 +1,4 @@
-//! Names that never belong to two processes of the cluster.
+//! Leases: distributed locks that expire.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,11 +24,11 @@ use crate::types::sync::Mutex;
 
 /// The leases of the cluster, for the processes of one node: see [`Node::leases`].
 #[derive(Clone, Debug)]
+#[doc(alias("lock", "distributed lock", "leader election", "singleton"))]
 pub struct Leases {
     node: Node,
     client: client::Leases,
-    /// `None` on a machine that is never suspended.
-    clocks: Option<Arc<Mutex<Clocks>>>,
+    clocks: Arc<Mutex<Clocks>>,
 }
 
 /// A lease as its holder sees it: see [`Leases::hold`]. Dropping it does not give back the lease.
@@ -84,7 +84,7 @@ pub enum LeaseError {
 
 /// # Leases
 impl Node {
-    /// Returns the leases of the cluster. A lease is a name that never belongs to two processes.
+    /// Returns the leases of the cluster. A lease is a distributed lock that expires.
     /// What leases promise is documented in [`partisan_proto::processes::leases`].
     ///
     /// Call this right after the start of each voter, and on each node whose processes need a lease,
@@ -123,7 +123,7 @@ impl Node {
             Err(error) => return Err(error.into()),
         }
         let reading = self.driver.machine.read_clocks();
-        let clocks = reading.map(|it| Arc::new(Mutex::new(Clocks::new(it, self.driver.clock()))));
+        let clocks = Arc::new(Mutex::new(Clocks::new(reading, self.driver.clock())));
         let client = client::Leases::new(&options, self.driver.own.number());
         let leases = Leases { node: self.clone(), client, clocks };
         leases.ask(client::Leases::compare(options)).await?;
@@ -194,6 +194,7 @@ impl Leases {
     ///
     /// # Errors
     /// [`LeaseError::Unavailable`] if too few voters can tell; others of [`LeaseError`].
+    #[doc(alias = "leader")]
     pub async fn holder(&self, name: &str) -> Result<Option<ProcessId>, LeaseError> {
         self.ask(self.client.holder(name)).await
     }
@@ -218,16 +219,15 @@ impl Leases {
     /// The time since which the clock of the node has not stood still.
     fn trusted_from(&self) -> partisan_proto::Instant {
         let driver = &self.node.driver;
-        match self.clocks.as_ref().zip(driver.machine.read_clocks()) {
-            Some((clocks, reading)) => clocks.lock().compare(reading, driver.clock()),
-            None => partisan_proto::Instant::ZERO,
-        }
+        let reading = driver.machine.read_clocks();
+        self.clocks.lock().compare(reading, driver.clock())
     }
 }
 
 impl Lease {
     /// Returns when the holder may take a step. That is at once while the lease [is valid](Lease::is_valid).
-    /// Otherwise this asks the lease server, and after a suspend it waits for a renewal.
+    /// Otherwise this asks the lease server, and after a short suspend it waits for a renewal. A lease that has
+    /// expired during a suspend is lost.
     ///
     /// # Errors
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost; [`LeaseError::Request`].
@@ -244,13 +244,14 @@ impl Lease {
         Ok(())
     }
 
-    /// Gets a fencing number: one that is greater than those of all earlier holders of this lease, and than
-    /// those that this holder got before. Pass it with each write, and let the database refuse a lower number
+    /// Gets a fencing token: one that is greater than those of all earlier holders of this lease, and than
+    /// those that this holder got before. Pass it with each write, and let the database refuse a lower token
     /// than it has seen. Each call asks the voters twice.
     ///
     /// # Errors
     /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters have their
-    /// highest number.
+    /// highest token.
+    #[doc(alias("fencing token", "epoch"))]
     pub async fn fence(&self) -> Result<u64, LeaseError> {
         self.check_holder()?;
         self.leases.ask(self.lease.fence()).await
@@ -299,10 +300,9 @@ mod tests {
         let mut lease = leases.hold("writer", holder.await.unwrap()).await.unwrap();
         assert!(lease.is_valid());
         // The time of day has gone on for a minute more than the clock of the node.
-        let (steady, of_day) = node.driver.machine.read_clocks().unwrap();
+        let (steady, of_day) = node.driver.machine.read_clocks();
         let earlier = (steady, of_day - Duration::from_secs(60));
-        *leases.clocks.as_ref().unwrap().lock() =
-            Clocks::new(earlier, partisan_proto::Instant::ZERO);
+        *leases.clocks.lock() = Clocks::new(earlier, partisan_proto::Instant::ZERO);
         let resumed = node.driver.clock();
         assert!(!lease.is_valid());
         lease.check().await.unwrap();

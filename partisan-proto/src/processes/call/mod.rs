@@ -59,11 +59,13 @@ mod class;
 mod counters;
 mod ended;
 mod followers;
+mod missed;
 mod open;
 mod pace;
 mod parked;
 mod queue;
 mod rules;
+mod standing;
 mod table;
 #[cfg(test)]
 mod tests;
