@@ -46,7 +46,7 @@ pub struct Failure {
 pub enum FailureKind {
     /// The test or a program returned an error.
     Error,
-    /// The test or a program panicked.
+    /// The test or a program panicked, or with [`Sweep::fail_on_panics`](super::Sweep::fail_on_panics) any task.
     Panic,
     /// The test did not end in time.
     Deadline,

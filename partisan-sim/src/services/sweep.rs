@@ -1,6 +1,7 @@
 //! Runs an async test with many seeds.
 
 use std::fmt;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -40,6 +41,9 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// Each seed runs twice. If the two runs differ, the test or the service takes time, randomness or
 /// an order from elsewhere than the simulation. The sweep then shows the first message that
 /// differs. It reports any other failure first, of whichever run and seed.
+///
+/// A panic of a handler or a task ends only that process, as in production, so the test may still pass. The sweep
+/// then prints a warning, or [fails](Sweep::fail_on_panics).
 #[derive(Clone, Debug)]
 pub struct Sweep {
     seeds: Range<u64>,
@@ -47,6 +51,7 @@ pub struct Sweep {
     compares: bool,
     lines: usize,
     has_library: bool,
+    fails_on_panics: bool,
 }
 
 /// What is wrong with a seed.
@@ -71,6 +76,8 @@ struct Run {
     verdict: Option<Verdict>,
     /// Empty if the run was not recorded.
     recording: Recording,
+    /// The panics of a run that was a success.
+    panics: Vec<String>,
 }
 
 /// Which faults of a run strike, and whether its messages are recorded.
@@ -87,6 +94,7 @@ struct Mode {
 struct Runner<'a, F> {
     test: &'a F,
     sweep: &'a Sweep,
+    survived: panics::Survived,
 }
 
 impl Sweep {
@@ -99,6 +107,7 @@ impl Sweep {
             compares: true,
             lines: 20,
             has_library: false,
+            fails_on_panics: false,
         }
     }
 
@@ -107,6 +116,14 @@ impl Sweep {
     #[must_use]
     pub const fn once(mut self) -> Self {
         self.compares = false;
+        self
+    }
+
+    /// Fails a run with [`FailureKind::Panic`] as soon as any handler or task panics. Use it unless your servers
+    /// panic on purpose.
+    #[must_use]
+    pub const fn fail_on_panics(mut self) -> Self {
+        self.fails_on_panics = true;
         self
     }
 
@@ -173,7 +190,7 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        let runner = Runner { test: &test, sweep: self };
+        let runner = Runner { test: &test, sweep: self, survived: panics::Survived::default() };
         let next = AtomicU64::new(self.seeds.start);
         let first: Mutex<Option<Finding>> = Mutex::new(None);
         let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
@@ -200,6 +217,14 @@ impl Sweep {
                 scope.spawn(work);
             }
         });
+        if let Some(summary) = runner.survived.summary() {
+            // The test harness would hide the output of `eprintln!` if the test passes.
+            _ = writeln!(
+                io::stderr(),
+                "warning: {}: {summary}",
+                thread::current().name().unwrap_or("sweep")
+            );
+        }
         let finding = first().take()?;
         Some(runner.explain(finding))
     }
@@ -214,6 +239,7 @@ where
     /// Runs a seed, and with `compares` a second time.
     fn examine(&self, seed: u64, compares: bool) -> Option<Finding> {
         let one = self.run_once(seed, Mode::default());
+        self.survived.add(seed, &one.panics);
         if !compares {
             return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
@@ -233,7 +259,7 @@ where
         };
         let (narrator, faults) = (Narrator::new(&run.recording), run.simulation.0.faults.struck());
         // Decoding runs code of the application, whose panics are not printed.
-        panics::listen(|| narrator.failure(seed, verdict, faults, self.sweep.lines)).0
+        panics::listen(|| (), || narrator.failure(seed, verdict, faults, self.sweep.lines)).0
     }
 
     /// Finds the few faults that matter, and repeats the run with them alone.
@@ -288,13 +314,17 @@ where
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
         let (tell, failed) = mpsc::unbounded_channel();
+        let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
+        // The run ends at the panic, so that the last events of its report lead there.
+        let strict = self.sweep.fails_on_panics.then(|| tell.clone());
+        let on_panic = move || strict.iter().for_each(|tell| _ = tell.send(task_panicked()));
         let simulation = runtime.block_on(async { Simulation::new(seed, mode.only, tell) });
         let (events, has_library) = (self.sweep.lines.max(EVENTS_MIN), self.sweep.has_library);
         let scope = Scope { events, has_library, compares: mode.compares };
         if mode.records {
             simulation.0.recorder.begin(simulation.network(), scope);
         }
-        let ((outcome, at, recording), mut panics) = panics::listen(|| {
+        let ((outcome, at, recording), mut panics) = panics::listen(on_panic, || {
             let run = Box::pin(self.outcome(simulation.clone(), failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();
@@ -305,16 +335,20 @@ where
             let panicked = |_| Some((FailureKind::Panic, "the test".into()));
             (outcome.unwrap_or_else(panicked), at, recording)
         });
+        // The test may have ended before it heard of a panic.
+        let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
+        let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
         let verdict = outcome.map(|(kind, mut explanation)| {
             if kind == FailureKind::Panic {
                 explanation = format!("{explanation} {}", panics.pop().unwrap_or_default());
             }
-            for panic in panics {
+            for panic in panics.drain(..) {
                 explanation += &format!("\nbefore that, a task {panic}");
             }
             Verdict { kind, at, explanation }
         });
-        Run { simulation, verdict, recording: recording.unwrap_or_else(|| Recording::new(scope)) }
+        let recording = recording.unwrap_or_else(|| Recording::new(scope));
+        Run { simulation, verdict, recording, panics }
     }
 
     /// How the test fails, or a program that it started. `None` if the test succeeds.
