@@ -4,10 +4,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::processes::client::{Request, ServiceError};
 use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{ProcessId, Target};
+use partisan_proto::{Duration, ProcessId, Target};
 use tokio::runtime::Handle;
 use tokio::task::coop;
 
+use crate::types::boxed::Boxed;
 use crate::{Node, RequestError, SendOptions};
 
 /// Sends the [withdrawal](Request::withdrawal) of a request when this is dropped, unless it was released.
@@ -30,10 +31,7 @@ impl Node {
         }
         loop {
             let call = match request.write(self.id) {
-                // On the heap, so that reads do not copy it with their futures.
-                Ok((server, payload, timeout)) => {
-                    Box::pin(self.call_bytes(server, payload, timeout))
-                }
+                Ok((server, payload, timeout)) => self.call_service(server, payload, timeout),
                 Err(error) => return Ok(Err(error)),
             };
             let answer = match call.await {
@@ -45,6 +43,16 @@ impl Node {
                 return Ok(outcome);
             }
         }
+    }
+
+    /// On the heap, so that reads do not copy it with their futures.
+    fn call_service(
+        &self,
+        server: Target,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Boxed<'_, Result<Bytes, RequestError>> {
+        Boxed::new(self.call_bytes(server, payload, timeout))
     }
 
     /// Whether a process of this node has ended, or a monitor has told that of one of another node.

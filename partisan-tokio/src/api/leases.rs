@@ -20,6 +20,7 @@ use super::client::{WithdrawOnDrop, of_call};
 use crate::api::Node;
 use crate::driver::rpc::functions::typed;
 use crate::io::files::fence::FenceFile;
+use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
 
 /// The leases of the cluster, for the processes of one node: see [`Node::leases`].
@@ -113,6 +114,14 @@ impl Node {
     /// # Errors
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node uses others already.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
+        self.start_leases_boxed(options).await
+    }
+
+    fn start_leases_boxed(&self, options: LeaseOptions) -> Boxed<'_, Result<Leases, LeaseError>> {
+        Boxed::new(self.start_leases(options))
+    }
+
+    async fn start_leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
         let name = ProcessName::new(LEASE_SERVER)?;
         let server = ServerProcess::new(self.lease_server(&options).await?);
         // So that it ends the holders before the node stops.

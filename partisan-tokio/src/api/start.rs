@@ -9,6 +9,7 @@ use super::simulated::WeakNode;
 use crate::config::settings::Settings;
 use crate::driver::events::EventStream;
 use crate::driver::start::{Started, start};
+use crate::types::boxed::Boxed;
 use crate::types::error::StartError;
 
 /// # Start
@@ -28,7 +29,7 @@ impl Node {
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
     pub async fn start_with_events(settings: Settings) -> Result<(Self, EventStream), StartError> {
-        Self::start_as(settings, true, |_| Ok(None)).await
+        Self::start_built_in(settings).await
     }
 
     /// As [`Node::start`], with a membership manager of the application in place of the configured
@@ -59,6 +60,12 @@ impl Node {
         manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
         Ok(Self::start_as(settings, false, |options| manager(options).map(Some)).await?.0)
+    }
+
+    fn start_built_in(
+        settings: Settings,
+    ) -> Boxed<'static, Result<(Self, EventStream), StartError>> {
+        Boxed::new(Self::start_as(settings, true, |_| Ok(None)))
     }
 
     async fn start_as(

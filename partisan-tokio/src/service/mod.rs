@@ -36,6 +36,7 @@ use crate::config::discovery::DiscoveryConfig;
 use crate::driver::events::EventStream;
 use crate::io::TaskKind;
 use crate::telemetry::ReadyGuard;
+use crate::types::boxed::Boxed;
 use control::Host;
 use operator::{ApplicationLog, Operator};
 use parts::Parts;
@@ -122,7 +123,7 @@ impl Service {
     /// [`ServiceError`], also for a table `[app]`. Nothing is left running then, but SIGTERM and Ctrl-C may
     /// no longer end the process: tokio cannot give a signal back.
     pub async fn start(options: impl Into<ServiceOptions>) -> Result<Self, ServiceError> {
-        Self::start_with_log(Plan::read(options.into())?).await
+        Self::read_and_start(options.into()).await
     }
 
     /// As [`Service::start`], and first reads the table `[app]` and the variables that begin with
@@ -192,24 +193,34 @@ impl Service {
     ) -> Result<(), E> {
         self.work.has_begun.cancel();
         self.starting = None;
-        tokio::spawn(self.manager.clone().report(self.node().clone()));
+        self.spawn_status_reports();
         let outcome = tokio::select! {
             biased;
             () = self.work.is_over.cancelled() => Ok(()),
             outcome = work => outcome,
         };
-        self.stop();
-        if (&mut self.task).await.is_err() {
-            self.node().shutdown().await;
-        }
+        self.finish().await;
         outcome
     }
 
-    async fn start_with_log(plan: Plan) -> Result<Self, ServiceError> {
+    fn finish(&mut self) -> Boxed<'_, ()> {
+        self.stop();
+        Boxed::new(async {
+            if (&mut self.task).await.is_err() {
+                self.node().shutdown().await;
+            }
+        })
+    }
+
+    fn read_and_start(options: ServiceOptions) -> Boxed<'static, Result<Self, ServiceError>> {
+        Boxed::new(async { Self::start_with_log(Plan::read(options)?).await })
+    }
+
+    fn start_with_log(plan: Plan) -> Boxed<'static, Result<Self, ServiceError>> {
         let log = ApplicationLog { owns_process: plan.options.owns_process() };
         let untold = if log.is_missing() { plan.warnings.len() } else { plan.unlogged };
         plan.warnings[..untold].iter().for_each(|warning| log.tell(warning));
-        Ok(Self::launch(plan, Arc::new(log), |_, _| ()).await?.0)
+        Boxed::new(async { Ok(Self::launch(plan, Arc::new(log), |_, _| ()).await?.0) })
     }
 
     async fn launch<T>(
@@ -254,6 +265,11 @@ impl Service {
             Self { host, leases, warnings, http_addresses, starting, manager, work, task },
             started,
         ))
+    }
+
+    /// Not generic, so that the task is compiled in this crate: see [`Boxed`].
+    fn spawn_status_reports(&self) {
+        tokio::spawn(self.manager.clone().report(self.node().clone()));
     }
 
     /// Begins the stop, which waits for no work.

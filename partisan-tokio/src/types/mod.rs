@@ -1,5 +1,6 @@
 //! Errors, and small types that every module uses.
 
+pub(crate) mod boxed;
 pub(crate) mod discovery_error;
 pub(crate) mod entrance;
 pub(crate) mod error;

@@ -19,11 +19,12 @@ use serde::de::DeserializeOwned;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{CallOptions, RequestError, RequestHandle, answer_of, decoded};
+use crate::api::calls::{CallOptions, RequestError, RequestHandle, answer_of, as_bytes, decoded};
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
 use crate::driver::connections;
 use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::types::boxed::Boxed;
 use crate::types::error::SendError;
 use crate::types::payloads;
 
@@ -124,8 +125,8 @@ impl<P: Protocol> ServerHandle<P> {
                 PendingCall::local(driver, own.id.serial, server, payload, options.timeout);
             return decoded(answer_of(poll_fn(|cx| call.poll(cx)).await)?);
         }
-        // On the heap, so that local calls do not copy it with their futures.
-        Box::pin(self.ask(payload, options)).await?.answer().await
+        let request = send_call(&self.node, self.server.target(), self.mailbox(), payload, options);
+        decoded(request.await?.answer().await?)
     }
 
     /// Sends a call. The answer can be awaited later (`gen_server:send_request/2`).
@@ -304,4 +305,18 @@ impl<P> fmt::Debug for ServerHandle<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.server, f)
     }
+}
+
+/// On the heap, so that local calls do not copy it with their futures.
+fn send_call<'a>(
+    node: &'a Node,
+    server: &'a Target,
+    mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
+    payload: Bytes,
+    options: CallOptions,
+) -> Boxed<'a, Result<RequestHandle<Bytes>, RequestError>> {
+    Boxed::new(async move {
+        let to = (|| server.clone().into(), mailbox.as_deref());
+        RequestHandle::ask_known((node, &node.driver.own), to, payload, options, as_bytes).await
+    })
 }

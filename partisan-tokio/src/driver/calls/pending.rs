@@ -39,7 +39,6 @@ pub(crate) struct PendingCall<'a> {
 
 impl<'a> PendingCall<'a> {
     /// Makes a call to the local process that owns this mailbox.
-    #[inline]
     pub(crate) fn local(
         driver: Cow<'a, Arc<Driver>>,
         owner: Serial,
