@@ -42,10 +42,12 @@ pub use process::{MonitorId, ProcessId, ReplyTo, RequestId, Serial, Target, Time
 pub use random::{Nonces, Random, Seed};
 pub use reference::{ParseReferenceError, Reference, ReferenceError};
 #[cfg(feature = "cbor")]
+pub(crate) use self_describing::Mismatch;
+#[cfg(feature = "cbor")]
 pub use self_describing::{SelfDescribing, SelfDescribingError};
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
-pub use self_describing::{read_declared, write_declared};
+pub use self_describing::{read_declared, read_or_explain, write_declared};
 pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
 pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,

@@ -218,7 +218,9 @@ impl ProcessHost {
             Severity::Warning => self.counters.warnings += 1,
             Severity::Error => self.counters.errors += 1,
         }
-        self.events.push_back(HostEvent::Report { process: self.id(process), report });
+        if self.report_limit.admit(self.now, &report) {
+            self.events.push_back(HostEvent::Report { process: self.id(process), report });
+        }
     }
 
     /// Performs the next step of the stop. Returns `false` if none is due.

@@ -57,7 +57,7 @@ use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Event, HeldSenders, Outbox};
 use crate::processes::behaviour::{Report, TimeOfDay};
-use crate::processes::host::{Catch, Intake, Place, Runner, Step, Stop, catch_panic};
+use crate::processes::host::{Catch, Intake, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::{
@@ -83,6 +83,7 @@ pub struct ProcessHost {
     mailboxes: Mailboxes,
     functions: Functions,
     counters: HostCounters,
+    report_limit: ReportLimit,
     events: VecDeque<HostEvent>,
     /// The effects of steps that are not performed yet.
     effects: VecDeque<(Serial, Effect)>,
@@ -241,6 +242,7 @@ impl ProcessHost {
             mailboxes: Mailboxes::new(now, me, &options),
             functions: Functions::new(node),
             counters: HostCounters::default(),
+            report_limit: ReportLimit::default(),
             events: VecDeque::new(),
             effects: VecDeque::new(),
             spare: Vec::new(),

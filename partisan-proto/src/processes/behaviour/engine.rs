@@ -23,7 +23,7 @@ pub type Flow = ControlFlow<ExitReason>;
 /// known.
 pub type Beginning = ControlFlow<ExitReason, Option<Started>>;
 
-type CallOf<E> = <<E as Engine>::Protocol as Protocol>::Call;
+pub(super) type CallOf<E> = <<E as Engine>::Protocol as Protocol>::Call;
 type CastOf<E> = <<E as Engine>::Protocol as Protocol>::Cast;
 
 /// An input that is neither a call nor a cast.

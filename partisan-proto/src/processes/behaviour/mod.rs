@@ -26,9 +26,12 @@ pub(super) mod envelope;
 pub mod gen_event;
 pub mod gen_server;
 pub mod gen_statem;
+mod incompatible;
 mod keeping;
 mod many;
 pub mod membership;
+#[cfg(all(feature = "cbor", feature = "std"))]
+pub mod methods;
 mod pending;
 mod process;
 mod protocol;

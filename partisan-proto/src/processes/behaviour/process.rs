@@ -20,8 +20,9 @@ use core::task::Context;
 
 use serde::Serialize;
 
-use super::engine::{Beginning, Engine, Flow, Info};
+use super::engine::{Beginning, CallOf, Engine, Flow, Info};
 use super::envelope::{self, RequestKind};
+use super::incompatible;
 use super::report::{Report, cut, shown};
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
@@ -271,7 +272,7 @@ impl<E: Engine> Behaviour<E> {
             cx.take_request(reply_to, Take::Exempt);
             return match request {
                 Ok(request) => self.serve(cx, reply_to, request),
-                Err(_) => self.refuse(cx, reply_to),
+                Err(_) => self.refuse(cx, reply_to, None),
             };
         }
         if let Some(reason) = self.exit_from_above(cx, &input) {
@@ -330,7 +331,7 @@ impl<E: Engine> Behaviour<E> {
         let Some(Input::Request { reply_to, payload }) = &self.handling else { return };
         let reply_to = *reply_to;
         let RequestKind::Call(call) = envelope::request_kind(payload) else {
-            return self.refuse(cx, reply_to);
+            return self.refuse(cx, reply_to, None);
         };
         self.trace_typed(cx, true, call);
         self.statistics.calls += 1;
@@ -338,15 +339,18 @@ impl<E: Engine> Behaviour<E> {
             Ok(flow) => self.follow(cx, flow),
             Err(_) => {
                 self.statistics.calls -= 1;
-                self.refuse(cx, reply_to);
+                let (reason, refusal) = incompatible::explain::<CallOf<E>>(call);
+                let server = core::any::type_name::<E::Protocol>();
+                cx.report(Report::IncompatibleCall { server, reason });
+                self.refuse(cx, reply_to, refusal);
             }
         }
     }
 
-    fn refuse(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo) {
+    fn refuse(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, refusal: Option<Failure>) {
         cx.end_handler();
         self.statistics.not_understood += 1;
-        cx.reply(reply_to, Err((self.refusal)()));
+        cx.reply(reply_to, Err(refusal.unwrap_or_else(self.refusal)));
     }
 
     /// Handles a cast. Returns `false` if the input is not one that the engine accepts.

@@ -156,6 +156,20 @@ pub enum Report {
         /// What is missing.
         error: KeyedError,
     },
+    /// A server has refused a call that it cannot decode. A node logs at most ten of these in ten seconds.
+    IncompatibleCall {
+        /// The type of the server.
+        server: &'static str,
+        /// Names the type of the call and, if it is self-describing, the field. It quotes no value.
+        reason: String,
+    },
+    /// A call from one keyed server to another has timed out. A node logs at most ten of these in ten seconds.
+    NestedCallTimedOut {
+        /// The server that has called, as `kind/key`.
+        caller: String,
+        /// The server that has not answered, as `kind/key`.
+        callee: String,
+    },
 }
 
 impl Report {
@@ -170,6 +184,8 @@ impl Report {
         match self {
             Self::ChildStarted { .. } | Self::ShardMoved { .. } => Severity::Progress,
             Self::Unexpected { .. }
+            | Self::IncompatibleCall { .. }
+            | Self::NestedCallTimedOut { .. }
             | Self::OutputLost { .. }
             | Self::OutputFailed { .. }
             | Self::KeyHangs { .. }
@@ -186,6 +202,8 @@ impl Report {
             Self::Terminating { .. } => "terminating",
             Self::HandlerCrashed { .. } => "handler_crashed",
             Self::Unexpected { .. } => "unexpected",
+            Self::IncompatibleCall { .. } => "incompatible_call",
+            Self::NestedCallTimedOut { .. } => "nested_call_timed_out",
             Self::ChildStarted { .. } => "child_started",
             Self::ChildNotStarted { .. } => "child_not_started",
             Self::ChildEnded { .. } => "child_ended",
@@ -267,6 +285,15 @@ impl fmt::Display for Report {
                 write!(f, "messages of the process are dropped: {error}")
             }
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
+            Self::IncompatibleCall { server, reason } => write!(
+                f,
+                "`{server}` refused a call: {reason}; does the caller run another version?"
+            ),
+            Self::NestedCallTimedOut { caller, callee } => write!(
+                f,
+                "a call from {caller:?} to {callee:?} timed out; check for a cycle of calls, \
+                 because a server that awaits a reply handles no other call"
+            ),
             Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),
             Self::ChildStarted { child, process: None } => {
                 write!(f, "child `{child}` had nothing to do")

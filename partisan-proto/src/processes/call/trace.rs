@@ -33,6 +33,11 @@ pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The handler of a call begins. Only behaviors have handlers.
     fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>);
 
+    /// The handler that has just begun is this method of a typed interface.
+    fn on_method(&mut self, method: &'static str) {
+        _ = method;
+    }
+
     /// The step ends, and the handler waits.
     fn on_pause(&mut self);
 
@@ -159,6 +164,14 @@ impl ActorContext<'_> {
     #[inline]
     pub(crate) fn end_handler(&mut self) {
         self.handlers().into_iter().for_each(Handlers::end);
+    }
+
+    /// Says which method of a typed interface the handler runs.
+    #[cfg(any(test, feature = "std"))]
+    pub(crate) fn set_method(&mut self, method: &'static str) {
+        if let Some(handlers) = self.handlers() {
+            handlers.tell(|observer| observer.on_method(method));
+        }
     }
 
     /// Says that this actor is a keyed server of this kind.

@@ -21,6 +21,7 @@ mod line;
 mod notice;
 mod output;
 mod panics;
+mod report_limit;
 mod retries;
 mod runner;
 mod service;
@@ -37,6 +38,7 @@ pub use output::{
     CRASH_GRACE, Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output,
 };
 pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
+pub use report_limit::ReportLimit;
 pub use runner::{Intake, Runner, Step};
 pub use service::{Service, is_service};
 pub(crate) use stop::UNSENT_TIME;

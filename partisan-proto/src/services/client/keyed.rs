@@ -6,8 +6,8 @@ use core::marker::PhantomData;
 
 use bytes::Bytes;
 
-use super::request::{Call, Reply, TIMEOUT};
-use super::{Request, ServiceError};
+use super::Request;
+use super::request::{Call, Read, Reply, TIMEOUT};
 use crate::processes::behaviour::{Messages, Protocol, ServerRef};
 use crate::services::keyed::{KeyedError, KeyedProtocol, nested_request};
 use crate::types::{Duration, ProcessId};
@@ -18,7 +18,8 @@ const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 /// The [keyed servers](crate::processes::keyed) of one kind, which have the protocol `P`: see
 /// [`Endpoint::start_keyed`](crate::Endpoint::start_keyed).
 ///
-/// A call fails with [`ServiceError::Keyed`], which says whether it [may have run](KeyedError::may_have_run).
+/// A call fails with [`ServiceError::Keyed`](super::ServiceError::Keyed), which says whether it
+/// [may have run](KeyedError::may_have_run).
 pub struct Keyed<P> {
     router: ProcessId,
     protocol: PhantomData<fn() -> P>,
@@ -58,13 +59,23 @@ impl<P: Protocol> Keyed<P> {
     }
 
     fn request(&self, call: Result<Bytes, KeyedError>, timeout: Duration) -> Request<P::Reply> {
+        self.request_as(call, timeout, |_, reply| Some(Self::read(reply)?.map_err(Into::into)))
+    }
+
+    pub(super) fn request_as<T>(
+        &self,
+        call: Result<Bytes, KeyedError>,
+        timeout: Duration,
+        read: Read<T>,
+    ) -> Request<T> {
         let call = call.map(|call| Call::Keyed(self.router, call)).map_err(Into::into);
-        Request::new(call, timeout.saturating_add(ROUTER_MARGIN), |_, reply| {
-            let Reply::Keyed(reply) = reply else { return None };
-            let reply = ServerRef::<KeyedProtocol<P>>::read_reply(&reply);
-            let reply = reply.unwrap_or_else(|error| Err(KeyedError::Decode(error.to_string())));
-            Some(reply.map_err(ServiceError::Keyed))
-        })
+        Request::new(call, timeout.saturating_add(ROUTER_MARGIN), read)
+    }
+
+    pub(super) fn read(reply: Reply) -> Option<Result<P::Reply, KeyedError>> {
+        let Reply::Keyed(reply) = reply else { return None };
+        let reply = ServerRef::<KeyedProtocol<P>>::read_reply(&reply);
+        Some(reply.unwrap_or_else(|error| Err(KeyedError::Decode(error.to_string()))))
     }
 }
 

@@ -20,6 +20,8 @@ mod leases;
 mod request;
 mod source;
 mod topics;
+#[cfg(all(feature = "cbor", feature = "std"))]
+mod typed;
 
 pub use error::ServiceError;
 pub use groups::{GlobalName, Group};

@@ -9,6 +9,7 @@ use core::task::Context;
 
 use super::local::{LOOK, RENEW, as_nested, is_look, nested_request};
 use super::messages::{STARTED, STOP, unserved};
+use super::nested::NestedCalls;
 use super::shared::{Activity, Gate, Hosted, Kind, Permit};
 use super::work::Work;
 use super::{Activation, HANG_WARNING, KEYED_PREFIX};
@@ -50,6 +51,7 @@ pub(super) struct KeyedProcess {
     /// The monitor of the shard.
     monitor: u64,
     work: Work,
+    nested_calls: NestedCalls,
     /// The time and the number of the timer for the next look.
     timer: Option<(Instant, u64)>,
     /// The call that asks the node which of the begun requests have ended.
@@ -88,6 +90,7 @@ impl KeyedProcess {
             shard,
             monitor: 0,
             work: Work::new(),
+            nested_calls: NestedCalls::new(),
             timer: None,
             question: None,
             suspended: None,
@@ -208,7 +211,10 @@ impl KeyedProcess {
                 }
                 return self.publish(cx.now());
             }
-            Input::Signal(_) => {}
+            Input::Signal(signal) => {
+                let kind = self.kind.options.kind();
+                self.nested_calls.on_signal(cx, signal, kind, &self.activation.key);
+            }
         }
         self.step(cx, |server, cx| server.handle(cx, input));
     }
@@ -256,6 +262,7 @@ impl KeyedProcess {
         effects: &mut [Effect],
     ) -> Option<(usize, ExitReason)> {
         for (place, effect) in effects.iter_mut().enumerate() {
+            self.nested_calls.on_effect(effect);
             match effect {
                 Effect::Act(ProcessAct::Reply { reply_to, .. }) => {
                     self.activity().set_used(now);

@@ -86,6 +86,10 @@ pub enum KeyedError {
     /// The reply does not serialize. A host of 0.1.2 gives the same answer if it cannot decode the request.
     #[error("the reply does not serialize, or a host of 0.1.2 cannot decode the request")]
     Serialization,
+    /// The host has another version of a typed interface, and has refused the call. The text names the
+    /// method or the argument.
+    #[error("the host refused the call: {0}; try again when it runs the caller's version")]
+    Incompatible(String),
 }
 
 impl KeyedError {
@@ -113,6 +117,7 @@ impl KeyedError {
             | Self::OtherOptions(_)
             | Self::Start(_)
             | Self::NotSent(_)
+            | Self::Incompatible(_)
             | Self::Unreachable(_)
             | Self::Starting
             | Self::Stopping => false,
@@ -142,7 +147,10 @@ impl KeyedError {
                 Self::Failed(Failure::NotUnderstood)
             }
             CallError::Failed(Failure::NotUnderstood) => Self::Serialization,
-            CallError::Failed(failure) => Self::Failed(failure),
+            CallError::Failed(failure) => match failure.incompatibility() {
+                Some(reason) => Self::Incompatible(reason.into()),
+                None => Self::Failed(failure),
+            },
             CallError::Timeout => Self::Timeout,
             CallError::NoConnection => Self::NoConnection,
             CallError::TooManyCalls { .. } => Self::TooManyWaiting,

@@ -95,6 +95,7 @@ mod local;
 mod locations;
 mod messages;
 mod moving;
+mod nested;
 mod peers;
 mod placement;
 mod requests;

@@ -53,6 +53,21 @@ pub enum CallError {
     },
 }
 
+impl CallError {
+    /// Whether the server may have carried out the request. If not, it is safe to repeat the request.
+    #[must_use]
+    pub const fn may_have_run(&self) -> bool {
+        match self {
+            // `NotUnderstood` is not among these, because it also stands for a reply that does not serialize.
+            Self::Failed(Failure::NoProcess | Failure::NoFunction | Failure::Overloaded)
+            | Self::NotSent(_)
+            | Self::CallingItself
+            | Self::TooManyCalls { .. } => false,
+            Self::Failed(_) | Self::Timeout | Self::NoConnection => true,
+        }
+    }
+}
+
 impl core::fmt::Display for Failure {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {

@@ -39,19 +39,19 @@ use crate::types::limited::DECLARED;
 /// attributes. The bytes are those of `SelfDescribing(value)`, so a program can change from one to the other.
 /// A text format such as JSON gets the plain value.
 ///
-/// It takes enums and structs with named fields, without generic parameters. Wrap other types. The types of
-/// the fields need no declaration.
+/// It takes enums, unit structs and structs with named fields, without generic parameters. Wrap other types.
+/// The types of the fields need no declaration. A unit struct cannot gain fields: write `struct Ping {}` for that.
 ///
 /// In a hand-written `impl`, call `<Order as Deserialize>::deserialize`: `Order::deserialize` reads the plain
 /// form. With `#[serde(try_from = "Raw")]`, give `Raw` the same name by `#[serde(rename = "Order")]`.
 #[macro_export]
 macro_rules! self_describing {
-    ($($(#[$attribute:meta])* $visibility:vis $kind:ident $name:ident { $($body:tt)* })*) => {$(
+    ($($(#[$attribute:meta])* $visibility:vis $kind:ident $name:ident $body:tt)*) => {$(
         // With `remote`, serde derives inherent functions and leaves the traits to the code below.
         #[derive(::serde::Serialize, ::serde::Deserialize)]
         #[serde(remote = "Self")]
         $(#[$attribute])*
-        $visibility $kind $name { $($body)* }
+        $visibility $kind $name $body
 
         const _: () = {
             use ::core::result::Result;
@@ -83,6 +83,11 @@ macro_rules! self_describing {
             }
         };
     )*};
+    ($($other:tt)*) => {
+        ::core::compile_error!(
+            "`self_describing!` takes no tuple structs and no generics; name the fields, or send `SelfDescribing(value)`"
+        );
+    };
 }
 
 /// Writes the derived form of a type of [`self_describing!`]; only for that macro.

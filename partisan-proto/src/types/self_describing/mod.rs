@@ -2,12 +2,15 @@
 
 mod declared;
 mod forms;
+mod mismatch;
 mod name;
 mod nesting;
 #[cfg(test)]
 mod tests;
 
 pub use declared::{read_declared, write_declared};
+pub(crate) use mismatch::Mismatch;
+pub use mismatch::read_or_explain;
 
 use alloc::string::{String, ToString};
 use alloc::vec;

@@ -19,8 +19,15 @@ pub(super) fn check_nesting(mut bytes: &[u8]) -> Result<(), SelfDescribingError>
     })
 }
 
+/// Removes the first item of `rest`. `None` at the end, and if the item is damaged.
+pub(super) fn split_item<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut behind = *rest;
+    skip(&mut behind, MAX_DEPTH).ok()?;
+    rest.split_off(..rest.len() - behind.len())
+}
+
 #[derive(PartialEq)]
-enum Stop {
+pub(super) enum Stop {
     Damaged,
     TooDeep,
 }
@@ -63,7 +70,7 @@ fn below(levels: usize) -> Result<usize, Stop> {
 }
 
 /// Reads the major type of an item and its argument. An unknown length is `None`.
-fn head(rest: &mut &[u8]) -> Result<(u8, Option<u64>), Stop> {
+pub(super) fn head(rest: &mut &[u8]) -> Result<(u8, Option<u64>), Stop> {
     let first = take(rest, 1)?[0];
     let argument = match first & 0x1F {
         small @ 0..24 => Some(u64::from(small)),

@@ -160,6 +160,9 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
         let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
+        if let Some(method) = S::__method(&call) {
+            cx.set_method(method);
+        }
         Ok(self.handle(cx, move |mut server: S, cx| async move {
             let reply = server.handle_call(call, &cx).await;
             (server, Some((from, reply)))

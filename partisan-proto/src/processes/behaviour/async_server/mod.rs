@@ -140,6 +140,13 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         _ = (reason, cx);
         core::future::ready(())
     }
+
+    /// The method that a call names, for spans and metrics; only for `#[interface]`.
+    #[doc(hidden)]
+    fn __method(call: &Self::Call) -> Option<&'static str> {
+        _ = call;
+        None
+    }
 }
 
 /// A server whose handlers may wait, as a process.

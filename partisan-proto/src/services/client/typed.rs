@@ -1,0 +1,34 @@
+//! Turns the methods of a typed client into requests to keyed servers.
+
+use super::{Keyed, Request};
+use crate::processes::behaviour::Protocol;
+use crate::processes::behaviour::methods::{Interface, Method, Transport};
+use crate::services::keyed::{KeyedError, KeyedProtocol};
+use crate::types::Duration;
+
+impl<P: Protocol> Keyed<P> {
+    /// Returns a client with the [methods](crate::processes::behaviour::methods) of the servers. Each makes a
+    /// [`Request`], as in `endpoint.request(now, devices.key("acme/7").heartbeat(80))`.
+    pub fn key(self, key: &str) -> <P::Call as Interface>::Client<(Self, &str)>
+    where
+        P::Call: Interface,
+    {
+        P::Call::client((self, key))
+    }
+}
+
+impl<I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for (Keyed<P>, &str) {
+    type Call = I;
+    type Output<R> = Request<R>;
+
+    fn invoke<M: Method<I>>(self, call: I, timeout: Option<Duration>) -> Request<M::Output> {
+        let (servers, key) = self;
+        let timeout = timeout.unwrap_or(Keyed::<P>::TIMEOUT);
+        let call = KeyedProtocol::<P>::write_call(key, timeout, &call);
+        servers.request_as(call, timeout, |_, reply| {
+            let reply = Keyed::<P>::read(reply)?;
+            let output = reply.and_then(|reply| M::output(reply).map_err(KeyedError::Decode));
+            Some(output.map_err(Into::into))
+        })
+    }
+}

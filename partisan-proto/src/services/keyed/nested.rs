@@ -1,0 +1,81 @@
+//! Reports the calls between keyed servers that time out, which is how a cycle of calls shows.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+
+use bytes::Bytes;
+
+use super::local::as_nested;
+use super::messages::Request;
+use super::{KEYED_PREFIX, KeyedError};
+use crate::interface::{ProcessAct, Server, Signal};
+use crate::processes::behaviour::{Never, Report};
+use crate::processes::{ActorContext, Effect};
+use crate::types::{ProcessName, Target, read_flat};
+
+/// The calls that one keyed server has made to routers by its context. On the heap, since most make none.
+#[derive(Debug)]
+pub(super) struct NestedCalls(Option<Box<InFlight>>);
+
+/// The router and the request of each call, by its number.
+#[derive(Debug, Default)]
+struct InFlight(BTreeMap<u64, (ProcessName, Bytes)>);
+
+impl NestedCalls {
+    pub(super) const fn new() -> Self {
+        Self(None)
+    }
+
+    #[inline]
+    pub(super) fn on_effect(&mut self, effect: &Effect) {
+        match effect {
+            Effect::Act(ProcessAct::Call {
+                number,
+                server: Server::Process(Target::Name(_, router)),
+                payload,
+                ..
+            }) if router.as_str().starts_with(KEYED_PREFIX) => {
+                self.0.get_or_insert_default().0.insert(*number, (router.clone(), payload.clone()));
+            }
+            Effect::Act(ProcessAct::Abandon { number }) => _ = self.remove(*number),
+            _ => {}
+        }
+    }
+
+    /// Reports the timeout of a call. `kind` and `key` are those of the caller.
+    pub(super) fn on_signal(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        signal: &Signal,
+        kind: &str,
+        key: &str,
+    ) {
+        let Signal::Answer { number, result } = signal else { return };
+        let Some((router, request)) = self.remove(*number) else { return };
+        let error = match result {
+            Ok(reply) => read_flat::<Result<Never, KeyedError>>(reply).ok().and_then(Result::err),
+            Err(error) => Some(KeyedError::of_router(error.clone())),
+        };
+        if error.is_some_and(|error| error.may_be_cycle())
+            && let Some(Request::Call(call)) =
+                Request::read(as_nested(&request).unwrap_or(&request))
+        {
+            let callee = format!("{}/{}", &router.as_str()[KEYED_PREFIX.len()..], call.key);
+            cx.report(Report::NestedCallTimedOut { caller: format!("{kind}/{key}"), callee });
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Option<(ProcessName, Bytes)> {
+        self.0.as_mut()?.0.remove(&number)
+    }
+}
+
+impl KeyedError {
+    /// Whether the callee was busy until the timeout, as it is if it waits for its caller; for drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn may_be_cycle(&self) -> bool {
+        matches!(self, Self::Timeout | Self::Starting | Self::Stopping)
+    }
+}
