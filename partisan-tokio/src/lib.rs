@@ -54,6 +54,7 @@
 //! | start and stop a service | [`Service`](struct.Service.html), with the feature `service` |
 //! | run a bare node | [`Node`], [`Settings`]; their parts: [`settings`] |
 //! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
+//! | call a server by its methods | [`interface`](behaviour::interface) |
 //! | publish to subscribers anywhere | [`Topic`] |
 //! | know who is present | [`Group`] |
 //! | keep any other work from running twice | [`leases`] |
@@ -104,6 +105,7 @@ pub use api::calls::CallOptions;
 pub use api::events::NodeEvent;
 pub use api::groups::{Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
+pub use api::pubsub::PubSub;
 pub use api::sending::SendOptions;
 pub use api::topics::{Subscriber, Topic, TopicError};
 pub use api::{behaviour, process};

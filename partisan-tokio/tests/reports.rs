@@ -5,14 +5,19 @@
 mod support;
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::supervisor::{Restart, Strategy};
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
 };
-use partisan_tokio::{ExitReason, Node, ProcessName, ServerHandle};
+use partisan_tokio::behaviour::{Messages, interface};
+use partisan_tokio::{
+    DriverConfig, ExitReason, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, ProcessName,
+    ServerHandle, SimulatedNetwork,
+};
 use support::{eventually, start};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -26,6 +31,12 @@ type Line = (Level, Vec<(&'static str, String)>);
 struct Log(Arc<Mutex<Vec<Line>>>);
 
 impl Log {
+    fn messages(&self) -> Vec<String> {
+        let lines = self.0.lock().unwrap();
+        let fields = lines.iter().flat_map(|(_, fields)| fields);
+        fields.filter(|(name, _)| *name == "message").map(|(_, text)| text.clone()).collect()
+    }
+
     /// Each report in short: its level, its kind, its subject and its reason.
     fn lines(&self) -> Vec<String> {
         let line = |(level, fields): &Line| {
@@ -129,4 +140,66 @@ async fn reports_are_logged_at_their_levels_and_counted() {
     let counters = node.counters();
     assert_eq!((counters.reported_errors, counters.reported_warnings), (2, 1));
     node.shutdown().await;
+}
+
+#[interface]
+trait Relay {
+    /// Calls the last key of the path with the rest.
+    async fn pass(&self, path: Vec<String>);
+}
+
+#[derive(Debug)]
+struct Hop(Arc<OnceLock<Keyed<RelayProtocol>>>);
+
+#[interface]
+impl Relay for Hop {
+    async fn pass(&self, mut path: Vec<String>) {
+        let Some(key) = path.pop() else { return };
+        let timeout = Duration::from_secs(1 + path.len() as u64);
+        _ = self.0.get().unwrap().key(&key).with_timeout(timeout).pass(path).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_of_keyed_calls_is_logged_with_both_keys() {
+    let log = Log::default();
+    let _guard = tracing::subscriber::set_default(log.clone());
+    let driver =
+        DriverConfig { network: Some(SimulatedNetwork::new(0)), ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(1).driver(driver).start().await.unwrap();
+    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(1));
+    let leases = cluster.node(0).leases(voters).await.unwrap();
+    let handle = Arc::new(OnceLock::new());
+    let shared = Arc::clone(&handle);
+    let create = move |_| Hop(Arc::clone(&shared));
+    let hops = Keyed::start(&leases, KeyedOptions::new("hops").unwrap(), create).await.unwrap();
+    let hops = handle.get_or_init(|| hops.by_messages());
+    hops.key("a").pass(Vec::new()).await.unwrap();
+    log.0.lock().unwrap().clear();
+
+    hops.key("a").pass(vec!["a".into(), "b".into()]).await.unwrap();
+    assert_eq!(log.lines(), ["WARN nested_call_timed_out - -"]);
+    assert!(log.messages()[0].starts_with(r#"a call from "hops/b" to "hops/a" timed out"#));
+}
+
+#[tokio::test]
+async fn incompatible_calls_are_logged_at_a_bounded_rate_and_without_values() {
+    #[interface(name = "Relay")]
+    trait Later {
+        async fn pass(&self, path: String);
+    }
+
+    let log = Log::default();
+    let _guard = tracing::subscriber::set_default(log.clone());
+    let node = start("alice").await;
+    let server = node.start_async_server(Hop(Arc::default())).await.unwrap().process().unwrap();
+    for _ in 0..20 {
+        node.server::<LaterProtocol>(server).client().pass("secret".into()).await.unwrap_err();
+        node.server::<Messages<String, ()>>(server).call(&"secret".into()).await.unwrap_err();
+    }
+    let messages = log.messages();
+    assert_eq!((messages.len(), node.counters().reported_warnings), (10, 40));
+    assert!(messages[0].contains("`Relay.pass.path` has another type"), "{messages:?}");
+    assert!(messages[1].contains("is no `reports::RelayCall`"), "{messages:?}");
+    assert!(!messages.concat().contains("secret"));
 }

@@ -448,6 +448,10 @@ pub struct Leases;
 pub struct KeyedServers;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/interfaces.md")]
+pub struct Interfaces;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/topics.md")]
 pub struct Topics;
 

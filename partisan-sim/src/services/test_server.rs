@@ -1,11 +1,12 @@
 //! One server without a node, for unit tests.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use partisan_proto::interface::{ProcessAct, Signal};
+use partisan_proto::processes::behaviour::methods::{Interface, Method, Transport};
 use partisan_proto::processes::behaviour::{
     AsyncServer, AsyncServerProcess, ServerRef, SystemRequest,
 };
@@ -61,7 +62,8 @@ const PATIENCE: Duration = Duration::from_secs(3_600);
 /// ```
 ///
 /// Give a keyed server [`Activation::new`](partisan_tokio::Activation::new), and
-/// [`Keyed::fake`](partisan_tokio::Keyed::fake) for each kind that it calls. There is no other process: a call
+/// [`Keyed::fake`](partisan_tokio::Keyed::fake) for each kind that it calls. One that publishes or joins a group
+/// gets [`PubSub::fake`](partisan_tokio::PubSub::fake). There is no other process: a call
 /// by [`AsyncContext::call`](partisan_tokio::behaviour::AsyncContext::call) fails with `NoProcess`, and a
 /// message is dropped.
 ///
@@ -125,6 +127,16 @@ impl<S: AsyncServer> TestServer<S> {
                 panic!("{call:?} has no answer: the server has ended: {:?}", self.exit_reason())
             }
         }
+    }
+
+    /// Returns a client with the methods of the server's [`interface`](partisan_tokio::behaviour::interface), as
+    /// in `device.client().heartbeat(80).await`. Each returns what the server does. It panics as
+    /// [`TestServer::call`] does, and if the call outlasts a timeout that the test has set.
+    pub fn client(&mut self) -> <S::Call as Interface>::Client<&mut Self>
+    where
+        S::Call: Interface,
+    {
+        S::Call::client(self)
     }
 
     /// Sends a cast, and lets the server handle it.
@@ -210,5 +222,21 @@ impl<S: AsyncServer> TestServer<S> {
                 return;
             }
         }
+    }
+}
+
+impl<'a, I: Interface, S: AsyncServer<Call = I, Reply = I::Reply>> Transport
+    for &'a mut TestServer<S>
+{
+    type Call = I;
+    type Output<R> = Pin<Box<dyn Future<Output = R> + Send + 'a>>;
+
+    fn invoke<M: Method<I>>(self, call: I, timeout: Option<Duration>) -> Self::Output<M::Output> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let reply = self.call(&call).await;
+            assert!(timeout.is_none_or(|it| began.elapsed() <= it), "{call:?} has timed out");
+            M::output(reply).expect("the reply decodes")
+        })
     }
 }

@@ -359,7 +359,7 @@ async fn services(task: &Task) -> Outcome {
         (group.join_with(me.id(), &7).await, group.values::<i32>().await, node.group_counts());
         group.offer(&(), &SendOptions::default().deadline(SECOND)).await;
         async {
-            let topic = node.topic::<u8>("all").await?;
+            let topic = node.pubsub().topic::<u8>("all").await?;
             let mut subscriber = timeout(SECOND, topic.subscribe()).await??;
             timeout(SECOND, topic.publish(&7)).await??;
             Ok::<_, Box<dyn Error + Send + Sync>>((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))

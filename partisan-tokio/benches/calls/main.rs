@@ -1,7 +1,7 @@
 //! Compares calls with requests and replies over one bare stream, and reliable messages with plain
 //! ones. Also measures monitors and servers. Run it with `cargo bench -p partisan-tokio --bench
 //! calls`, or with `-- --quick` for a short run. Other options: `--only NAME` (`calls`, `monitors`,
-//! `deliveries`, `servers`, `statem`, `keyed`, `keys`), `--callers N`, `--size BYTES`,
+//! `deliveries`, `servers`, `statem`, `keyed`, `keys`, `typed`), `--callers N`, `--size BYTES`,
 //! `--lanes N`, `--rounds N`, `--millis N`.
 //!
 //! Two nodes run in one process, each on its own runtime with one thread, connected by loopback
@@ -16,6 +16,7 @@ mod bare;
 mod deliveries;
 mod keyed;
 mod servers;
+mod typed;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -119,6 +120,9 @@ fn main() {
     let bench = Bench::start(plan.lanes);
     if plan.wants("servers") {
         servers::servers(&plan, &bench);
+    }
+    if plan.wants("typed") {
+        typed::calls(&plan, &bench);
     }
     if plan.wants("calls") {
         calls(&plan, &bench);

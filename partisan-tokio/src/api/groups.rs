@@ -14,21 +14,23 @@ use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
     GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
-    MemberReply, MemberRequest, NAME_PATIENCE, ValueError,
+    NAME_PATIENCE, ValueError,
 };
 use partisan_proto::types::{CallError, Failure, NameError, read_whole};
-use partisan_proto::{ChannelId, ProcessId, ProcessName, Target};
+use partisan_proto::{ProcessId, ProcessName, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
+use tokio::task::coop;
 
 use super::client::of_call;
+use super::pubsub::{Backend, PubSub};
 use crate::driver::services::Slot;
+use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
 use crate::{
-    Node, Process, RequestError, SendError, ServerHandle, ServerStartError, SpawnOptions,
-    StartOptions, View,
+    Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, StartOptions, View,
 };
 
 /// A follower of a group with more members than this pauses after each update.
@@ -58,7 +60,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
 /// ```
 #[derive(Clone, Debug)]
 pub struct Group {
-    server: ServerHandle<GroupServer>,
+    pubsub: PubSub,
     name: ProcessName,
     group: client::Group,
     /// The last result of [`Group::pick`].
@@ -119,8 +121,8 @@ impl Node {
     /// # Errors
     /// [`GroupError::Name`] if the name is too long; [`GroupError::Start`].
     pub async fn group(&self, name: &str) -> Result<Group, GroupError> {
-        let (server, group) = (self.group_server().await?, client::Group::new(name)?);
-        Ok(Group { server, name: group.name().clone(), group, picked: Arc::default() })
+        self.start_groups().await?;
+        Group::new(self.pubsub(), name)
     }
 
     /// The names of all groups that have a process (`pg:which_groups/0`). [`ProcessName::unescape`]
@@ -129,7 +131,7 @@ impl Node {
     /// # Errors
     /// [`GroupError::Start`]; [`GroupError::Request`].
     pub async fn groups(&self) -> Result<Vec<ProcessName>, GroupError> {
-        self.group_server().await?;
+        self.start_groups().await?;
         self.ask_groups(client::Group::all()).await
     }
 
@@ -157,7 +159,7 @@ impl Node {
         process: ProcessId,
     ) -> Result<(), GroupError> {
         let request = GlobalName::new(name)?.register(process);
-        self.group_server().await?;
+        self.start_groups().await?;
         self.await_cluster().await;
         self.ask_groups(request).await
     }
@@ -183,7 +185,7 @@ impl Node {
         process: ProcessId,
     ) -> Result<(), GroupError> {
         let request = GlobalName::new(name)?.unregister(process);
-        self.group_server().await?;
+        self.start_groups().await?;
         self.ask_groups(request).await
     }
 
@@ -193,57 +195,53 @@ impl Node {
     /// [`GroupError`].
     pub async fn whereis_in_cluster(&self, name: &str) -> Result<Option<ProcessId>, GroupError> {
         let request = GlobalName::new(name)?.whereis();
-        self.group_server().await?;
+        self.start_groups().await?;
         self.ask_groups(request).await
     }
 
-    /// The group server of this node, started if necessary.
-    pub(super) async fn group_server(&self) -> Result<ServerHandle<GroupServer>, ServerStartError> {
-        self.service(GroupServer::on(self.id()), &self.driver.services.groups).await
+    /// Starts the group server of this node, unless it runs.
+    pub(super) async fn start_groups(&self) -> Result<(), ServerStartError> {
+        if self.lacks_service(GroupServer::on(self.id()).target()).await {
+            self.spawn_group_server().await?;
+        }
+        Ok(())
     }
 
-    /// The server of this node that has a name, started behind a lock if none runs.
-    pub(super) async fn service<S: GenServer + Default + Sync>(
+    fn spawn_group_server(&self) -> Boxed<'_, Result<(), ServerStartError>> {
+        Boxed::new(self.spawn_service(GroupServer::on(self.id()), &self.driver.services.groups))
+    }
+
+    pub(super) async fn lacks_service(&self, server: &Target) -> bool {
+        self.budget.spend().await;
+        self.driver.mailboxes.of_process(server).is_none()
+    }
+
+    /// Starts a server of this node behind a lock, unless another task has been faster.
+    pub(super) async fn spawn_service<S: GenServer + Default + Sync>(
         &self,
         server: ServerRef<S>,
         slot: &Slot<S>,
-    ) -> Result<ServerHandle<S>, ServerStartError> {
-        self.budget.spend().await;
-        if let Target::Name(_, name) = server.target()
-            && self.driver.mailboxes.of_process(server.target()).is_none()
-        {
-            // So that it can say goodbye when the node stops.
-            let options = StartOptions::default().name(name.clone()).trap_exit();
-            match self
-                .for_service()
-                .start_behaviour(options, ServerProcess::new(slot.server()))
-                .await
-            {
-                Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
-                Err(error) => return Err(error),
-            }
+    ) -> Result<(), ServerStartError> {
+        let Target::Name(_, name) = server.target() else { return Ok(()) };
+        // So that it can say goodbye when the node stops.
+        let options = StartOptions::default().name(name.clone()).trap_exit();
+        match self.for_service().start_behaviour(options, ServerProcess::new(slot.server())).await {
+            Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => Ok(()),
+            Err(error) => Err(error),
         }
-        Ok(self.server(server))
     }
 
     async fn ask_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
-        self.ask(request).await?.map_err(|error| match error {
-            ServiceError::NotHere(process) => GroupError::NotHere(process),
-            ServiceError::Taken(holder) => GroupError::Taken(holder),
-            ServiceError::Full => GroupError::Full,
-            ServiceError::Value(error) => error.into(),
-            ServiceError::ValuesFull => GroupError::ValuesFull,
-            error => of_call(error).into(),
-        })
-    }
-
-    /// Checks that a channel can carry messages for many receivers.
-    pub(super) fn check_fan_out(&self, channel: ChannelId) -> Result<(), SendError> {
-        Ok(client::check_fan_out(&self.config().channels, channel)?)
+        self.ask(request).await?.map_err(of_service)
     }
 }
 
 impl Group {
+    pub(super) fn new(pubsub: PubSub, name: &str) -> Result<Self, GroupError> {
+        let group = client::Group::new(name)?;
+        Ok(Self { pubsub, name: group.name().clone(), group, picked: Arc::default() })
+    }
+
     /// The name of the group: its text, [escaped](ProcessName::escape) if that is no valid name.
     #[must_use]
     pub const fn name(&self) -> &ProcessName {
@@ -256,7 +254,7 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn join(&self, process: ProcessId) -> Result<(), GroupError> {
-        self.server.node().ask_groups(self.group.join(process)).await
+        self.ask(self.group.join(process)).await
     }
 
     /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a
@@ -269,7 +267,7 @@ impl Group {
         process: ProcessId,
         value: &V,
     ) -> Result<(), GroupError> {
-        self.server.node().ask_groups(self.group.join_with(process, value)).await
+        self.ask(self.group.join_with(process, value)).await
     }
 
     /// Removes a process of this node (`pg:leave/2`).
@@ -277,7 +275,7 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn leave(&self, process: ProcessId) -> Result<(), GroupError> {
-        self.server.node().ask_groups(self.group.leave(process)).await
+        self.ask(self.group.leave(process)).await
     }
 
     /// The processes of the group on all nodes (`pg:get_members/1`). Those of this node come first.
@@ -285,7 +283,7 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn processes(&self) -> Result<Vec<ProcessId>, GroupError> {
-        self.server.node().ask_groups(self.group.processes()).await
+        self.ask(self.group.processes()).await
     }
 
     /// The number of processes on all nodes.
@@ -293,7 +291,7 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`].
     pub async fn count(&self) -> Result<usize, GroupError> {
-        self.server.node().ask_groups(self.group.count()).await
+        self.ask(self.group.count()).await
     }
 
     /// The value of a process, if it is a member and has one.
@@ -304,7 +302,7 @@ impl Group {
         &self,
         process: ProcessId,
     ) -> Result<Option<V>, GroupError> {
-        self.server.node().ask_groups(self.group.value(process)).await
+        self.ask(self.group.value(process)).await
     }
 
     /// The members that have a value, in the order of their identifiers.
@@ -312,7 +310,7 @@ impl Group {
     /// # Errors
     /// [`GroupError::Request`], also if a value has another type.
     pub async fn values<V: DeserializeOwned>(&self) -> Result<Vec<(ProcessId, V)>, GroupError> {
-        self.server.node().ask_groups(self.group.values()).await
+        self.ask(self.group.values()).await
     }
 
     /// Chooses a process to do some work: one of this node if there is any, in turn. It is none about
@@ -323,7 +321,7 @@ impl Group {
     pub async fn pick(&self) -> Result<Option<ProcessId>, GroupError> {
         loop {
             let last = *self.picked.lock();
-            let next = self.server.node().ask_groups(self.group.pick(last)).await?;
+            let next = self.ask(self.group.pick(last)).await?;
             let mut picked = self.picked.lock();
             // Otherwise another task has had this turn.
             if *picked == last {
@@ -340,7 +338,7 @@ impl Group {
     /// [`GroupError`].
     pub async fn changes(&self) -> Result<MemberChanges, GroupError> {
         let process = self.attach().await?;
-        self.server.node().ask_groups(self.group.changes().feed(process.id())).await?;
+        self.ask(self.group.changes().feed(process.id())).await?;
         Ok(MemberChanges(process))
     }
 
@@ -365,17 +363,25 @@ impl Group {
     pub async fn follow(&self) -> Result<watch::Receiver<Vec<ProcessId>>, GroupError> {
         let (begin, begun) = oneshot::channel();
         let group = self.group.clone();
-        let follower = self.server.node().spawn(|process| follow(process, group, begin)).await;
+        let follower = self.pubsub.node()?.spawn(|process| follow(process, group, begin)).await;
         follower.map_err(ServerStartError::from)?;
         begun.await.map_err(|_| RequestError::Stopped)?
     }
 
-    async fn ask(&self, request: MemberRequest) -> Result<MemberReply, GroupError> {
-        self.server.node().ask_groups(request.into()).await
+    async fn ask<T>(&self, request: Request<T>) -> Result<T, GroupError> {
+        let outcome = match &self.pubsub.0 {
+            Backend::Node(node) => node.ask(request).await?,
+            Backend::Fake(fake) => {
+                coop::consume_budget().await;
+                fake.ask_groups(request)
+            }
+        };
+        outcome.map_err(of_service)
     }
 
-    async fn attach(&self) -> Result<Process, ServerStartError> {
-        Ok(self.server.node().attach(SpawnOptions::default()).await?)
+    async fn attach(&self) -> Result<Process, GroupError> {
+        let process = self.pubsub.node()?.attach(SpawnOptions::default()).await;
+        Ok(process.map_err(ServerStartError::from)?)
     }
 }
 
@@ -441,6 +447,17 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
         if members > LARGE_GROUP {
             tokio::time::sleep(PAUSE_PER_MEMBER * members as u32).await;
         }
+    }
+}
+
+fn of_service(error: ServiceError) -> GroupError {
+    match error {
+        ServiceError::NotHere(process) => GroupError::NotHere(process),
+        ServiceError::Taken(holder) => GroupError::Taken(holder),
+        ServiceError::Full => GroupError::Full,
+        ServiceError::Value(error) => error.into(),
+        ServiceError::ValuesFull => GroupError::ValuesFull,
+        error => of_call(error).into(),
     }
 }
 

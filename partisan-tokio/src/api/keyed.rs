@@ -9,15 +9,16 @@ use std::time::Duration;
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
-    CreateServer, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations, MAX_KEY,
-    SharedLocations,
+    CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations,
+    MAX_KEY, SharedLocations,
 };
-use partisan_proto::types::{CallError, Failure};
+use partisan_proto::types::{CallError, Failure, ProcessId};
 use tokio::task::coop::consume_budget;
 
 use crate::api::Node;
 use crate::api::leases::Leases;
-use crate::api::process::actor::is_in_keyed_server;
+use crate::api::process::actor::{is_in_keyed_server, report_if_nested};
+use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
 use crate::{NodeError, RequestError, SpawnOptions};
 
@@ -61,6 +62,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// ```
 pub struct Keyed<P> {
     servers: Servers<P>,
+    kind: Arc<str>,
     counts: KeyedCounts,
 }
 
@@ -75,6 +77,9 @@ enum Servers<P> {
 }
 
 type Fake<Call, Reply> = Box<dyn FnMut(&str, &Call) -> Result<Reply, KeyedError> + Send>;
+
+/// A running router, and what it shares with its handles.
+type Spawned = (ProcessId, LockedLocations, KeyedCounts);
 
 /// Each part has its own lock, so that callers of different keys seldom wait for each other.
 #[derive(Clone, Debug)]
@@ -94,7 +99,9 @@ impl<P: Protocol> Keyed<P> {
         create: impl CreateServer<E>,
     ) -> Result<Self, NodeError> {
         let options = with_clocks(leases.node(), options);
-        Self::spawn(leases.node(), KeyRouter::new(options.clone(), create), &options).await
+        let spawned =
+            spawn_router(leases.node(), &options, KeyRouter::new(options.clone(), create));
+        Ok(Self::in_cluster(leases.node(), &options, spawned.await?))
     }
 
     /// Lets a node call the servers of this kind, without running any. Its program needs only their
@@ -103,7 +110,8 @@ impl<P: Protocol> Keyed<P> {
     /// # Errors
     /// As [`Keyed::start`].
     pub async fn client(node: &Node, options: KeyedOptions) -> Result<Self, NodeError> {
-        Self::spawn(node, KeyRouter::client(options.clone()), &options).await
+        let spawned = spawn_router(node, &options, KeyRouter::client(options.clone()));
+        Ok(Self::in_cluster(node, &options, spawned.await?))
     }
 
     /// Makes a handle for a unit test, without a node. `answer` gets the key and the request of each call, also
@@ -127,7 +135,7 @@ impl<P: Protocol> Keyed<P> {
     ) -> Self {
         let answer: Fake<P::Call, P::Reply> = Box::new(answer);
         let servers = Servers::Fake(Arc::new(Mutex::new(Box::new(answer))));
-        Self { servers, counts: KeyedCounts::default() }
+        Self { servers, kind: "".into(), counts: KeyedCounts::default() }
     }
 
     /// Returns the same handle, with a type that names only the messages of the servers. So the code that calls
@@ -140,7 +148,7 @@ impl<P: Protocol> Keyed<P> {
             }
             Servers::Fake(fake) => Servers::Fake(fake),
         };
-        Keyed { servers, counts: self.counts }
+        Keyed { servers, kind: self.kind, counts: self.counts }
     }
 
     /// Calls the server of a key, and waits for the answer for at most five seconds. If the future is
@@ -174,18 +182,22 @@ impl<P: Protocol> Keyed<P> {
             node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
+        let report = |error: &KeyedError| report_if_nested(node, &self.kind, key, error);
         let locations = &locations.0[Locations::part_of(key)];
         let found = locations.lock().handle(key, |server| node.server::<P>(server));
         if let Some((server, handle)) = found {
             let began = node.driver.clock();
             match handle.call_with(call, timeout).await {
                 Ok(reply) => return Ok(reply),
-                Err(error) => locations.lock().on_failure(key, server, of_call(error)?)?,
+                Err(error) => {
+                    let retry = locations.lock().on_failure(key, server, of_call(error)?);
+                    retry.inspect_err(report)?;
+                }
             }
             timeout = timeout.saturating_sub(node.driver.clock().since(began));
         }
         // On the heap, so that direct calls do not copy it with their futures.
-        Box::pin(Self::call_router(node, router, key, call, timeout)).await
+        Box::pin(Self::call_router(node, router, key, call, timeout)).await.inspect_err(report)
     }
 
     /// Returns the counts of this node: shards, servers, waiting requests, moves and crashes.
@@ -194,17 +206,14 @@ impl<P: Protocol> Keyed<P> {
         &self.counts
     }
 
-    async fn spawn(
+    fn in_cluster(
         node: &Node,
-        router: KeyRouter,
         options: &KeyedOptions,
-    ) -> Result<Self, NodeError> {
-        let parts = (0..Locations::PARTS).map(|_| Mutex::default()).collect();
-        let (locations, counts) = (LockedLocations(parts), router.counts());
-        let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
-        let router = node.spawn_actor_with(spawn, router.sharing(locations.clone())).await?;
-        let (node, router) = (node.clone(), client::Keyed::new(router));
-        Ok(Self { servers: Servers::InCluster { node, router, locations }, counts })
+        (router, locations, counts): Spawned,
+    ) -> Self {
+        let router = client::Keyed::new(router);
+        let kind = options.router_name().as_str()[KEYED_PREFIX.len()..].into();
+        Self { servers: Servers::InCluster { node: node.clone(), router, locations }, kind, counts }
     }
 
     fn call_fake(fake: &mut dyn Any, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
@@ -250,7 +259,7 @@ impl<P> Clone for Keyed<P> {
             },
             Servers::Fake(fake) => Servers::Fake(Arc::clone(fake)),
         };
-        Self { servers, counts: self.counts.clone() }
+        Self { servers, kind: Arc::clone(&self.kind), counts: self.counts.clone() }
     }
 }
 
@@ -261,6 +270,18 @@ impl<P> fmt::Debug for Keyed<P> {
             Servers::Fake(_) => f.write_str("Keyed(a fake)"),
         }
     }
+}
+
+fn spawn_router<'a>(
+    node: &'a Node,
+    options: &KeyedOptions,
+    router: KeyRouter,
+) -> Boxed<'a, Result<Spawned, NodeError>> {
+    let locations = LockedLocations((0..Locations::PARTS).map(|_| Mutex::default()).collect());
+    let counts = router.counts();
+    let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
+    let router = node.spawn_actor_with(spawn, router.sharing(locations.clone()));
+    Boxed::new(async { Ok((router.await?, locations, counts)) })
 }
 
 /// Gives the servers the clocks of their machine, if it can be suspended.

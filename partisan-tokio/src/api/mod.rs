@@ -12,6 +12,7 @@ pub(crate) mod topics;
 pub(crate) mod groups;
 pub(crate) mod keyed;
 pub(crate) mod leases;
+pub(crate) mod pubsub;
 
 pub mod behaviour;
 

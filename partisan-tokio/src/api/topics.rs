@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
     CopyWay, REQUEST_PATIENCE, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
@@ -23,13 +23,14 @@ use thiserror::Error;
 use tokio::task::coop;
 use tokio::time::{sleep, timeout};
 
+use super::pubsub::{Backend, PubSub};
 use crate::driver::connections::Payload;
 use crate::driver::sending::Envelope;
-use crate::driver::services::Turn;
+use crate::driver::services::{Services, Turn};
+use crate::types::boxed::Boxed;
 use crate::types::sync::RwLock;
 use crate::{
-    Node, NodeError, Process, RequestError, SendError, SendOptions, ServerHandle, ServerStartError,
-    SpawnOptions,
+    Node, NodeError, Process, RequestError, SendError, SendOptions, ServerStartError, SpawnOptions,
 };
 
 /// A topic whose messages have the type `T`. What it promises is documented in
@@ -49,7 +50,7 @@ use crate::{
 /// # }
 /// ```
 pub struct Topic<T> {
-    server: ServerHandle<TopicServer>,
+    pubsub: PubSub,
     turn: Arc<Turn>,
     channel: ChannelId,
     message: PhantomData<fn(T) -> T>,
@@ -93,11 +94,16 @@ impl Node {
     /// # Errors
     /// [`TopicError::Refused`] if the name is too long; [`TopicError::Start`].
     pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
-        let (name, services) = (TopicName::new(name)?, &self.driver.services);
-        self.group_server().await?;
-        let server = self.service(TopicServer::on(self.id()), &services.topics).await?;
-        let (turn, channel) = (services.turn(&name), ChannelId::DEFAULT);
-        Ok(Topic { server, turn, channel, message: PhantomData })
+        let name = TopicName::new(name)?;
+        self.start_groups().await?;
+        if self.lacks_service(TopicServer::on(self.id()).target()).await {
+            self.spawn_topic_server().await?;
+        }
+        Ok(Topic::new(self.pubsub(), &name))
+    }
+
+    fn spawn_topic_server(&self) -> Boxed<'_, Result<(), ServerStartError>> {
+        Boxed::new(self.spawn_service(TopicServer::on(self.id()), &self.driver.services.topics))
     }
 
     /// The numbers of topics and subscribers; zero until the node uses topics. This waits for
@@ -109,6 +115,14 @@ impl Node {
 }
 
 impl<T> Topic<T> {
+    pub(super) fn new(pubsub: PubSub, name: &TopicName) -> Self {
+        let turn = match &pubsub.0 {
+            Backend::Node(node) => node.driver.services.turn(name),
+            Backend::Fake(_) => Services::default().turn(name),
+        };
+        Self { pubsub, turn, channel: ChannelId::DEFAULT, message: PhantomData }
+    }
+
     /// The name of the topic.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -121,7 +135,7 @@ impl<T> Topic<T> {
     /// # Errors
     /// [`TopicError::Send`] if the channel does not exist, is reserved, or is monotonic.
     pub fn on(self, channel: ChannelId) -> Result<Self, TopicError> {
-        self.server.node().check_fan_out(channel)?;
+        self.pubsub.check_fan_out(channel)?;
         Ok(Self { channel, ..self })
     }
 
@@ -145,10 +159,8 @@ impl<T> Topic<T> {
         mut options: SpawnOptions,
     ) -> Result<Subscriber<T>, TopicError> {
         options.label.get_or_insert_with(|| format!("subscriber of {}", self.name()).into());
-        let mut process = self.server.node().attach(options).await?;
-        // `poll_next` needs an input for each entry, and ignores requests.
-        process.carry_out_late_requests();
-        self.feed(process.id(), when_full).await?;
+        let process =
+            subscribe(self.pubsub.node()?, self.turn.topic.clone(), when_full, options).await?;
         Ok(Subscriber { id: process.id(), process: Some(process), message: PhantomData })
     }
 
@@ -158,7 +170,8 @@ impl<T> Topic<T> {
     /// # Errors
     /// [`TopicError`]. After a timeout, or if this is canceled, the process may still become a subscriber.
     pub async fn feed(&self, process: ProcessId, when_full: WhenFull) -> Result<(), TopicError> {
-        self.ask(&TopicCall::Subscribe(self.turn.topic.clone(), process, when_full)).await
+        ask(self.pubsub.node()?, TopicCall::Subscribe(self.turn.topic.clone(), process, when_full))
+            .await
     }
 
     /// Ends the subscription of a process. Publications that have reached the node may still arrive.
@@ -166,13 +179,7 @@ impl<T> Topic<T> {
     /// # Errors
     /// [`TopicError`].
     pub async fn unsubscribe(&self, process: ProcessId) -> Result<(), TopicError> {
-        self.ask(&TopicCall::Unsubscribe(self.turn.topic.clone(), process)).await
-    }
-
-    async fn ask(&self, call: &TopicCall) -> Result<(), TopicError> {
-        let result = self.server.call_with(call, REQUEST_PATIENCE).await?.into_result();
-        Ok(result
-            .ok_or_else(|| RequestError::from(CallError::Failed(Failure::NotUnderstood)))??)
+        ask(self.pubsub.node()?, TopicCall::Unsubscribe(self.turn.topic.clone(), process)).await
     }
 
     /// Sends one copy to each node that has a subscriber.
@@ -190,7 +197,14 @@ impl<T> Topic<T> {
     where
         T: Serialize + Sync,
     {
-        let (node, topic) = (self.server.node(), &self.turn.topic);
+        let topic = &self.turn.topic;
+        let node = match &self.pubsub.0 {
+            Backend::Node(node) => node,
+            Backend::Fake(fake) => {
+                coop::consume_budget().await;
+                return fake.publish(topic, message);
+            }
+        };
         node.budget.spend().await;
         // To await a free lock would yield to other tasks so often that connections write short batches.
         let mut draft = match self.turn.draft.try_lock() {
@@ -202,12 +216,12 @@ impl<T> Topic<T> {
             let Some(server) = node.driver.services.topics.get() else {
                 // The application runs the server itself, or it has ended.
                 let call = TopicCall::publish(topic, self.channel, message)?;
-                return Box::pin(self.ask(&call)).await;
+                return ask(node, call).await;
             };
             let lane = server.write().begin_publication(topic, self.channel, &mut draft);
             match lane {
                 Some(lane) => break (lane, Sending { server, topic }),
-                None => Box::pin(self.ask(&TopicCall::AwaitReady)).await?,
+                None => ask(node, TopicCall::AwaitReady).await?,
             }
         };
         let mut may_spin = draft.is_for_nobody();
@@ -217,10 +231,7 @@ impl<T> Topic<T> {
             node.driver.try_send(courier.node, &envelope, Payload::Record(copy)).is_ok()
         });
         if !unsent.is_empty() {
-            // All wait at the same time, so that a slow node delays no other.
-            let sends = unsent.into_iter().map(|copy| sending.when_possible(node, lane, copy));
-            // On the heap because it is rare, and would be copied with each publication.
-            Box::pin(join_all(sends)).await.into_iter().collect::<Result<(), _>>()?;
+            sending.all_when_possible(node, lane, unsent).await?;
             may_spin = true;
         }
         drop((sending, draft));
@@ -245,6 +256,18 @@ impl Drop for Sending<'_> {
 }
 
 impl Sending<'_> {
+    /// All copies wait at the same time, so that a slow node delays no other. On the heap because it is rare,
+    /// and would be copied with each publication.
+    fn all_when_possible<'a>(
+        &'a self,
+        node: &'a Node,
+        lane: Lane,
+        copies: Vec<(ProcessId, Bytes)>,
+    ) -> Boxed<'a, Result<(), SendError>> {
+        let sends = join_all(copies.into_iter().map(|copy| self.when_possible(node, lane, copy)));
+        Boxed::new(sends.map(Result::from_iter))
+    }
+
     /// Sends a copy on the way that the server names.
     async fn when_possible(
         &self,
@@ -323,8 +346,9 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
 
 impl<T> Clone for Topic<T> {
     fn clone(&self) -> Self {
-        let (server, turn) = (self.server.clone(), Arc::clone(&self.turn));
-        Self { server, turn, channel: self.channel, message: PhantomData }
+        let pubsub = self.pubsub.clone();
+        let turn = Arc::clone(&self.turn);
+        Self { pubsub, turn, channel: self.channel, message: PhantomData }
     }
 }
 
@@ -338,4 +362,30 @@ impl<T> fmt::Debug for Subscriber<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Subscriber({:?})", self.id)
     }
+}
+
+/// Attaches a process, and subscribes it.
+fn subscribe(
+    node: &Node,
+    topic: TopicName,
+    when_full: WhenFull,
+    options: SpawnOptions,
+) -> Boxed<'_, Result<Process, TopicError>> {
+    Boxed::new(async move {
+        let mut process = node.attach(options).await?;
+        // `poll_next` needs an input for each entry, and ignores requests.
+        process.carry_out_late_requests();
+        ask(node, TopicCall::Subscribe(topic, process.id(), when_full)).await?;
+        Ok(process)
+    })
+}
+
+/// Calls the topic server of a node.
+fn ask(node: &Node, call: TopicCall) -> Boxed<'_, Result<(), TopicError>> {
+    Boxed::new(async move {
+        let server = node.server::<TopicServer>(TopicServer::on(node.id()));
+        let result = server.call_with(&call, REQUEST_PATIENCE).await?.into_result();
+        Ok(result
+            .ok_or_else(|| RequestError::from(CallError::Failed(Failure::NotUnderstood)))??)
+    })
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use partisan_proto::built_in::Tags;
 use partisan_proto::interface::HeldSenders;
+use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::readiness::Readiness;
 use partisan_proto::{
     CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
@@ -89,6 +90,7 @@ pub(crate) struct DriverCounters {
     pub(crate) stalled: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) warnings: AtomicU64,
+    pub(crate) report_limit: Mutex<ReportLimit>,
     pub(crate) casts_lost: AtomicU64,
     /// The counts of each histogram that the application's recorder knows.
     #[cfg(feature = "metrics")]

@@ -1,6 +1,7 @@
 //! The metrics of a node, for whatever format they are exported in.
 
 pub(super) mod application;
+mod methods;
 
 use std::borrow::Cow;
 use std::slice;
@@ -75,6 +76,7 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
         let help = "Calls that handlers have begun.";
         all.push(Metric::new(Kind::Counter, "handler_calls", help, calls.collect()));
     }
+    all.extend(methods::calls(&sample.handled));
     let failures = counters::failures(&sample.counters);
     let reason = |(reason, _, count): (&'static str, _, u64)| {
         (vec![("reason", Cow::Borrowed(reason))], count as f64)
@@ -104,7 +106,8 @@ pub(crate) fn histograms(sample: &Sample) -> impl Iterator<Item = Histogram> {
         bounds: &handled::BOUNDS,
         values: sample.handled.iter().map(value).collect(),
     };
-    [round_trips, handlers].into_iter().filter(|histogram| !histogram.values.is_empty())
+    let methods = methods::durations(&sample.handled);
+    [round_trips, handlers, methods].into_iter().filter(|histogram| !histogram.values.is_empty())
 }
 
 fn kind_labels(kind: &KindCounts) -> Labels {

@@ -8,6 +8,7 @@ mod examples;
 mod golden;
 mod guide;
 mod house_rules;
+mod interfaces;
 mod overlay;
 mod papers;
 mod released;

@@ -62,6 +62,7 @@ mod start;
 mod error;
 mod group;
 mod handle;
+mod typed;
 
 pub use partisan_proto::processes::ActorContext;
 pub use partisan_proto::processes::behaviour::*;
@@ -70,6 +71,50 @@ pub use error::{ServerStartError, StopError};
 pub use group::ServerGroup;
 pub use handle::ServerHandle;
 pub use start::StartOptions;
+pub use typed::KeyRef;
+
+/// Declares a typed interface (on a trait), or makes a type its [`AsyncServer`] (on an `impl`).
+///
+/// ```
+/// use partisan_tokio::behaviour::interface;
+/// use partisan_tokio::prelude::*;
+///
+/// #[interface]
+/// trait Counter {
+///     async fn add(&mut self, amount: u64) -> u64;
+/// }
+///
+/// #[derive(Debug)]
+/// struct Total(u64);
+///
+/// #[interface]
+/// impl Counter for Total {
+///     async fn add(&mut self, amount: u64) -> u64 {
+///         self.0 += amount;
+///         self.0
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let node = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
+/// let counter = node.start_async_server(Total(40)).await?;
+/// assert_eq!(counter.client().add(2).await?, 42);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// - [`Keyed::key`](crate::Keyed::key) and [`ServerHandle::client`] return the typed client.
+/// - A method may take an `&AsyncContext`, which the caller does not pass.
+/// - The `impl` may also contain these hooks of [`AsyncServer`]: `before_start`, `started`,
+///   `handle_named_timer`, `handle_info` and `terminate`.
+/// - Names identify the trait, its methods and their arguments on the wire. So a rolling upgrade may add and
+///   reorder methods, and add `Option` arguments. `#[interface(name = "old")]` keeps the name of a renamed one.
+///
+/// [`methods`] lists the generated items, and `docs/interfaces.md` has the details.
+///
+#[doc(inline)]
+pub use partisan_macros::tokio_interface as interface;
 
 pub use crate::api::rpc::spawn_place;
 pub use crate::io::blocking::spawn_blocking;

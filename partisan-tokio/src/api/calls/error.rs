@@ -34,6 +34,13 @@ pub enum RequestError {
     /// The name of the function or process is not valid.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The server has another version of a typed interface, and has refused the call. The text names the
+    /// method or the argument.
+    #[error("the server refused the call: {0}; try again when it runs the caller's version")]
+    Incompatible(String),
+    /// The method of a typed interface has run, and its return value does not fit the caller's version.
+    #[error("the answer is of another type: {0}")]
+    IncompatibleReply(String),
 }
 
 impl From<Gone> for RequestError {
@@ -67,6 +74,20 @@ impl RequestError {
         match self.failure()? {
             Failure::Thrown(bytes) => partisan_proto::types::read_whole(bytes.as_bytes()).ok(),
             _ => None,
+        }
+    }
+
+    /// Whether the server may have carried out the request. If not, it is safe to repeat the request.
+    #[must_use]
+    pub const fn may_have_run(&self) -> bool {
+        match self {
+            Self::Call(error) => error.may_have_run(),
+            Self::Encode(_) | Self::Name(_) | Self::Incompatible(_) => false,
+            Self::Ended
+            | Self::Stopped
+            | Self::Taken
+            | Self::Decode(_)
+            | Self::IncompatibleReply(_) => true,
         }
     }
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
 use super::{Group, GroupError, not_understood};
+use crate::api::pubsub::{Backend, Fake};
 use crate::{Input, SendError, SendOptions};
 
 impl Group {
@@ -40,7 +41,11 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
-        let mut fanout = Fanout::send(&self.name, self.write(message, options)?);
+        let payload = self.write(message, options)?;
+        if let Backend::Fake(fake) = &self.pubsub.0 {
+            return self.send_to_fake(fake, payload).await;
+        }
+        let mut fanout = Fanout::send(&self.name, payload);
         self.fan_out(&mut fanout, options).await?;
         Ok(fanout.into_outcome())
     }
@@ -57,6 +62,9 @@ impl Group {
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
         let (payload, began) = (self.write(message, options)?, Instant::now());
+        if let Backend::Fake(fake) = &self.pubsub.0 {
+            return self.send_to_fake(fake, payload).await;
+        }
         let patience = options.time_limit().unwrap_or(OFFER_PATIENCE);
         let mut receipts = self.attach().await?;
         let mut fanout = Fanout::offer(&self.name, receipts.id(), payload);
@@ -79,13 +87,21 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<Bytes, SendError> {
-        self.server.node().check_fan_out(options.chosen_channel())?;
+        self.pubsub.check_fan_out(options.chosen_channel())?;
         write_whole(message).map_err(SendError::Encode)
     }
 
+    async fn send_to_fake(&self, fake: &Fake, payload: Bytes) -> Result<SendOutcome, GroupError> {
+        fake.send(&self.name, payload);
+        let mut outcome = SendOutcome::default();
+        outcome.sent = self.count().await?;
+        Ok(outcome)
+    }
+
     async fn fan_out(&self, fanout: &mut Fanout, options: &SendOptions) -> Result<(), GroupError> {
-        let (node, mut waiting) = (self.server.node(), Vec::new());
-        let reply = self.ask(fanout.request()).await?;
+        let node = self.pubsub.node()?;
+        let mut waiting = Vec::new();
+        let reply = self.ask(fanout.request().into()).await?;
         for recipient in fanout.on_reply(reply).ok_or_else(not_understood)? {
             let destination = Destination::of(&recipient.process.into());
             if node.could_overtake(&destination) {
@@ -117,13 +133,14 @@ impl Group {
         to: &Recipient,
         options: &SendOptions,
     ) -> Option<bool> {
-        let (node, options) = (self.server.node(), options.clone().relay());
+        let node = self.pubsub.node().ok()?;
+        let options = options.clone().relay();
         let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
         while let Some(question) = fanout.recheck(to) {
             if let Ok(result) = timeout(RECHECK, &mut send).await {
                 return Some(result.is_ok());
             }
-            if self.ask(question).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
+            if self.ask(question.into()).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
                 return None;
             }
         }

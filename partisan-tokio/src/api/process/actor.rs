@@ -12,9 +12,11 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::host::{
     Dispatcher, Intake, Runner, Scope, Step, catch_panic, caught, is_service,
 };
+use partisan_proto::processes::keyed::KeyedError;
 use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::sync::oneshot;
@@ -29,6 +31,7 @@ use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailbox::Entry;
 use crate::driver::processes::spawn::{Task, task};
 use crate::io::NodeActivity;
+use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
 
 /// # Actors
@@ -50,22 +53,43 @@ impl Node {
         options: SpawnOptions,
         actor: impl Actor + 'static,
     ) -> Result<ProcessId, NodeError> {
-        let name = options.begin.name.clone();
-        let task_of = |process| actor_task(process, Box::new(actor), name.as_ref());
-        self.spawn_task(options, task_of).await
+        self.spawn_boxed(options, Box::new(actor)).await
+    }
+
+    fn spawn_boxed(
+        &self,
+        options: SpawnOptions,
+        actor: Box<dyn Actor>,
+    ) -> Boxed<'_, Result<ProcessId, NodeError>> {
+        Boxed::new(async move {
+            let name = options.begin.name.clone();
+            self.spawn_task(options, |process| actor_task(process, actor, name.as_ref())).await
+        })
     }
 }
 
 thread_local! {
     /// An empty list for the effects of the next step, so that an actor that waits needs none.
     static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
-    /// Whether this thread runs a step of a keyed server.
-    static IN_KEYED_SERVER: Cell<bool> = const { Cell::new(false) };
+    /// The keyed server whose step this thread runs.
+    static IN_KEYED_SERVER: Cell<Option<ProcessId>> = const { Cell::new(None) };
 }
 
 /// Whether the code that asks runs in a handler of a keyed server.
 pub(crate) fn is_in_keyed_server() -> bool {
-    IN_KEYED_SERVER.get()
+    IN_KEYED_SERVER.get().is_some()
+}
+
+/// Reports a failed call to a key, if a keyed server has made it and a cycle of calls may be the cause.
+#[cold]
+pub(crate) fn report_if_nested(node: &Node, kind: &str, key: &str, error: &KeyedError) {
+    if let Some(process) = IN_KEYED_SERVER.get().filter(|_| error.may_be_cycle())
+        && let Some(mailbox) = node.driver.mailboxes.of_process(&process.into())
+    {
+        let caller = mailbox.label().into();
+        let callee = format!("{kind}/{key}");
+        log_report(node, process, &Report::NestedCallTimedOut { caller, callee });
+    }
 }
 
 /// An actor, and all that its task keeps for it.
@@ -198,8 +222,8 @@ impl ActorTask {
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Self { process, runner, effects, .. } = self;
-        let (outside, backlog) =
-            (IN_KEYED_SERVER.replace(runner.is_keyed_server()), runner.backlog());
+        let outside = IN_KEYED_SERVER.replace(runner.is_keyed_server().then(|| process.id()));
+        let backlog = runner.backlog();
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
         IN_KEYED_SERVER.set(outside);
         if runner.backlog() != backlog {
@@ -296,7 +320,7 @@ impl ActorTask {
 impl Drop for ActorTask {
     fn drop(&mut self) {
         if let Some(report) = self.runner.output().lost() {
-            log_report(&self.process, &report);
+            log_report(self.process.node(), self.process.id(), &report);
         }
     }
 }

@@ -14,7 +14,7 @@ use partisan_proto::processes::{Actor, Effect};
 use partisan_proto::types::RequestId;
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    CommandError, ExitReason, Instant, NodeId, ProcessAct, ProcessName, Serial, Signal,
+    CommandError, ExitReason, Instant, NodeId, ProcessAct, ProcessId, ProcessName, Serial, Signal,
 };
 
 use super::actor::{ActorTask, actor_task};
@@ -159,7 +159,7 @@ impl EffectDriver for Performer<'_> {
     }
 
     fn report(&mut self, report: Box<Report>) {
-        log_report(&self.actor.process, &report);
+        log_report(self.node(), self.actor.process.id(), &report);
     }
 
     fn on_cast_lost(&mut self, to: NodeId, error: &CommandError) {
@@ -228,9 +228,8 @@ fn options_of(send: &interface::Send) -> SendOptions {
 }
 
 /// Logs a report and counts errors and warnings.
-pub(super) fn log_report(process: &Process, report: &Report) {
-    let counters = &process.node().driver.counters;
-    let process = process.id();
+pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report: &Report) {
+    let counters = &driver.counters;
     let (name, about) = (report.name(), report.about());
     let reason = report.reason().map(tracing::field::display);
     match report.severity() {
@@ -239,6 +238,9 @@ pub(super) fn log_report(process: &Process, report: &Report) {
         }
         Severity::Warning => {
             counters.warnings.fetch_add(1, Ordering::Relaxed);
+            if !counters.report_limit.lock().admit(driver.clock(), report) {
+                return;
+            }
             tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{report}");
         }
         Severity::Error => {

@@ -15,6 +15,8 @@ use partisan_proto::processes::call::ServerKind;
 
 /// The most kinds with values of their own.
 const KINDS_MAX: usize = 100;
+/// The most methods of one kind with values of their own.
+const MAX_METHODS: usize = 64;
 /// The name that stands for all further kinds. It has a space, so no keyed kind and no type has it.
 const OTHERS: &str = "all others";
 /// Servers on different threads seldom share one of so many counters.
@@ -58,6 +60,8 @@ pub(crate) struct KindId(u8);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     kind: KindId,
+    /// The place of the method within its kind.
+    method: Option<KindId>,
     /// For how many handlers it stands.
     weight: u8,
     began: Instant,
@@ -71,6 +75,8 @@ pub(crate) struct KindCounts {
     pub(crate) calls: u64,
     pub(crate) buckets: [u64; BOUNDS.len() + 1],
     pub(crate) total: Duration,
+    /// The same counts for each method of a typed interface.
+    pub(crate) methods: Vec<Self>,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +86,7 @@ struct Kind {
     stripes: [Stripe; STRIPES],
     buckets: [AtomicU64; BOUNDS.len() + 1],
     total_nanos: AtomicU64,
+    methods: OnceLock<Handled>,
 }
 
 #[derive(Debug, Default)]
@@ -93,11 +100,19 @@ struct Stripe {
 
 impl Handled {
     pub(crate) fn new() -> Self {
-        Self((0..KINDS_MAX + ServerKind::ALL.len()).map(|_| OnceLock::new()).collect())
+        Self::with_places(KINDS_MAX + ServerKind::ALL.len())
+    }
+
+    fn with_places(places: usize) -> Self {
+        Self((0..places).map(|_| OnceLock::new()).collect())
     }
 
     /// Finds or adds a kind.
     pub(crate) fn kind(&self, server: ServerKind, name: &str) -> KindId {
+        self.find_or_add(server, name, KINDS_MAX)
+    }
+
+    fn find_or_add(&self, server: ServerKind, name: &str, max_named: usize) -> KindId {
         let find = |name: &str, mut places: Range<usize>| {
             let new = || Box::new(Kind { server, name: name.into(), ..Kind::default() });
             places.find(|place| {
@@ -105,8 +120,8 @@ impl Handled {
                 kind.server == server && kind.name == name
             })
         };
-        let own = find(name, 0..if name == OTHERS { 0 } else { KINDS_MAX });
-        KindId(own.or_else(|| find(OTHERS, KINDS_MAX..self.0.len())).unwrap_or_default() as u8)
+        let own = find(name, 0..if name == OTHERS { 0 } else { max_named });
+        KindId(own.or_else(|| find(OTHERS, max_named..self.0.len())).unwrap_or_default() as u8)
     }
 
     /// Counts a handler that begins. Equal `stripe`s share a counter.
@@ -129,11 +144,34 @@ impl Handled {
             stripe.since.store(began.as_nanos(), Relaxed);
             stripe.first.store(count + 1, Relaxed);
         }
-        Some(Timing { kind, weight, began })
+        Some(Timing { kind, method: None, weight, began })
     }
 
-    pub(crate) fn end(&self, Timing { kind, weight, began }: Timing, now: Instant) {
-        let (Some(kind), took) = (self.get(kind), now.since(began)) else { return };
+    /// Counts the handler that has just begun for its method, too. It is timed if it is for its kind.
+    pub(crate) fn begin_method(
+        &self,
+        kind: KindId,
+        stripe: u64,
+        name: &str,
+        timing: Option<&mut Timing>,
+    ) {
+        let Some(kind) = self.get(kind) else { return };
+        let methods = kind.methods.get_or_init(|| Self::with_places(MAX_METHODS + 1));
+        let method = methods.find_or_add(kind.server, name, MAX_METHODS);
+        if let Some(counts) = methods.get(method) {
+            counts.stripes[stripe as usize % STRIPES].calls.fetch_add(1, Relaxed);
+        }
+        if let Some(timing) = timing {
+            timing.method = Some(method);
+        }
+    }
+
+    pub(crate) fn end(&self, Timing { kind, method, weight, began }: Timing, now: Instant) {
+        let Some(kind) = self.get(kind) else { return };
+        if let Some((method, methods)) = method.zip(kind.methods.get()) {
+            methods.end(Timing { kind: method, method: None, weight, began }, now);
+        }
+        let took = now.since(began);
         let bucket = BOUNDS.partition_point(|bound| *bound < took);
         kind.buckets[bucket].fetch_add(weight.into(), Relaxed);
         kind.total_nanos.fetch_add((took.as_nanos() as u64).saturating_mul(weight.into()), Relaxed);
@@ -148,6 +186,7 @@ impl Handled {
             calls: kind.stripes.iter().map(|stripe| stripe.calls.load(Relaxed)).sum(),
             buckets: array::from_fn(|bucket| kind.buckets[bucket].load(Relaxed)),
             total: Duration::from_nanos(kind.total_nanos.load(Relaxed)),
+            methods: kind.methods.get().map(Self::read).unwrap_or_default(),
         });
         read.collect()
     }
@@ -178,6 +217,17 @@ mod tests {
         assert!(timed < 20_000, "{timed}");
         assert!(counts.calls - counts.buckets[0] < SAMPLE, "{counts:?}");
         assert_eq!(counts.total, took * counts.buckets[0] as u32);
+    }
+
+    #[test]
+    fn further_methods_share_one_name() {
+        let handled = Handled::new();
+        let kind = handled.kind(ServerKind::Keyed, "rooms");
+        for name in 0..MAX_METHODS + 3 {
+            handled.begin_method(kind, 0, &name.to_string(), None);
+        }
+        let methods = &handled.read()[0].methods;
+        assert_eq!((&*methods[MAX_METHODS].name, methods[MAX_METHODS].calls), (OTHERS, 3));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use partisan_proto::Serial;
 use partisan_proto::processes::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::{RequestId, TraceParent};
+use tracing::field::Empty;
 use tracing::{Span, debug_span, info_span};
 
 use super::handled::{KindId, Timing};
@@ -79,11 +80,11 @@ impl Spans {
     ) -> Span {
         let node = self.node.as_str();
         let Some((_, set_parent)) = self.propagator.get() else {
-            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1);
+            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1, method = Empty);
         };
         let (kind, key) = names();
         let span = info_span!(
-            target: TARGET, parent: None, "call", node, kind, key, otel.name = kind, otel.kind = "server"
+            target: TARGET, parent: None, "call", node, kind, key, method = Empty, otel.name = kind, otel.kind = "server"
         );
         if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
             set_parent(&span, parent);
@@ -149,6 +150,13 @@ impl HandlerObserver for ActorObserver {
         self.timing = driver.handled.begin(kind, stripe, || driver.clock());
         (self.kind, self.span.0) = (Some(kind), driver.spans.of_handler(|| self.names(), parent));
         self.on_resume();
+    }
+
+    fn on_method(&mut self, method: &'static str) {
+        self.span.record("method", method);
+        let Some(kind) = self.kind else { return };
+        let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
+        self.driver.handled.begin_method(kind, stripe, method, self.timing.as_mut());
     }
 
     fn on_pause(&mut self) {

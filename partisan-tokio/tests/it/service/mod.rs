@@ -5,6 +5,8 @@
 mod processes;
 #[cfg(all(unix, feature = "cli"))]
 mod rooms;
+#[cfg(all(unix, feature = "cli"))]
+mod upgrade;
 
 use std::future::pending;
 use std::net::SocketAddr;

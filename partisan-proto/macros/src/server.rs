@@ -1,0 +1,62 @@
+//! Expands the `impl` of an interface into an `AsyncServer`.
+
+use proc_macro2::TokenStream;
+use quote::quote;
+use syn::{ImplItem, ItemImpl, Result};
+
+use crate::HOOKS;
+use crate::declaration::reject;
+
+pub(crate) fn expand(
+    library: &TokenStream,
+    options: &TokenStream,
+    mut item: ItemImpl,
+) -> Result<TokenStream> {
+    if !options.is_empty() {
+        return reject(options, "an `impl` takes no options; put them on the trait");
+    }
+    let hooks: Vec<_> = item.items.extract_if(.., |item| is_hook(item)).collect();
+    let server = &item.self_ty;
+    let Some((interface, _)) = &item.trait_ else {
+        return reject(server, "declare the methods in a trait, and write `impl Trait for Server`");
+    };
+    let (generics, _, bounds) = item.generics.split_for_impl();
+    let attributes = &item.attrs;
+    let methods = quote!(#library::methods);
+    Ok(quote! {
+        #item
+
+        impl #generics #methods::__private::Server for #server #bounds {}
+
+        impl #generics #library::Protocol for #server #bounds {
+            type Call = <dyn #interface as #methods::__private::Declared>::Call;
+            type Reply = <<Self as #library::Protocol>::Call as #methods::Interface>::Reply;
+            type Cast = #library::Never;
+        }
+
+        #(#attributes)*
+        impl #generics #library::AsyncServer for #server #bounds {
+            fn handle_call(
+                &mut self,
+                call: <Self as #library::Protocol>::Call,
+                cx: &#library::AsyncContext,
+            ) -> impl ::core::future::Future<Output = <Self as #library::Protocol>::Reply>
+                + ::core::marker::Send
+            {
+                <Self as #interface>::__dispatch(self, call, cx)
+            }
+
+            fn __method(
+                call: &<Self as #library::Protocol>::Call,
+            ) -> ::core::option::Option<&'static str> {
+                ::core::option::Option::Some(#methods::Interface::method(call))
+            }
+
+            #(#hooks)*
+        }
+    })
+}
+
+fn is_hook(item: &ImplItem) -> bool {
+    matches!(item, ImplItem::Fn(method) if HOOKS.iter().any(|hook| method.sig.ident == hook))
+}

@@ -1,0 +1,192 @@
+//! The topics and groups of a node as one handle, which a unit test can fake.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::processes::Solo;
+use partisan_proto::processes::behaviour::ServerProcess;
+use partisan_proto::processes::client::{Request, ServiceError, check_fan_out};
+use partisan_proto::processes::groups::GroupServer;
+use partisan_proto::processes::topics::{TopicCall, TopicName};
+use partisan_proto::types::{CallError, read_whole, write_whole};
+use partisan_proto::{ChannelId, CommandError, NodeId, ProcessName};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::types::sync::Mutex;
+use crate::{Group, GroupError, Node, SendError, Topic, TopicError};
+
+/// Opens topics and groups by name. Give a server this handle in place of its [`Node`], and a unit test can
+/// see what the server publishes and joins.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let pubsub = partisan_tokio::PubSub::fake(); // In production: `node.pubsub()`.
+/// pubsub.topic("prices").await?.publish(&42_u32).await?;
+/// assert_eq!(pubsub.take_published::<u32>("prices"), [42]);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// It is cheap to clone, and keeps its node running.
+#[derive(Clone, Debug)]
+pub struct PubSub(pub(super) Backend);
+
+#[derive(Clone, Debug)]
+pub(super) enum Backend {
+    Node(Node),
+    Fake(Arc<Fake>),
+}
+
+pub(super) struct Fake {
+    node: NodeId,
+    /// Calls the real server, so that a fake has the rules and limits of a node.
+    groups: Mutex<CallServer>,
+    published: Mutex<BTreeMap<String, Vec<Bytes>>>,
+    sent: Mutex<BTreeMap<ProcessName, Vec<Bytes>>>,
+}
+
+/// Hides the type of the server, whose destructor every program with a topic would otherwise compile.
+type CallServer = Box<dyn FnMut(Bytes) -> Result<Bytes, CallError> + Send>;
+
+/// # Topics and groups for a server
+impl Node {
+    /// Returns a handle that opens the topics and groups of this node.
+    #[must_use]
+    pub fn pubsub(&self) -> PubSub {
+        PubSub(Backend::Node(self.clone()))
+    }
+}
+
+impl PubSub {
+    /// Makes a handle for a unit test, without a node. Its topics and groups record their messages and deliver
+    /// none. A server in a `TestServer` can join its groups, and stays a member until it leaves.
+    ///
+    /// What needs a process fails with [`CommandError::NotSupported`]: subscribing to a topic, and following
+    /// a group.
+    #[must_use]
+    pub fn fake() -> Self {
+        let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+        let node = server.me().node;
+        let call = move |payload: Bytes| {
+            let request = server.request(payload);
+            server.run();
+            server.take_effects();
+            server.take_reply(request).ok_or(CallError::Timeout)?.map_err(CallError::Failed)
+        };
+        Self(Backend::Fake(Arc::new(Fake {
+            node,
+            groups: Mutex::new(Box::new(call)),
+            published: Mutex::default(),
+            sent: Mutex::default(),
+        })))
+    }
+
+    /// As [`Node::topic`].
+    ///
+    /// # Errors
+    /// As [`Node::topic`].
+    pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
+        match &self.0 {
+            Backend::Node(node) => node.topic(name).await,
+            Backend::Fake(_) => Ok(Topic::new(self.clone(), &TopicName::new(name)?)),
+        }
+    }
+
+    /// As [`Node::group`].
+    ///
+    /// # Errors
+    /// As [`Node::group`].
+    pub async fn group(&self, name: &str) -> Result<Group, GroupError> {
+        match &self.0 {
+            Backend::Node(node) => node.group(name).await,
+            Backend::Fake(_) => Group::new(self.clone(), name),
+        }
+    }
+
+    /// Removes and returns what was published to a topic of a [fake](PubSub::fake), oldest first.
+    ///
+    /// # Panics
+    /// If this is no fake, or a message does not decode as `T`.
+    #[track_caller]
+    pub fn take_published<T: DeserializeOwned>(&self, topic: &str) -> Vec<T> {
+        let messages = self.expect_fake().published.lock().remove(topic);
+        decode_all(messages)
+    }
+
+    /// Removes and returns what was sent or offered to a group of a [fake](PubSub::fake), oldest first.
+    ///
+    /// # Panics
+    /// As [`PubSub::take_published`].
+    #[track_caller]
+    pub fn take_sent<T: DeserializeOwned>(&self, group: &str) -> Vec<T> {
+        let sent = &self.expect_fake().sent;
+        decode_all(ProcessName::escape(group).ok().and_then(|name| sent.lock().remove(&name)))
+    }
+
+    pub(super) fn node(&self) -> Result<&Node, SendError> {
+        const WHAT: &str = "receiving from a fake `PubSub`; use the service simulator";
+        match &self.0 {
+            Backend::Node(node) => Ok(node),
+            Backend::Fake(_) => Err(CommandError::NotSupported(WHAT).into()),
+        }
+    }
+
+    /// Checks that a channel can carry messages for many receivers. A fake has every channel.
+    pub(super) fn check_fan_out(&self, channel: ChannelId) -> Result<(), SendError> {
+        self.node().map_or(Ok(()), |node| Ok(check_fan_out(&node.config().channels, channel)?))
+    }
+
+    #[track_caller]
+    fn expect_fake(&self) -> &Fake {
+        match &self.0 {
+            Backend::Node(_) => panic!("only `PubSub::fake()` records messages"),
+            Backend::Fake(fake) => fake,
+        }
+    }
+}
+
+impl Fake {
+    #[cold]
+    pub(super) fn publish(
+        &self,
+        topic: &TopicName,
+        message: &impl Serialize,
+    ) -> Result<(), TopicError> {
+        // Refuses what a real topic refuses.
+        TopicCall::publish(topic, ChannelId::DEFAULT, message)?;
+        let payload = write_whole(message).map_err(SendError::Encode)?;
+        self.published.lock().entry(topic.as_str().into()).or_default().push(payload);
+        Ok(())
+    }
+
+    pub(super) fn send(&self, group: &ProcessName, payload: Bytes) {
+        self.sent.lock().entry(group.clone()).or_default().push(payload);
+    }
+
+    #[cold]
+    pub(super) fn ask_groups<T>(&self, mut request: Request<T>) -> Result<T, ServiceError> {
+        loop {
+            let (_, payload, _) = request.write(self.node)?;
+            let answer = self.groups.lock()(payload);
+            if let Some(outcome) = request.on_answer(answer, (self.node, &|_| false)) {
+                return outcome;
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Fake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fake").finish_non_exhaustive()
+    }
+}
+
+#[track_caller]
+fn decode_all<T: DeserializeOwned>(messages: Option<Vec<Bytes>>) -> Vec<T> {
+    let decoded = messages.iter().flatten().map(|message| read_whole(message));
+    decoded.collect::<Result<_, _>>().expect("the messages have the type that the test names")
+}

@@ -1,0 +1,31 @@
+//! The metrics of the methods of typed interfaces.
+
+use super::{Histogram, Kind, Labels, Metric, kind_labels};
+use crate::driver::calls::handled::{BOUNDS, KindCounts};
+
+pub(super) fn calls(kinds: &[KindCounts]) -> Option<Metric> {
+    let values = labeled(kinds).map(|(labels, method)| (labels, method.calls as f64));
+    let help = "Calls that the methods of typed interfaces have begun.";
+    let metric = Metric::new(Kind::Counter, "method_calls", help, values.collect());
+    (!metric.values.is_empty()).then_some(metric)
+}
+
+pub(super) fn durations(kinds: &[KindCounts]) -> Histogram {
+    let values = labeled(kinds).map(|(labels, it)| (labels, it.buckets.to_vec(), it.total));
+    Histogram {
+        name: "partisan_method_seconds",
+        help: "How long the methods of typed interfaces took. Sampled as partisan_handler_seconds is.",
+        bounds: &BOUNDS,
+        values: values.collect(),
+    }
+}
+
+fn labeled(kinds: &[KindCounts]) -> impl Iterator<Item = (Labels, &KindCounts)> {
+    kinds.iter().flat_map(|kind| {
+        kind.methods.iter().map(|method| {
+            let mut labels = kind_labels(kind);
+            labels.push(("method", method.name.clone().into()));
+            (labels, method)
+        })
+    })
+}

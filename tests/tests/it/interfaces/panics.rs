@@ -1,0 +1,42 @@
+//! A sweep in which handlers panic, and whose test does not notice.
+
+use std::process::Command;
+
+use partisan_sim::services::{FailureKind, Simulation, Sweep};
+
+use super::{Result, host};
+
+async fn ignores_its_errors(simulation: Simulation) -> Result<()> {
+    let (_host, devices) = host(&simulation).await?;
+    for key in ["a", "b", "c"] {
+        _ = devices.key(key).label(String::new()).await;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_strict_sweep_fails_at_the_first_panic_and_names_the_method() {
+    let failure = Sweep::new(0..1).fail_on_panics().first_failure(ignores_its_errors).unwrap();
+    assert_eq!(failure.kind, FailureKind::Panic);
+    assert!(failure.explanation.contains("a label is empty"), "{failure}");
+    let report = failure.to_string();
+    assert!(
+        report.contains("call devices/a: Label {") && !report.contains("devices/c"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_sweep_that_passes_warns_despite_the_capture_of_output() {
+    const IS_CHILD: &str = "IS_THE_SWEEP";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return assert!(Sweep::new(4..6).first_failure(ignores_its_errors).is_none());
+    }
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    let output = command.arg("a_sweep_that_passes_warns").env(IS_CHILD, "1").output().unwrap();
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{output:?}");
+    for part in ["2 seed(s) passed despite 6 panic(s)", "With seed 4", "a label is empty"] {
+        assert!(warning.contains(part), "{warning}");
+    }
+}
