@@ -55,8 +55,15 @@ impl Journal {
 }
 
 impl Database for Journal {
-    async fn open(&self, room: &Activation) -> Result<usize> {
-        self.write(room, None).await
+    async fn open(&self, room: &Activation) -> Result<(usize, u64)> {
+        let lines = self.write(room, None).await?;
+        self.write(&visits_of(room), None).await?;
+        let (_, visits) = self.load(&visits_of(room).key).await?;
+        Ok((lines, visits.last().map_or(Ok(0), |visits| visits.parse())?))
+    }
+
+    async fn close(&self, room: &Activation, visits: u64) -> Result<()> {
+        self.append(&visits_of(room), &visits.to_string()).await
     }
 
     async fn append(&self, room: &Activation, line: &str) -> Result<()> {
@@ -66,4 +73,11 @@ impl Database for Journal {
     async fn read(&self, room: &str, from: usize) -> Result<Vec<String>> {
         Ok(self.load(room).await?.1.into_iter().skip(from).collect())
     }
+}
+
+/// The journal keeps the visits of a room as the lines of another key.
+fn visits_of(room: &Activation) -> Activation {
+    let mut visits = room.clone();
+    visits.key += "\0visits";
+    visits
 }

@@ -9,7 +9,7 @@ use super::chat::{Chat, Database, Result};
 pub async fn run(chat: &Chat<impl Database>, room: &str, me: &NodeSpec) -> Result<()> {
     let user = me.name().as_str();
     let mut guest = chat.enter(room, user).await?;
-    println!("{me} listens; type a line for {room}, or /who");
+    println!("{me} listens; type a line for {room}, /who or /visit");
     let listen = async {
         loop {
             guest.read().await?.iter().for_each(|line| println!("{line}"));
@@ -22,6 +22,11 @@ pub async fn run(chat: &Chat<impl Database>, room: &str, me: &NodeSpec) -> Resul
                 let mut users = chat.who(room).await?;
                 users.sort();
                 println!("{} present: {}", users.len(), users.join(", "));
+            } else if text == "/visit" {
+                match chat.visit(room).await {
+                    Ok(visits) => println!("visit number {visits}"),
+                    Err(error) => println!("not confirmed: {error}"),
+                }
             } else if let Err(error) = chat.say(room, user, &text).await {
                 println!("not confirmed: {error}");
             }

@@ -20,12 +20,17 @@ pub struct Memory(Arc<Mutex<BTreeMap<String, Stored>>>);
 #[derive(Debug, Default)]
 struct Stored {
     fence: u64,
+    visits: u64,
     lines: Vec<String>,
 }
 
 impl Memory {
-    /// Adds a line, if there is one, and returns the number of lines.
-    async fn write(&self, room: &Activation, line: Option<&str>) -> Result<usize> {
+    /// Changes a room, unless it has a newer server.
+    async fn write<T>(
+        &self,
+        room: &Activation,
+        change: impl FnOnce(&mut Stored) -> T,
+    ) -> Result<T> {
         sleep(WRITE).await;
         let mut rooms = self.0.lock().expect("no request panics");
         let stored = rooms.entry(room.key.clone()).or_default();
@@ -33,18 +38,21 @@ impl Memory {
             return Err(format!("{} has a newer server", room.key).into());
         }
         stored.fence = room.fence;
-        stored.lines.extend(line.map(String::from));
-        Ok(stored.lines.len())
+        Ok(change(stored))
     }
 }
 
 impl Database for Memory {
-    async fn open(&self, room: &Activation) -> Result<usize> {
-        self.write(room, None).await
+    async fn open(&self, room: &Activation) -> Result<(usize, u64)> {
+        self.write(room, |stored| (stored.lines.len(), stored.visits)).await
+    }
+
+    async fn close(&self, room: &Activation, visits: u64) -> Result<()> {
+        self.write(room, |stored| stored.visits = visits).await
     }
 
     async fn append(&self, room: &Activation, line: &str) -> Result<()> {
-        self.write(room, Some(line)).await.map(drop)
+        self.write(room, |stored| stored.lines.push(line.into())).await
     }
 
     async fn read(&self, room: &str, from: usize) -> Result<Vec<String>> {

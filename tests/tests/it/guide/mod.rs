@@ -5,6 +5,7 @@
 mod chat;
 mod churn;
 mod faults;
+mod first_tests;
 mod memory;
 
 use partisan_sim::services::Sweep;
@@ -22,7 +23,7 @@ fn the_guide_shows_the_backend_and_its_test_as_they_are() {
         guide.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next());
     let backend = include_str!("../../../../partisan-tokio/examples/rooms/chat.rs");
     let main = include_str!("../../../../partisan-tokio/examples/rooms/main.rs");
-    let files = [backend, main, include_str!("faults.rs")];
+    let files = [backend, main, include_str!("first_tests.rs"), include_str!("faults.rs")];
     // The guide leaves out the description and the imports of each file.
     let is_head = |line: &str| ["//!", "#![", "mod ", "use "].iter().any(|it| line.starts_with(it));
     let is_shown = |line: &&str| !line.is_empty() && !is_head(line);
