@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use partisan_tokio::behaviour::interface;
 use partisan_tokio::prelude::*;
 
 use crate::Result;
-use crate::messages::{Charge, Refusal};
+use crate::messages::{Account, Refusal};
 use crate::store::{Store, Stored};
 
 pub const KIND: &str = "accounts";
@@ -14,40 +15,31 @@ pub const KIND: &str = "accounts";
 const CREDIT: u64 = 1_000;
 
 #[derive(Debug)]
-pub struct Account {
+pub struct AccountServer {
     /// The amounts by their lots, so that a bill that comes twice counts once.
     bills: Stored<BTreeMap<String, u32>>,
 }
 
-impl Account {
+impl AccountServer {
     pub fn new(activation: Activation, store: &Store) -> Self {
         Self { bills: Stored::new(store, KIND, activation) }
     }
 }
 
-impl Protocol for Account {
-    type Call = Charge;
-    type Reply = Result<(), Refusal>;
-    type Cast = Never;
-}
-
-impl AsyncServer for Account {
+#[interface]
+impl Account for AccountServer {
     async fn before_start(&mut self, _: &AsyncContext) -> Result<()> {
         self.bills.load().await
     }
 
-    async fn handle_call(&mut self, charge: Charge, cx: &AsyncContext) -> Result<(), Refusal> {
-        match charge {
-            Charge::Check { amount } => {
-                let sum: u64 =
-                    self.bills.get().values().chain([&amount]).map(|it| u64::from(*it)).sum();
-                if sum <= CREDIT { Ok(()) } else { Err(Refusal::NoCredit) }
-            }
-            Charge::Bill { lot, amount } => {
-                let mut bills = self.bills.get().clone();
-                bills.insert(lot, amount);
-                self.bills.save(bills, None, cx).await
-            }
-        }
+    async fn has_credit(&self, amount: u32) -> bool {
+        let billed: u64 = self.bills.get().values().copied().map(u64::from).sum();
+        billed + u64::from(amount) <= CREDIT
+    }
+
+    async fn bill(&mut self, lot: String, amount: u32, cx: &AsyncContext) -> Result<(), Refusal> {
+        let mut bills = self.bills.get().clone();
+        bills.insert(lot, amount);
+        self.bills.save(bills, None, cx).await
     }
 }

@@ -10,8 +10,8 @@ pub mod web;
 
 use partisan_tokio::prelude::*;
 
-use crate::account::Account;
-use crate::auction::Auction;
+use crate::account::AccountServer;
+use crate::auction::AuctionServer;
 use crate::messages::Auctions;
 use crate::reminders::Reminders;
 pub use crate::store::Store;
@@ -33,11 +33,13 @@ impl House {
         node.trace_calls(telemetry::context_of, telemetry::set_parent);
 
         let db = store.clone();
-        let account = move |it| Account::new(it, &db);
+        let account = move |it| AccountServer::new(it, &db);
         let accounts = Keyed::start(leases, KeyedOptions::new(account::KIND)?, account).await?;
 
-        let (db, accounts, here) = (store.clone(), accounts.by_messages(), node.clone());
-        let auction = move |it| Auction::new(it, &db, accounts.clone(), Some(here.clone()));
+        let db = store.clone();
+        let accounts = accounts.by_messages();
+        let pubsub = node.pubsub();
+        let auction = move |it| AuctionServer::new(it, &db, accounts.clone(), pubsub.clone());
         let auctions = Keyed::start(leases, KeyedOptions::new(auction::KIND)?, auction).await?;
 
         let house = Self { node, auctions: auctions.clone().by_messages() };

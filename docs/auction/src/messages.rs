@@ -1,34 +1,35 @@
-//! What the servers are asked, and what they answer. A client needs only this file.
+//! The interfaces of the servers, and the values that they exchange. A client needs only this file.
 //!
-//! The messages describe themselves, so they may gain fields and variants during a rolling upgrade.
+//! Everything is sent by name, so a rolling upgrade may add methods, optional arguments and optional fields.
 
 use partisan_tokio::KeyedError;
+use partisan_tokio::behaviour::interface;
 use partisan_tokio::prelude::*;
 
 /// The auctions, by the name of their lot.
-pub type Auctions = Keyed<Messages<Ask, Result<Lot, Refusal>>>;
+pub type Auctions = Keyed<AuctionProtocol>;
 
 /// The accounts, by the name of their bidder.
-pub type Accounts = Keyed<Messages<Charge, Result<(), Refusal>>>;
+pub type Accounts = Keyed<AccountProtocol>;
+
+/// The sale of one lot. Each method is safe to repeat.
+#[interface]
+pub trait Auction {
+    async fn open(&mut self, seconds: u32, cx: &AsyncContext) -> Result<Lot, Refusal>;
+    async fn bid(&mut self, bid: Bid, cx: &AsyncContext) -> Result<Lot, Refusal>;
+    async fn show(&self) -> Result<Lot, Refusal>;
+}
+
+/// The credit of one bidder. Each method is safe to repeat.
+#[interface]
+pub trait Account {
+    /// Whether the bidder has this much credit left.
+    async fn has_credit(&self, amount: u32) -> bool;
+    /// Bills the bidder for a lot that they have won.
+    async fn bill(&mut self, lot: String, amount: u32, cx: &AsyncContext) -> Result<(), Refusal>;
+}
 
 self_describing! {
-    /// A call to an auction. Each is safe to repeat.
-    #[derive(Debug)]
-    pub enum Ask {
-        Open { seconds: u32 },
-        Bid(Bid),
-        Show,
-    }
-
-    /// A call to an account. Each is safe to repeat.
-    #[derive(Debug)]
-    pub enum Charge {
-        /// Asks whether the bidder has this much credit left.
-        Check { amount: u32 },
-        /// Bills the bidder for a lot that they have won.
-        Bill { lot: String, amount: u32 },
-    }
-
     #[derive(Clone, Debug, PartialEq)]
     pub struct Bid {
         pub bidder: String,
@@ -41,6 +42,9 @@ self_describing! {
         pub closes_at: u64,
         pub best: Option<Bid>,
         pub stage: Stage,
+        /// How many bids were too low. A crash may lose the latest of them.
+        #[serde(default)]
+        pub low_bids: u64,
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use partisan_tokio::prelude::*;
 
 use crate::auction;
-use crate::messages::{Ask, Auctions};
+use crate::messages::Auctions;
 use crate::store::Store;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl AsyncServer for Reminders {
 
     async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         match self.0.due(auction::KIND, cx.time_of_day().as_secs()).await {
-            Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.call(key, &Ask::Show))).await,
+            Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.key(key).show())).await,
             Err(error) => tracing::warn!(%error, "the reminders cannot be read"),
         }
         cx.set_timer(name, Duration::from_secs(1));

@@ -9,16 +9,17 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use partisan_tokio::behaviour::KeyRef;
 use partisan_tokio::operations::TraceParent;
 use partisan_tokio::prelude::*;
 use serde_json::json;
 use tracing::Instrument;
 
-use crate::messages::{Ask, Bid, Lot, Refusal, Stage};
+use crate::messages::{AuctionClient, AuctionProtocol, Bid, Lot, Refusal, Stage};
 use crate::{House, Result, telemetry};
 
 /// Outlasts the crash of a node: up to 10 s to notice it, and the length of a lease.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Answer = Result<Json<Lot>, Refusal>;
 
@@ -37,7 +38,7 @@ pub fn routes(house: House) -> Router {
 }
 
 async fn show(State(house): State<House>, Path(name): Path<String>) -> Answer {
-    house.ask(&name, Ask::Show).await.map(Json)
+    house.auction(&name).show().await?.map(Json)
 }
 
 async fn open(
@@ -45,11 +46,11 @@ async fn open(
     Path(name): Path<String>,
     Json(it): Json<Opening>,
 ) -> Answer {
-    house.ask(&name, Ask::Open { seconds: it.seconds }).await.map(Json)
+    house.auction(&name).open(it.seconds).await?.map(Json)
 }
 
 async fn bid(State(house): State<House>, Path(name): Path<String>, Json(bid): Json<Bid>) -> Answer {
-    house.ask(&name, Ask::Bid(bid)).await.map(Json)
+    house.auction(&name).bid(bid).await?.map(Json)
 }
 
 async fn watch(
@@ -77,15 +78,15 @@ async fn traced(request: Request, next: Next) -> Response {
 }
 
 impl House {
-    async fn ask(&self, name: &str, ask: Ask) -> Result<Lot, Refusal> {
-        self.auctions.call_with(name, &ask, PATIENCE).await?
+    fn auction<'a>(&'a self, name: &'a str) -> AuctionClient<KeyRef<'a, AuctionProtocol>> {
+        self.auctions.key(name).with_timeout(TIMEOUT)
     }
 
     /// Sends a lot and then its changes, until it is settled or the watcher goes.
     async fn follow(&self, name: &str, socket: &mut WebSocket) -> Result<()> {
         // The subscription comes first, so that no change falls between it and the first look.
         let mut changes = self.node.topic::<Lot>(name).await?.subscribe().await?;
-        let mut lot = self.ask(name, Ask::Show).await?;
+        let mut lot = self.auction(name).show().await??;
         loop {
             socket.send(Message::text(serde_json::to_string(&lot)?)).await?;
             if lot.stage == Stage::Settled {
@@ -95,8 +96,11 @@ impl House {
                 let next = tokio::select! {
                     change = changes.recv() => match change.ok_or("the node stops")? {
                         TopicEvent::Message(next) => next,
+                        // A newer version has published. Its replies would not decode either, so the
+                        // watcher must reconnect, to an upgraded node.
+                        TopicEvent::Unreadable => return Err("this node is outdated".into()),
                         // Changes may have been lost, for example with a node.
-                        _ => self.ask(name, Ask::Show).await?,
+                        _ => self.auction(name).show().await??,
                     },
                     message = socket.recv() => {
                         message.ok_or("the watcher has gone")??;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use auction::messages::{Ask, Auctions, Bid, Lot, Refusal, Stage};
+use auction::messages::{Auctions, Bid, Refusal, Stage};
 use auction::{House, Result, Store};
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
 use partisan_tokio::prelude::*;
 use tokio::time::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NODES: [&str; 3] = ["a@one", "b@two", "c@three"];
 const JOIN: &str = "join = ['one:9000', 'two:9000', 'three:9000']";
 const LEASES: &str = "leases = { voters = ['a@one', 'b@two', 'c@three'], length = '5s' }";
@@ -37,20 +38,17 @@ async fn run_node(settings: Settings, store: Store) -> Result<()> {
     Ok(())
 }
 
-async fn ask(auctions: &Auctions, name: &str, ask: Ask) -> Result<Lot, Refusal> {
-    auctions.call_with(name, &ask, 20 * SECOND).await?
-}
-
-fn bid(bidder: &str, amount: u32) -> Ask {
-    Ask::Bid(Bid { bidder: bidder.into(), amount })
+fn bid(bidder: &str, amount: u32) -> Bid {
+    Bid { bidder: bidder.into(), amount }
 }
 
 #[test]
 fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
-    Sweep::new(0..3).run(async |simulation| -> Result<()> {
+    Sweep::new(0..3).fail_on_panics().run(async |simulation| -> Result<()> {
         let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
-        ask(&auctions, "vase", Ask::Open { seconds: 15 }).await?;
-        ask(&auctions, "vase", bid("ada", 900)).await?;
+        let vase = auctions.key("vase").with_timeout(TIMEOUT);
+        vase.open(15).await??;
+        vase.bid(bid("ada", 900)).await??;
 
         // One of the three runs the auction. All lose their timers, and one stays down.
         let ids = NODES.map(|name| NodeName::new(name).unwrap().id());
@@ -60,29 +58,31 @@ fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
         pass(30 * SECOND).await;
 
         // A call to the vase would start its server. So another lot shows that Ada has her bill.
-        ask(&auctions, "lamp", Ask::Open { seconds: 60 }).await?;
-        assert_eq!(ask(&auctions, "lamp", bid("ada", 101)).await, Err(Refusal::NoCredit));
-        assert_eq!(ask(&auctions, "lamp", bid("ada", 100)).await?.price(), 100);
+        let lamp = auctions.key("lamp").with_timeout(TIMEOUT);
+        lamp.open(60).await??;
+        assert_eq!(lamp.bid(bid("ada", 101)).await?, Err(Refusal::NoCredit));
+        assert_eq!(lamp.bid(bid("ada", 100)).await??.price(), 100);
         Ok(())
     });
 }
 
 #[test]
 fn no_accepted_bid_is_lost_under_faults() {
-    Sweep::new(0..2).run(async |simulation| -> Result<()> {
+    Sweep::new(0..2).fail_on_panics().run(async |simulation| -> Result<()> {
         let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
-        ask(&auctions, "vase", Ask::Open { seconds: 25 }).await?;
-        let mut accepted = ask(&auctions, "vase", bid("ada", 1)).await?.price();
+        let vase = auctions.key("vase").with_timeout(TIMEOUT);
+        vase.open(25).await??;
+        let mut accepted = vase.bid(bid("ada", 1)).await??.price();
 
         let bids = async {
             for amount in 2..30 {
                 // An accepted amount is never accepted again, also not by the next server.
-                let again = ask(&auctions, "vase", bid("eve", accepted)).await;
-                assert!(again.is_err(), "the bid of {accepted} is lost");
-                match ask(&auctions, "vase", bid("ada", amount)).await {
-                    Ok(lot) => accepted = lot.price(),
-                    Err(Refusal::Closed) => break,
-                    Err(_) => {}
+                let again = vase.bid(bid("eve", accepted)).await;
+                assert!(!matches!(again, Ok(Ok(_))), "the bid of {accepted} is lost");
+                match vase.bid(bid("ada", amount)).await {
+                    Ok(Ok(lot)) => accepted = lot.price(),
+                    Ok(Err(Refusal::Closed)) => break,
+                    _ => {}
                 }
                 pass(SECOND).await;
             }
@@ -91,7 +91,7 @@ fn no_accepted_bid_is_lost_under_faults() {
         tokio::join!(bids, simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, &faults));
 
         pass(30 * SECOND).await;
-        let lot = ask(&auctions, "vase", Ask::Show).await?;
+        let lot = vase.show().await??;
         assert!(lot.stage == Stage::Settled && lot.price() >= accepted, "{lot:?} after {accepted}");
         Ok(())
     });

@@ -83,8 +83,8 @@ async fn a_bid_over_three_nodes_is_one_trace() -> Result<()> {
         let trace = tree(&spans, 0xFF_u64.to_be_bytes());
         let wanted = [
             format!("request POST {path}"),
-            format!("  auctions {lot} {auction}"),
-            format!("    accounts {bidder} {account}"),
+            format!("  auctions bid {lot} {auction}"),
+            format!("    accounts has_credit {bidder} {account}"),
             "    sqlite".into(),
         ];
         assert_eq!((&trace[..], spans.len()), (&wanted[..], wanted.len()));
