@@ -76,7 +76,6 @@ use core::ops::DerefMut;
 
 use bytes::Bytes;
 
-pub(crate) use class::CallClass;
 pub(crate) use self::callers::Callers;
 pub use self::callers::SharedCallers;
 pub use self::counters::{CallCounters, ServerKind};
@@ -93,6 +92,7 @@ use crate::types::{
     Serial, TraceParent,
 };
 use crate::wire::{Frame, ServerAt};
+pub(crate) use class::CallClass;
 
 /// What [`Calls`] needs of a node. The methods carry and look up; they decide nothing.
 pub trait CallDriver {

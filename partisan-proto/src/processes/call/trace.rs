@@ -43,6 +43,11 @@ pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The handler has failed. `class` is one of a few fixed words, such as `panic`.
     fn on_failure(&mut self, _class: &'static str, _error: &dyn Display) {}
 
+    /// The handler that has just begun is this method of a typed interface.
+    fn on_method(&mut self, method: &'static str) {
+        _ = method;
+    }
+
     /// The step ends, and the handler waits.
     fn on_pause(&mut self);
 
@@ -188,6 +193,14 @@ impl ActorContext<'_> {
     #[inline]
     pub(crate) fn end_handler(&mut self) {
         self.handlers().into_iter().for_each(Handlers::end);
+    }
+
+    /// Says which method of a typed interface the handler runs.
+    #[cfg(any(test, feature = "std"))]
+    pub(crate) fn set_method(&mut self, method: &'static str) {
+        if let Some(handlers) = self.handlers() {
+            handlers.tell(|observer| observer.on_method(method));
+        }
     }
 
     /// Says that this actor is a keyed server of this kind.

@@ -96,10 +96,18 @@ impl Spans {
     ) -> Span {
         let node = self.node.as_str();
         let Some((_, set_parent)) = self.propagator.get() else {
-            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1);
+            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1, method = Empty);
         };
         let (kind, key) = names();
-        let span = server_span!("call", node, kind, key, otel.name = kind, rpc.method = Empty);
+        let span = server_span!(
+            "call",
+            node,
+            kind,
+            key,
+            method = Empty,
+            otel.name = kind,
+            rpc.method = Empty
+        );
         if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
             set_parent(&span, parent);
         }
@@ -201,6 +209,13 @@ impl HandlerObserver for ActorObserver {
         if !std::mem::replace(&mut self.has_failed, true) {
             record_error(&self.span, class, error);
         }
+    }
+
+    fn on_method(&mut self, method: &'static str) {
+        self.span.record("method", method).record("rpc.method", method);
+        let Some(kind) = self.kind else { return };
+        let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
+        self.driver.handled.begin_method(kind, stripe, method, self.timing.as_mut());
     }
 
     fn on_pause(&mut self) {

@@ -6,6 +6,8 @@ mod mistakes;
 mod processes;
 #[cfg(all(unix, feature = "cli"))]
 mod rooms;
+#[cfg(all(unix, feature = "cli"))]
+mod upgrade;
 
 use std::future::pending;
 use std::net::SocketAddr;

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use super::timers::Timers;
 use super::{AsyncContext, AsyncServer};
 use crate::interface::Signal;
-use crate::processes::call::CallClass;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Protocol, Started, envelope,
 };
+use crate::processes::call::CallClass;
 use crate::types::{ExitReason, ReplyTo};
 
 /// How often in one step a handler is polled again because it has woken itself. After that the
@@ -162,6 +162,9 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     ) -> Result<Flow, postcard::Error> {
         let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
         cx.call_class = Some(CallClass::of::<S::Call>(&call));
+        if let Some(method) = S::__method(&call) {
+            cx.set_method(method);
+        }
         Ok(self.handle(cx, move |mut server: S, cx| async move {
             let reply = server.handle_call(call, &cx).await;
             (server, Some((from, reply)))

@@ -2,9 +2,9 @@
 
 use super::{Behaviour, Engine, Phase, bytes_of};
 use crate::interface::Signal;
+use crate::processes::behaviour::Protocol;
 use crate::processes::call::CallClass;
 use crate::processes::envelope::{self, RequestKind};
-use crate::processes::behaviour::{Protocol};
 use crate::processes::{Actor, ActorContext, Input};
 
 impl<E: Engine> Behaviour<E> {

@@ -141,7 +141,8 @@ impl KeyedProcess {
                 self.look_within(cx, super::STEP_TIME);
             }
             _ => {
-                let delay = max_wait.map_or(LOOK_PAUSE, |max| max.checked_sub(waited).unwrap_or(max));
+                let delay =
+                    max_wait.map_or(LOOK_PAUSE, |max| max.checked_sub(waited).unwrap_or(max));
                 self.look_within(cx, delay.clamp(SHORT_LOOK_PAUSE, LOOK_PAUSE));
             }
         }
