@@ -281,6 +281,44 @@ impl Report {
             _ => None,
         }
     }
+
+    /// Formats the reports of shards and their routers.
+    fn fmt_keyed(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::KeyCrashed { kind, key, reason } => {
+                write!(f, "the server of {key:?} in `{kind}` ended: {reason}")
+            }
+            Self::KeyHangs { kind, key, waited } => write!(
+                f,
+                "a handler of {key:?} in `{kind}` has run for {waited:.1?} without a caller, and \
+                 blocks its key; `KeyedOptions::hang_limit` ends such handlers"
+            ),
+            Self::KeysKilled { kind, servers } => write!(
+                f,
+                "{servers} servers of `{kind}` were killed before they had stopped, and may have lost \
+                 their final writes; raise `KeyedOptions::grace`, or drain the host before a shutdown"
+            ),
+            Self::KeysOverloaded { kind, waiting, are_threads_busy } => {
+                let cause = match are_threads_busy {
+                    true => "they block their threads; add threads, or use `spawn_blocking`",
+                    false => "what they await is saturated, such as a database",
+                };
+                write!(f, "`{kind}` sheds load while {waiting} starts and handlers wait: {cause}")
+            }
+            Self::TimersDropped { kind, keys } => write!(
+                f,
+                "no other host took {keys} keys of `{kind}` that had a timer set; they start again \
+                 at their next call"
+            ),
+            Self::ShardMoved { kind, shard, waited } => {
+                write!(f, "shard {shard} of `{kind}` was handed over after {waited:.1?}")
+            }
+            Self::ShardWaits { kind, shard, error } => {
+                write!(f, "shard {shard} of `{kind}` waits for votes: {error}")
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl fmt::Display for Report {
@@ -342,37 +380,13 @@ impl fmt::Display for Report {
                 "child `{child}` is not restarted: more than {intensity} restarts within \
                  {period:?}"
             ),
-            Self::KeyCrashed { kind, key, reason } => {
-                write!(f, "the server of {key:?} in `{kind}` ended: {reason}")
-            }
-            Self::KeyHangs { kind, key, waited } => write!(
-                f,
-                "a handler of {key:?} in `{kind}` has run for {waited:.1?} without a caller, and \
-                 blocks its key; `KeyedOptions::hang_limit` ends such handlers"
-            ),
-            Self::KeysKilled { kind, servers } => write!(
-                f,
-                "{servers} servers of `{kind}` were killed before they had stopped, and may have lost \
-                 their final writes; raise `KeyedOptions::grace`, or drain the host before a shutdown"
-            ),
-            Self::KeysOverloaded { kind, waiting, are_threads_busy } => {
-                let cause = match are_threads_busy {
-                    true => "they block their threads; add threads, or use `spawn_blocking`",
-                    false => "what they await is saturated, such as a database",
-                };
-                write!(f, "`{kind}` sheds load while {waiting} starts and handlers wait: {cause}")
-            }
-            Self::TimersDropped { kind, keys } => write!(
-                f,
-                "no other host took {keys} keys of `{kind}` that had a timer set; they start again \
-                 at their next call"
-            ),
-            Self::ShardMoved { kind, shard, waited } => {
-                write!(f, "shard {shard} of `{kind}` was handed over after {waited:.1?}")
-            }
-            Self::ShardWaits { kind, shard, error } => {
-                write!(f, "shard {shard} of `{kind}` waits for votes: {error}")
-            }
+            Self::KeyCrashed { .. }
+            | Self::KeyHangs { .. }
+            | Self::KeysKilled { .. }
+            | Self::KeysOverloaded { .. }
+            | Self::TimersDropped { .. }
+            | Self::ShardMoved { .. }
+            | Self::ShardWaits { .. } => self.fmt_keyed(f),
         }
     }
 }

@@ -21,6 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::driver::Driver;
 use crate::driver::calls::{Ended, is_call_event};
 use crate::driver::connections::Connection;
+use crate::driver::lag::LagMonitor;
 use crate::driver::loop_events::Handled;
 use crate::driver::message_tickets::{MessageTickets, ReplySink};
 use crate::driver::on_demand::Observed;
@@ -221,6 +222,7 @@ impl EventLoop {
         let LoopQueues { mut events, mut requests, mut operations } = queues;
         let mut work = Work::default();
         let mut handles = true;
+        let mut lag = LagMonitor::default();
         self.now = self.driver.clock();
         self.spawn_own();
         self.watch_mailboxes();
@@ -264,7 +266,9 @@ impl EventLoop {
             while let Ok(next) = operations.try_recv() {
                 work.operations.push(next);
             }
+            let due = self.out.wake_at.map(|(at, _)| at.max(self.now));
             self.now = self.driver.clock();
+            lag.on_turn(self.now, due.unwrap_or(self.now), &self.driver.counters.runtime_lags);
             let is_aborted = self.turn(&mut work);
             if is_aborted || self.core.is_stopping() {
                 // No task may wait for a loop that does not receive any more.

@@ -40,6 +40,7 @@ pub(crate) mod calls;
 pub(crate) mod connections;
 pub(crate) mod event_loop;
 pub(crate) mod events;
+mod lag;
 mod listening;
 mod loop_events;
 mod message_tickets;

@@ -11,7 +11,7 @@ use core::task::Context;
 
 use self::pacing::Pacing;
 use super::admission::Ticket;
-use super::local::{ADMITTED, LOOK, RENEW, as_nested, is_look, nested_request};
+use super::local::{ADMITTED, CHECK, RENEW, as_nested, is_check, nested_request};
 use super::messages::{STARTED, STOP, unserved};
 use super::nested::NestedCalls;
 use super::shared::{Activity, Gate, Hosted, Kind, Permit};
@@ -29,10 +29,10 @@ use crate::types::{
 };
 use crate::wire::Destination;
 
-/// How often a server looks at unfinished work.
-pub(super) const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// As [`LOOK_PAUSE`], while its shard waits for that work, or the server for a renewal.
-pub(super) const SHORT_LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// How often a server checks unfinished work.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// As [`CHECK_INTERVAL`], while its shard waits for that work, or the server for a renewal.
+pub(super) const SHORT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// For this long after the check of its lease, a server begins handlers in the same step.
 const STEP_TIME: Duration = Duration::from_millis(1);
 
@@ -57,7 +57,7 @@ pub(super) struct KeyedProcess {
     monitor: u64,
     work: Work,
     nested_calls: NestedCalls,
-    /// The time and the number of the timer for the next look.
+    /// The time and the number of the timer for the next check.
     timer: Option<(Instant, u64)>,
     /// The call that asks the node which of the begun requests have ended.
     question: Option<u64>,
@@ -126,7 +126,8 @@ impl KeyedProcess {
     /// Returns whether the behavior may take a step. Ends the process if the lease is over.
     #[inline]
     fn check_tenure(&mut self, cx: &mut ActorContext<'_>) -> bool {
-        let (tenure, clocks) = (&self.activity().tenure, &self.kind.options.clocks);
+        let tenure = &self.activity().tenure;
+        let clocks = &self.kind.options.clocks;
         if !tenure.is_valid(cx.now()) {
             self.end(cx, ExitReason::Killed);
             return false;
@@ -135,7 +136,7 @@ impl KeyedProcess {
         if reading.is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
             self.suspended.get_or_insert_default();
             cx.send(&self.shard.into(), RENEW.write(&()));
-            self.look_within(cx, SHORT_LOOK_PAUSE);
+            self.check_within(cx, SHORT_CHECK_INTERVAL);
             return false;
         }
         self.checked_at = reading.map_or(0, |(steady, _)| steady.as_nanos() as u64);
@@ -155,7 +156,7 @@ impl KeyedProcess {
                     && tenure.is_trusted(Offset::of(reading))
             });
             if !is_checked {
-                return self.look_within(cx, Duration::ZERO);
+                return self.check_within(cx, Duration::ZERO);
             }
             self.begin_due_input(cx);
         }
@@ -231,9 +232,9 @@ impl KeyedProcess {
                 nested.into_iter().for_each(|request| *payload = request);
             }
             Input::Message { payload, .. }
-                if is_look(payload) || STOP.read(payload) == Some(()) =>
+                if is_check(payload) || STOP.read(payload) == Some(()) =>
             {
-                return self.look(cx);
+                return self.check_work(cx);
             }
             // The end of each step checks whether a wait is over.
             Input::Message { payload, .. } if ADMITTED.read::<u64>(payload).is_some() => return,
@@ -257,7 +258,7 @@ impl KeyedProcess {
         self.step(cx, |server, cx| server.handle(cx, input));
     }
 
-    /// Lets the behavior take a step, and looks at its answers, its calls and its end.
+    /// Lets the behavior take a step, and inspects its answers, its calls and its end.
     #[inline]
     fn step(
         &mut self,
@@ -357,7 +358,7 @@ impl KeyedProcess {
     }
 
     /// Asks which callers still wait, and judges a handler for which none does.
-    fn look(&mut self, cx: &mut ActorContext<'_>) {
+    fn check_work(&mut self, cx: &mut ActorContext<'_>) {
         if self.is_preempted() {
             // The router may have been killed.
             self.kind.admission.poll(cx);
@@ -365,7 +366,8 @@ impl KeyedProcess {
         if self.work.is_awaited() && self.question.is_none() {
             self.question = ask_which_ended(cx, &self.work.begun());
         }
-        let (Activation { key, activity, .. }, options) = (&self.activation, &self.kind.options);
+        let Activation { key, activity, .. } = &self.activation;
+        let options = &self.kind.options;
         // The shard limits a start and a stop.
         let is_running = self.phase == Phase::Running && activity.stop_cause().is_none();
         // A server that ends by itself gets the grace too.
@@ -397,7 +399,7 @@ impl KeyedProcess {
         {
             self.close(cx);
             self.phase = Phase::Ending;
-            // A behavior ends in order when its node asks, behind the messages that it holds.
+            // A behavior ends gracefully when its node asks, behind the messages that it holds.
             let from = ProcessId { serial: Serial::NODE, ..cx.me() };
             let exit = Input::Signal(Signal::Exit { from, reason: ExitReason::Shutdown });
             self.step(cx, |server, cx| server.handle(cx, exit));
@@ -408,16 +410,18 @@ impl KeyedProcess {
         if is_aborted {
             self.end(cx, ExitReason::Killed);
         } else if self.work.oldest().is_some() {
-            let pause = match (self.activity().gate(), self.kind.options.hang_limit) {
-                (Gate::Open, None) => LOOK_PAUSE,
-                (Gate::Open, Some(limit)) => (limit / 8).clamp(SHORT_LOOK_PAUSE, LOOK_PAUSE),
-                _ => SHORT_LOOK_PAUSE,
+            let delay = match (self.activity().gate(), self.kind.options.hang_limit) {
+                (Gate::Open, None) => CHECK_INTERVAL,
+                (Gate::Open, Some(limit)) => {
+                    (limit / 8).clamp(SHORT_CHECK_INTERVAL, CHECK_INTERVAL)
+                }
+                _ => SHORT_CHECK_INTERVAL,
             };
-            self.look_within(cx, pause);
+            self.check_within(cx, delay);
         }
     }
 
-    fn look_within(&mut self, cx: &mut ActorContext<'_>, span: Duration) {
+    fn check_within(&mut self, cx: &mut ActorContext<'_>, span: Duration) {
         let latest = cx.now() + span;
         if self.timer.is_none_or(|(at, _)| at > latest) {
             self.set_timer(cx, latest);
@@ -425,7 +429,7 @@ impl KeyedProcess {
     }
 
     fn set_timer(&mut self, cx: &mut ActorContext<'_>, at: Instant) {
-        let number = cx.send_at(at, cx.me(), LOOK.write(&()));
+        let number = cx.send_at(at, cx.me(), CHECK.write(&()));
         if let Some((_, earlier)) = self.timer.replace((at, number)) {
             cx.cancel_timer(earlier);
         }
@@ -495,7 +499,7 @@ impl Actor for KeyedProcess {
                 if self.can_take_input(cx) {
                     self.begin_due_input(cx);
                 }
-                self.look(cx);
+                self.check_work(cx);
             }
         }
         self.settle(cx);
@@ -558,7 +562,10 @@ impl Actor for KeyedProcess {
 /// The message that tells a shard that this server has started.
 fn started(server: ProcessId, shard: ProcessId) -> Effect {
     let payload = STARTED.write(&server.serial);
-    let (to, destination) = (shard.node, Destination::of(&shard.into()));
-    let (channel, key, relay) = (ChannelId::DEFAULT, None, false);
+    let to = shard.node;
+    let destination = Destination::of(&shard.into());
+    let channel = ChannelId::DEFAULT;
+    let key = None;
+    let relay = false;
     Effect::Send(Send { to, channel, key, destination, relay, payload })
 }

@@ -1,12 +1,12 @@
 //! What the process runtime must know about keyed servers.
 
-use super::{KEYED_PREFIX, is_look, is_question};
+use super::{KEYED_PREFIX, is_check, is_question};
 use crate::processes::declaration::{Declaration, ServerName};
 
 pub(in crate::services) const DECLARATION: Declaration = Declaration {
     is_reserved_lease: is_shard,
     is_control_request: is_question,
-    is_internal_timer: is_look,
+    is_internal_timer: is_check,
     needs_sessions_on_demand: true,
     ..Declaration::new(ServerName::Prefix(KEYED_PREFIX))
 };

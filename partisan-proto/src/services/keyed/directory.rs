@@ -27,7 +27,7 @@ const MARK: Mark = Mark::new(*b"kh");
 /// The most routers in the list. Further hosts are known only to their neighbors.
 const MAX_LISTED: usize = 8_192;
 /// The time between two lists.
-const LIST_PAUSE: Duration = Duration::from_secs(10);
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two lists, and between two requests for one. Each host waits this much longer
 /// than the one before it.
 const TURN: Duration = Duration::from_millis(250);
@@ -155,10 +155,8 @@ impl Directory {
         let news = MARK.split::<HostNews>(payload).map(|(news, _)| news);
         let Some(news) = news.filter(|news| news.router == self.name) else { return Vec::new() };
         let is_mine = |it: &&Listing| it.presence.router.node == me.router.node;
-        let (mine, own) = (
-            news.listings.iter().find(is_mine).copied(),
-            Listing { presence: *me, is_dead: false },
-        );
+        let mine = news.listings.iter().find(is_mine).copied();
+        let own = Listing { presence: *me, is_dead: false };
         match news.kind {
             NewsKind::Changes => {}
             NewsKind::Question => _ = self.asked_at.get_or_insert(now),
@@ -200,22 +198,21 @@ impl Directory {
             self.news.extend(self.listed.get(&cx.me().node).map(|(own, _)| *own));
         }
         if is_asking || !self.news.is_empty() {
-            let (kind, news) = (
-                if is_asking { NewsKind::Question } else { NewsKind::Changes },
-                mem::take(&mut self.news),
-            );
+            let kind = if is_asking { NewsKind::Question } else { NewsKind::Changes };
+            let news = mem::take(&mut self.news);
             self.broadcast(cx, kind, news);
         }
         if self.list_due(cx.me().node).is_some_and(|at| self.alarm.is_due(cx, at)) {
             let now = cx.now();
             self.on_list(now);
             self.broadcast(cx, NewsKind::List, self.listed.values().map(|(it, _)| *it).collect());
-            self.alarm.is_due(cx, now + LIST_PAUSE);
+            self.alarm.is_due(cx, now + LIST_INTERVAL);
         }
     }
 
     fn on_list(&mut self, now: Instant) {
-        (self.listed_at, self.asked_at) = (Some(now), None);
+        self.listed_at = Some(now);
+        self.asked_at = None;
         self.listed.retain(|_, (it, since)| it.is_host() || now.since(*since) < KEEP);
     }
 
@@ -229,7 +226,7 @@ impl Directory {
         let due = match (self.listed_at, self.asked_at) {
             (Some(listed), Some(asked)) => asked.max(listed + TURN),
             (None, Some(asked)) => asked,
-            (listed, None) => listed.unwrap_or(self.started) + LIST_PAUSE,
+            (listed, None) => listed.unwrap_or(self.started) + LIST_INTERVAL,
         };
         Some(due + TURN * before as u32)
     }
@@ -300,7 +297,8 @@ mod tests {
     #[test]
     fn a_host_contradicts_the_news_of_its_death_and_a_list_without_it() {
         let mut me = host(1, 1);
-        let (mut own, mut other) = (directory(me), directory(host(2, 1)));
+        let mut own = directory(me);
+        let mut other = directory(host(2, 1));
         let death = news(NewsKind::Changes, &[(me, true)]);
         own.on_message(NOW, &mut me, &death);
         for payload in [&death, &news(NewsKind::Changes, &[(me, false)]), &death] {
@@ -313,7 +311,9 @@ mod tests {
 
     #[test]
     fn an_old_list_brings_no_dead_host_back_and_a_router_with_an_earlier_birth_follows_it() {
-        let (mut me, dead, next) = (host(1, 1), host(2, 9), host(2, 5));
+        let mut me = host(1, 1);
+        let dead = host(2, 9);
+        let next = host(2, 5);
         let mut directory = directory(me);
         directory.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(dead, true)]));
         directory.on_message(NOW, &mut me, &news(NewsKind::List, &[(dead, false)]));
@@ -329,8 +329,9 @@ mod tests {
     #[test]
     fn hosts_take_turns_at_the_list_and_it_is_bounded() {
         let mut me = host(2, 1);
-        let (mut directory, node) = (directory(me), me.router.node);
-        assert_eq!(directory.list_due(node), Some(NOW + LIST_PAUSE));
+        let mut directory = directory(me);
+        let node = me.router.node;
+        assert_eq!(directory.list_due(node), Some(NOW + LIST_INTERVAL));
         directory.on_message(NOW, &mut me, &news(NewsKind::Question, &[(host(1, 1), false)]));
         assert_eq!(directory.list_due(node), Some(NOW + TURN));
         (0..MAX_LISTED as u64 + 9).for_each(|node| _ = directory.note(NOW, host(node, 1)));

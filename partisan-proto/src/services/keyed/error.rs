@@ -25,7 +25,7 @@ pub enum KeyedError {
     /// The node of the key runs as many servers as it may.
     #[error("the node of this key is full; add nodes, or raise `KeyedOptions::max_servers`")]
     TooManyServers,
-    /// Until the timeout no host could get the lease or the fencing number of the shard.
+    /// Until the timeout no host could get the lease or the fencing token of the shard.
     #[error(
         "no majority: more than half of the voters must be connected, have run for the length of a \
          lease, and have fencing numbers; voters that are no neighbors need `on_demand.enabled`"

@@ -10,8 +10,8 @@ use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
 use crate::types::ProcessId;
 
-/// Marks the message and the timer that make a server look at its work. Nothing follows.
-pub(super) const LOOK: Mark = Mark::new(*b"kl");
+/// Marks the message and the timer that make a server check its work. Nothing follows.
+pub(super) const CHECK: Mark = Mark::new(*b"kl");
 /// Marks the message with which a router tells a shard whether to move. A `bool` follows.
 pub(super) const MOVE: Mark = Mark::new(*b"km");
 /// Marks the message with which a server tells its shard that it waits for a renewal. Nothing follows.
@@ -44,6 +44,6 @@ pub(super) fn set_moving(cx: &mut ActorContext<'_>, shard: ProcessId, is_moving:
 }
 
 /// Whether a timer is the one with which a keyed server watches its work. It counts toward no limit.
-pub(crate) fn is_look(payload: &[u8]) -> bool {
-    LOOK.read(payload) == Some(())
+pub(crate) fn is_check(payload: &[u8]) -> bool {
+    CHECK.read(payload) == Some(())
 }

@@ -49,17 +49,18 @@
 //! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
 //!    server compares the time with its lease before each step. After a suspend of its machine, it waits for a
 //!    renewal ([`KeyedOptions::clocks`]).
-//! 2. Each [`Activation`] of a key has a greater fencing number than all before it.
+//! 2. Each [`Activation`] of a key has a greater fencing token than all before it.
 //! 3. A request is carried out at most once, and an error says whether it may have been
 //!    ([`KeyedError::may_have_run`]).
-//! 4. A node that stops in order hands its shards over before it says goodbye, and no request fails because
+//! 4. A node that shuts down gracefully hands its shards over before it says goodbye, and no request fails because
 //!    of that. Within its [grace](KeyedOptions::grace), each server answers the requests that it has begun and
 //!    runs its `terminate`. All other requests go to the next server, which starts after that.
 //! 5. A move to a host that has joined ends no work for which a caller waits.
 //!
 //! **Not promised.**
-//! - The state and the timers of a server do not move with its shard.
-//! - A step that has begun may end after the lease. Guard the database with the fencing number.
+//! - The state and the timers of a server do not move with its shard, but see
+//!   [`KeyedOptions::restart_for_timers`].
+//! - A step that has begun may end after the lease. Guard the database with the fencing token.
 //! - A server that crashes or loses its lease gets no time for a last write.
 //! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
 //!   way of another process, a task or a node of 0.1.2 waits for the next host. If the move waits for that very
@@ -84,8 +85,11 @@
 //! The router notes the server in its [`Locations`], so later calls take only the last step. A driver may
 //! share them, and call the server without the router.
 //!
+//! **Admission control.** The servers of a kind share a database and a few threads. So each host limits how
+//! many of them start, work and stop at once, and adapts those limits to their latency.
+//!
 //! **There are no casts.** A location may be out of date, and only the answer to a call tells the caller so. A
-//! cast to a server that has stopped would be lost untold. The price is an answer for each request.
+//! cast to a server that has stopped would be lost silently. The price is an answer for each request.
 
 mod activation;
 mod admission;
@@ -115,7 +119,7 @@ mod work;
 pub(super) use declaration::DECLARATION;
 pub(crate) use directory::HOST_HANDLER;
 pub use error::KeyedError;
-use local::is_look;
+use local::is_check;
 use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;

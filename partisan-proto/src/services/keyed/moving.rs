@@ -82,7 +82,8 @@ impl Move {
             // The work that is left may wait for another key of this shard.
             paused if paused < length => Gate::Nested,
             _ => {
-                (self.pause, self.next_pause) = (None, now + length * SERVING_FACTOR);
+                self.pause = None;
+                self.next_pause = now + length * SERVING_FACTOR;
                 Gate::Open
             }
         })

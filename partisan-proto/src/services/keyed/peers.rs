@@ -16,14 +16,14 @@ use crate::types::{
     ReachError, read_whole,
 };
 
-/// The pause before a node is asked again whose answer was lost.
-const PROBE_PAUSE: Duration = Duration::from_millis(100);
+/// The delay before a node is asked again whose answer was lost.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps the [`Presence`] of the routers of all connected nodes.
 ///
 /// A router probes each node that connects. It tells its presence to each router that answers, and again after
 /// each change. So a router that starts later is learned of without polling. With sessions on demand, a
-/// [`Directory`] adds the hosts that are not connected. Those are probed only when there is a doubt.
+/// [`Directory`] adds the hosts that are not connected. Those are probed only when they are suspected.
 #[derive(Debug)]
 pub(super) struct Peers {
     name: ProcessName,
@@ -83,7 +83,7 @@ impl Peers {
     }
 
     /// Probes the router of a listed node, which may be dead.
-    pub(super) fn doubt(&mut self, now: Instant, node: NodeId) {
+    pub(super) fn suspect(&mut self, now: Instant, node: NodeId) {
         if self.listed(node).is_some() && !self.calls.values().any(|call| *call == (node, true)) {
             self.probes.add(now, node);
         }
@@ -120,7 +120,9 @@ impl Peers {
     /// Changes the role of this router.
     pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role) {
         if self.me.role != role {
-            (self.me.role, self.me.version, self.has_changed) = (role, self.me.version + 1, true);
+            self.me.role = role;
+            self.me.version += 1;
+            self.has_changed = true;
             self.directory.iter_mut().for_each(|it| it.on_own_change(cx.now(), self.me));
             for (node, peer) in &self.nodes {
                 if let Some(peer) = peer {
@@ -176,7 +178,7 @@ impl Peers {
                 self.forget(cx, instance.node);
                 self.nodes.remove(&instance.node);
                 if *reason != CloseReason::NotWanted {
-                    self.doubt(cx.now(), instance.node);
+                    self.suspect(cx.now(), instance.node);
                 }
             }
             Signal::Reach(ReachNews::OnDemand) => {
@@ -186,12 +188,12 @@ impl Peers {
             Signal::Reach(ReachNews::Session(node)) if self.me.role != Role::Leaving => {
                 self.callers.push(*node);
             }
-            Signal::Reach(ReachNews::Lost(node)) => self.doubt(cx.now(), *node),
+            Signal::Reach(ReachNews::Lost(node)) => self.suspect(cx.now(), *node),
             Signal::Down { number, target, .. } => {
                 let node = target.node();
                 if matches!(self.nodes.get(&node), Some(Some(peer)) if peer.monitor == *number) {
                     self.forget(cx, node);
-                    self.probes.add(cx.now() + PROBE_PAUSE, node);
+                    self.probes.add(cx.now() + PROBE_INTERVAL, node);
                 }
             }
             Signal::Answer { number, result } => {
@@ -243,7 +245,7 @@ impl Peers {
             {
                 self.on_dead(cx.now(), node);
             }
-            Err(_) => self.probes.add(cx.now() + PROBE_PAUSE, node),
+            Err(_) => self.probes.add(cx.now() + PROBE_INTERVAL, node),
         }
     }
 

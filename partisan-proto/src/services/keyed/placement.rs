@@ -3,7 +3,7 @@
 //! Nodes may disagree about the owner of a shard, because they see other hosts or run another version. Three
 //! rules keep such a shard available and in one place:
 //! - A host passes a question on only to a host with a lower score, so questions never go in a circle.
-//! - A host that is asked for a shard for [`PATIENCE`] takes it, whichever host it proposes itself.
+//! - A host that is asked for a shard for [`AGREEMENT_TIMEOUT`] takes it, whichever host it proposes itself.
 //! - A host gives up shards only when the hosts change.
 
 use alloc::boxed::Box;
@@ -27,7 +27,7 @@ use crate::processes::overview::{Role, Router};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
 /// How long nodes may take to agree on the hosts. Questions with a longer pause between them count anew.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts the shards for which this node is proposed, and hands over the others.
 #[derive(Debug)]
@@ -144,7 +144,8 @@ impl Placement {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }
-        let (me, owner) = (cx.me(), self.shares.owner(shard));
+        let me = cx.me();
+        let owner = self.shares.owner(shard);
         let (kind, owner) = match (self.peers.me.role, self.kind.clone().zip(owner)) {
             (Role::Host, Some(found)) => found,
             (Role::CutOff, _) => return Err(self.standing.cause()),
@@ -172,7 +173,7 @@ impl Placement {
                 let ended = self.shards.iter().find(|(_, process)| *target == (**process).into());
                 let Some((&shard, _)) = ended else { return };
                 self.shards.remove(&shard);
-                self.standing.doubt();
+                self.standing.suspect();
                 // The node stops, and this router has started after the hand-over.
                 if *reason == ExitReason::Shutdown {
                     self.leave(cx);
@@ -225,9 +226,9 @@ impl Placement {
     /// Notes a question for the shard of another host.
     fn is_asked_for_long(&mut self, now: Instant, shard: ShardId) -> bool {
         let (first, last) = self.asked.entry(shard).or_insert((now, now));
-        if now.since(mem::replace(last, now)) > PATIENCE {
+        if now.since(mem::replace(last, now)) > AGREEMENT_TIMEOUT {
             *first = now;
         }
-        now.since(*first) >= PATIENCE
+        now.since(*first) >= AGREEMENT_TIMEOUT
     }
 }

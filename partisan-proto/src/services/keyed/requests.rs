@@ -26,16 +26,16 @@ use crate::processes::ActorContext;
 use crate::processes::overview::CallStats;
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
-/// The pause between two tries doubles from the first to the second of these.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
-const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// The pause before a key that is kept running is looked for again.
-const KEEP_PAUSE: Duration = Duration::from_millis(100);
+/// The backoff between two tries doubles from the first to the second of these.
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The delay before a key that is kept running is looked for again.
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// How often the restart of a key may fail, [`START_PAUSE`] apart.
 const MAX_RESTART_TRIES: u32 = 10;
 
 /// How often the router looks for calls whose callers have gone.
-const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The requests that a router has taken and not answered.
 ///
@@ -153,7 +153,8 @@ impl Requests {
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
             Err(error) => self.answer(cx, reply_to, &key, Err(error)),
             Ok(_permit) => {
-                (self.calls, self.bytes) = (self.calls + 1, self.bytes + payload.len());
+                self.calls += 1;
+                self.bytes += payload.len();
                 let deadline = cx.now() + timeout;
                 let call = Some(Call { reply_to, payload, deadline, sent: None, _permit });
                 self.add(cx.now(), Entry { key, call, tries: 0, is_nested });
@@ -214,7 +215,7 @@ impl Requests {
             return;
         };
         if let (Open::Find(_, asked), Signal::Answer { result: Err(_), .. }) = (&open, &signal) {
-            placement.peers.doubt(cx.now(), asked.node);
+            placement.peers.suspect(cx.now(), asked.node);
         }
         let peers = &placement.peers;
         match (open, signal) {
@@ -239,7 +240,7 @@ impl Requests {
             (Open::Entry(id, server), _) => {
                 let Some(entry) = self.entries.get(&id) else { return };
                 self.locations.at(&entry.key, |locations| locations.forget(&entry.key, server));
-                self.agenda.add(cx.now() + KEEP_PAUSE, Task::Dispatch(id));
+                self.agenda.add(cx.now() + RESTART_DELAY, Task::Dispatch(id));
             }
             _ => {}
         }
@@ -285,7 +286,9 @@ impl Requests {
             Some(process) => waiting.ask(cx, peers, &mut self.open, key, process),
             None if route.is_searching => {}
             None => {
-                (route.is_searching, route.tries, route.error) = (true, 0, None);
+                route.is_searching = true;
+                route.tries = 0;
+                route.error = None;
                 self.agenda.add(cx.now(), Task::Search(shard));
             }
         }
@@ -346,7 +349,9 @@ impl Requests {
         route.question = None;
         match found {
             Ok(process) if process == asked => {
-                (route.process, route.is_searching, route.error) = (Some(process), false, None);
+                route.process = Some(process);
+                route.is_searching = false;
+                route.error = None;
                 for (key, waiting) in &mut route.keys {
                     waiting.ask(cx, peers, &mut self.open, key, process);
                 }
@@ -368,14 +373,15 @@ impl Requests {
         let Some(route) = self.routes.get_mut(&shard) else { return };
         let Some(mut waiting) = route.keys.remove(key) else { return };
         if let Err(error) = &found
-            && is_passing(error)
+            && is_transient(error)
         {
             let is_of_key = matches!(error, KeyedError::Starting | KeyedError::Stopping);
             if !is_of_key && route.process.take_if(|process| *process == asked).is_some() {
                 route.search_later(cx.now(), &mut self.agenda, shard, error.clone());
             }
             if !waiting.entries.is_empty() {
-                (waiting.question, waiting.error) = (None, is_of_key.then(|| error.clone()));
+                waiting.question = None;
+                waiting.error = is_of_key.then(|| error.clone());
                 if let Some(process) = route.process {
                     waiting.ask(cx, peers, &mut self.open, key, process);
                 }
@@ -394,7 +400,7 @@ impl Requests {
                 _ if self.restarts.contains(&id) => self.on_restarted(cx.now(), id, found.is_ok()),
                 Ok(server) => self.send(cx, peers, id, *server),
                 Err(_) if self.entries.get(&id).is_some_and(|entry| entry.call.is_none()) => {
-                    self.agenda.add(cx.now() + KEEP_PAUSE, Task::Dispatch(id));
+                    self.agenda.add(cx.now() + RESTART_DELAY, Task::Dispatch(id));
                 }
                 Err(error) => self.finish(cx, id, Err(error.clone())),
             }
@@ -462,7 +468,7 @@ impl Requests {
             Err(error) => self.finish(cx, id, Err(error)),
             Ok(()) => {
                 self.agenda.add(call.deadline, Task::Expire(id));
-                self.agenda.add(cx.now() + pause(tries), Task::Dispatch(id));
+                self.agenda.add(cx.now() + backoff(tries), Task::Dispatch(id));
             }
         }
     }
@@ -481,7 +487,7 @@ impl Requests {
             && cx.knows_callers()
             && !core::mem::replace(&mut self.is_sweeping, true)
         {
-            self.agenda.add(cx.now() + SWEEP_PAUSE, Task::Sweep);
+            self.agenda.add(cx.now() + SWEEP_INTERVAL, Task::Sweep);
         }
     }
 
@@ -526,7 +532,8 @@ impl Requests {
     fn remove(&mut self, id: u64) -> Option<(String, Call)> {
         let Entry { key, call, .. } = self.entries.remove(&id)?;
         let call = call?;
-        (self.calls, self.bytes) = (self.calls - 1, self.bytes - call.payload.len());
+        self.calls -= 1;
+        self.bytes -= call.payload.len();
         self.agenda.remove(call.deadline, Task::Expire(id));
         Some((key, call))
     }
@@ -566,14 +573,14 @@ fn read_answer(asked: ProcessId, result: &Result<Bytes, CallError>) -> Found {
 }
 
 /// Whether a question that has failed in this way is worth asking again.
-const fn is_passing(error: &KeyedError) -> bool {
+const fn is_transient(error: &KeyedError) -> bool {
     use KeyedError::{Failed, NotRunning, Starting, Stopping, TooManyWaiting, Unreachable};
     matches!(error, NotRunning | Starting | Stopping | Unreachable(_) | TooManyWaiting | Failed(_))
 }
 
-/// Counts a try, and returns the pause before the next. The first is repeated at once.
-fn pause(tries: &mut u32) -> Duration {
+/// Counts a try, and returns the backoff before the next. The first is repeated at once.
+fn backoff(tries: &mut u32) -> Duration {
     let doublings = tries.checked_sub(1);
     *tries = tries.saturating_add(1);
-    doublings.map_or(Duration::ZERO, |it| (MIN_PAUSE * (1 << it.min(8))).min(MAX_PAUSE))
+    doublings.map_or(Duration::ZERO, |it| (MIN_BACKOFF * (1 << it.min(8))).min(MAX_BACKOFF))
 }

@@ -14,7 +14,7 @@ use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
 use super::restarts::Restarts;
-use super::shared::{Hosted, KeyedCounts, Kind, WAIT_REPORT_PAUSE};
+use super::shared::{Hosted, KeyedCounts, Kind, REPORT_INTERVAL};
 use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations, check_key};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine, Report};
@@ -26,10 +26,10 @@ use crate::types::{Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo};
 
 /// How long a router that goes waits for its peers to learn of it, and for its calls. A node gives it five
 /// seconds.
-const PEERS_TIME: Duration = Duration::from_millis(2_500);
-const CALLS_TIME: Duration = Duration::from_millis(4_500);
+const PEERS_TIMEOUT: Duration = Duration::from_millis(2_500);
+const CALLS_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// How long it waits for its calls while no host is left.
-const LAST_CALLS_TIME: Duration = Duration::from_millis(800);
+const LAST_CALLS_TIMEOUT: Duration = Duration::from_millis(800);
 /// The most requests that wait for a drain. One more fails the oldest, whose caller has probably gone.
 pub(super) const MAX_DRAINS: usize = 64;
 /// How long a router stays after all others know that it leaves. Their callers may have looked up a server
@@ -229,7 +229,7 @@ impl KeyRouter {
         if mem::replace(&mut self.reported_shed, shed) != shed
             && self.next_overload_report <= cx.now()
         {
-            self.next_overload_report = cx.now() + Duration::from_secs(WAIT_REPORT_PAUSE as u64);
+            self.next_overload_report = cx.now() + Duration::from_secs(REPORT_INTERVAL as u64);
             let (waiting, are_threads_busy) = admission.backlog();
             let kind = self.options.kind().into();
             cx.report(Report::KeysOverloaded { kind, waiting, are_threads_busy });
@@ -248,14 +248,14 @@ impl KeyRouter {
     /// Whether a router without shards needs its peers no more, or has waited for them long enough.
     fn can_go(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
         let Some(placement) = &self.placement else { return true };
-        let latest = since + PEERS_TIME;
+        let latest = since + PEERS_TIMEOUT;
         let known = placement.peers.settled().map_or(latest, |at| latest.min(at + LINGER));
         let has_restarts = self.restarts.count() + self.requests.restarts() > 0;
         let for_calls = match (self.requests.has_calls(), placement.has_hosts()) {
-            (_, true) if has_restarts => CALLS_TIME,
+            (_, true) if has_restarts => CALLS_TIMEOUT,
             (false, _) => Duration::ZERO,
-            (true, true) => CALLS_TIME,
-            (true, false) => LAST_CALLS_TIME,
+            (true, true) => CALLS_TIMEOUT,
+            (true, false) => LAST_CALLS_TIMEOUT,
         };
         self.alarm.is_due(cx, known.max(since + for_calls))
     }

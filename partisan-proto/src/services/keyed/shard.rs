@@ -26,7 +26,7 @@ use super::local::{ADMITTED, MOVE, RENEW, as_nested};
 use super::messages::{Found, Question, Request, STARTED, answer, unserved};
 use super::moving::Move;
 use super::shared::{Gate, Kind, Permit, Tenure};
-use super::slot::{Asking, Slot};
+use super::slot::{Slot, Waiters};
 use super::{KEYED_PREFIX, KeyedError, ShardId};
 use crate::interface::Signal;
 use crate::processes::behaviour::Pending;
@@ -39,7 +39,7 @@ use crate::types::{
     Target,
 };
 
-/// The low bits of a fencing number count the activations under one number of the lease.
+/// The low bits of a fencing token count the activations under one number of the lease.
 pub(super) const ACTIVATION_BITS: u32 = 20;
 /// The most failed starts that a shard remembers.
 pub(super) const MAX_FAILURES: usize = 1_024;
@@ -48,10 +48,10 @@ pub(super) const MAX_FAILURES: usize = 1_024;
 pub(super) const ABORT_TIMEOUT: Duration = Duration::from_millis(100);
 /// A router that has waited this long for a server learns why, and asks again.
 pub(super) const EXPLAIN_AFTER: Duration = Duration::from_millis(250);
-/// The shortest time between two looks at anything.
-const MIN_LOOK: Duration = Duration::from_millis(10);
-/// The time between two looks at a wait that may be long.
-const SLOW_LOOK: Duration = Duration::from_millis(50);
+/// The shortest time between two polls.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The time between two polls of a wait that may be long.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One attempt of a node to hold a shard. The process ends when the attempt fails, when it has handed the
 /// shard over, or when the node kills it for the loss of the lease.
@@ -64,15 +64,15 @@ pub(super) struct Shard {
     phase: Phase,
     tenure: Arc<Tenure>,
     lease_call: Option<Pending<LeaseReply>>,
-    /// The time of its [`Task::LookAtLease`].
+    /// The time of its [`Task::CheckLease`].
     lease_due: Instant,
     /// At least the time for which a renewal lasts.
     working_time: Duration,
     /// `None` on a machine that is never suspended.
     clocks: Option<Clocks>,
     /// The routers that wait for the end of the attempt.
-    asking: Asking,
-    /// The fencing number of the lease.
+    waiters: Waiters,
+    /// The fencing token of the lease.
     fence: u64,
     /// How many servers this process has started.
     activations: u64,
@@ -81,7 +81,7 @@ pub(super) struct Shard {
     pending: BTreeMap<String, PendingStart>,
     queued: QueuedTickets,
     failures: BTreeMap<String, KeyedError>,
-    /// Whether a question has come since the last look at the lease.
+    /// Whether a question has come since the last check of the lease.
     was_asked: bool,
     /// `Some` while the shard is wanted elsewhere.
     moving: Option<Move>,
@@ -110,7 +110,7 @@ enum Phase {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
-    LookAtLease,
+    CheckLease,
     CheckMove,
     /// Stops a server that runs and is idle. Ends one that takes too long to start or to stop.
     CheckServer(Serial),
@@ -155,7 +155,7 @@ impl Shard {
             lease_call: None,
             lease_due: now,
             working_time: Duration::ZERO,
-            asking: Asking::default(),
+            waiters: Waiters::default(),
             fence: 0,
             activations: 0,
             servers: BTreeMap::new(),
@@ -181,8 +181,8 @@ impl Shard {
         self.lease_call = call_as_library(cx, &LeaseServer::on(cx.me().node), call, None).ok();
     }
 
-    fn look_at_lease_at(&mut self, at: Instant) {
-        self.agenda.reschedule(&mut self.lease_due, at, || Task::LookAtLease);
+    fn set_lease_timer(&mut self, at: Instant) {
+        self.agenda.reschedule(&mut self.lease_due, at, || Task::CheckLease);
     }
 
     fn on_lease_reply(&mut self, cx: &mut ActorContext<'_>, reply: Option<LeaseReply>) {
@@ -190,7 +190,7 @@ impl Shard {
             Some(LeaseReply::Held(until)) => return self.on_held(cx, until),
             // If the lease is lost, the node kills this process.
             _ if self.phase != Phase::Acquiring => {
-                return self.look_at_lease_at(cx.now() + MIN_LOOK);
+                return self.set_lease_timer(cx.now() + MIN_POLL_INTERVAL);
             }
             Some(LeaseReply::Taken(holder)) => Ok(holder),
             Some(LeaseReply::OtherOptions(node)) => Err(KeyedError::OtherOptions(node)),
@@ -201,18 +201,19 @@ impl Shard {
     }
 
     fn on_held(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
-        let (now, me) = (cx.now(), cx.me());
+        let now = cx.now();
+        let me = cx.me();
         if self.phase == Phase::Acquiring {
             // The node asked for these votes after this process began.
             self.working_time = until.since(self.began);
         }
-        let mut pause = (until.since(now) / 2).max(MIN_LOOK);
+        let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
         if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {
             let is_trusted = until >= clocks.compare(reading, now) + self.working_time;
             self.tenure.trust(is_trusted.then(|| clocks.offset()));
-            pause = if is_trusted { pause } else { pause.min(SLOW_LOOK) };
+            delay = if is_trusted { delay } else { delay.min(SLOW_POLL_INTERVAL) };
         }
-        self.look_at_lease_at(now + pause);
+        self.set_lease_timer(now + delay);
         if !self.tenure.extend(until) {
             self.drain(cx);
         } else if self.phase == Phase::Acquiring {
@@ -224,16 +225,18 @@ impl Shard {
 
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         let Some(fence) = fence else { return self.give_up(cx, &Err(KeyedError::NoMajority)) };
-        (self.fence, self.phase, self.was_asked) = (fence, Phase::Serving, true);
+        self.fence = fence;
+        self.phase = Phase::Serving;
+        self.was_asked = true;
         self.permit = self.kind.counts.shards.take(usize::MAX);
-        self.asking.answer(cx, &Ok(cx.me()));
+        self.waiters.answer(cx, &Ok(cx.me()));
     }
 
     fn give_up(&mut self, cx: &mut ActorContext<'_>, found: &Found) {
         if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = found {
             self.kind.counts.note_wait(cx, &self.kind.options, (self.number(), error.clone()));
         }
-        self.asking.answer(cx, found);
+        self.waiters.answer(cx, found);
         self.drain(cx);
     }
 
@@ -250,7 +253,7 @@ impl Shard {
         };
         let found = match (question, &self.phase) {
             (Question::Find(_), Phase::Acquiring | Phase::Fencing) => {
-                (!self.asking.add(from)).then_some(Err(KeyedError::NotRunning))
+                (!self.waiters.add(from)).then_some(Err(KeyedError::NotRunning))
             }
             (Question::Find(_), _) if serves => Some(Ok(cx.me())),
             (Question::Locate(key), _) if serves => self.locate(cx, key, from, nested.is_some()),
@@ -305,7 +308,7 @@ impl Shard {
         } else if let Some(is_moving) = MOVE.read(payload) {
             self.set_moving(cx, is_moving);
         } else if RENEW.read(payload) == Some(()) && self.lease_call.is_none() {
-            self.look_at_lease_at(self.lease_due.min(cx.now() + MIN_LOOK));
+            self.set_lease_timer(self.lease_due.min(cx.now() + MIN_POLL_INTERVAL));
         } else if let Some(fence) = FenceRequest::read_reply(payload)
             && self.phase == Phase::Fencing
         {
@@ -315,7 +318,7 @@ impl Shard {
 
     fn perform(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
-            Task::LookAtLease => {
+            Task::CheckLease => {
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
@@ -323,7 +326,7 @@ impl Shard {
             Task::CheckServer(serial) => self.on_server_timer(cx, serial),
             Task::Explain(serial) => {
                 if let Some(slot) = self.servers.get_mut(&serial) {
-                    slot.asking.answer(cx, &Err(slot.cause_of_wait()));
+                    slot.waiters.answer(cx, &Err(slot.cause_of_wait()));
                 }
             }
             Task::CheckPending(key) => self.on_pending_timer(cx, &key),

@@ -22,7 +22,7 @@ use crate::services::leases::Offset;
 use crate::types::{Duration, Instant, NodeId, ReplyTo};
 
 /// The shortest time between two reports of a lasting condition, in seconds.
-pub(super) const WAIT_REPORT_PAUSE: usize = 10;
+pub(super) const REPORT_INTERVAL: usize = 10;
 /// Stands for no time, among milliseconds.
 const NO_TIME: usize = usize::MAX;
 
@@ -174,7 +174,7 @@ impl KeyedCounts {
         self.totals.moves.load(Relaxed)
     }
 
-    /// Returns how many attempts to reach a shard have failed for lack of votes or of a fencing number.
+    /// Returns how many attempts to reach a shard have failed for lack of votes or of a fencing token.
     #[must_use]
     pub fn vote_waits(&self) -> usize {
         self.totals.vote_waits.load(Relaxed)
@@ -212,7 +212,7 @@ impl KeyedCounts {
     /// for the length of a lease.
     pub(super) fn begin(&self, now: Instant) {
         let second = now.since(Instant::ZERO).as_secs() as usize;
-        self.totals.next_wait_report.store(second.saturating_add(2 * WAIT_REPORT_PAUSE), Relaxed);
+        self.totals.next_wait_report.store(second.saturating_add(2 * REPORT_INTERVAL), Relaxed);
     }
 
     pub(super) fn note_move(&self) {
@@ -237,7 +237,7 @@ impl KeyedCounts {
     ) {
         self.totals.vote_waits.fetch_add(1, Relaxed);
         let second = cx.now().since(Instant::ZERO).as_secs() as usize;
-        let advance = |next| (second >= next).then_some(second.saturating_add(WAIT_REPORT_PAUSE));
+        let advance = |next| (second >= next).then_some(second.saturating_add(REPORT_INTERVAL));
         if self.totals.next_wait_report.fetch_update(Relaxed, Relaxed, advance).is_ok() {
             cx.report(Report::ShardWaits { kind: options.kind().into(), shard, error });
         }
@@ -251,7 +251,8 @@ impl Gauge {
 
     /// Counts one more, unless there are `max` already.
     pub(super) fn take(&self, max: usize) -> Option<Permit> {
-        let (before, permit) = (self.0.fetch_add(1, Relaxed), Permit(self.clone()));
+        let before = self.0.fetch_add(1, Relaxed);
+        let permit = Permit(self.clone());
         (before < max).then_some(permit)
     }
 }
@@ -317,7 +318,8 @@ impl<E: Engine> Hosted for Behaviour<E> {
 
 impl Tenure {
     pub(super) const fn new(now: Instant) -> Self {
-        let (length, offset) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let length = AtomicUsize::new(0);
+        let offset = AtomicUsize::new(0);
         Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
     }
 

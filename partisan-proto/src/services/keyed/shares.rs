@@ -31,7 +31,8 @@ pub(super) struct Shares {
 impl Shares {
     /// Takes the hosts among these routers. Returns whether they have changed.
     pub(super) fn update(&mut self, routers: impl Iterator<Item = Presence>) -> bool {
-        let (mut hosts, mut is_bounded) = (Vec::new(), true);
+        let mut hosts = Vec::new();
+        let mut is_bounded = true;
         for host in routers.filter(|router| router.role == Role::Host) {
             hosts.push(host.router);
             is_bounded &= host.is_since_0_1_3();
@@ -79,7 +80,8 @@ impl Shares {
         if !self.is_bounded {
             return SHARDS;
         }
-        let (hosts, fraction) = (self.hosts.len() as u64, mix(host.node.as_u64()) >> 48);
+        let hosts = self.hosts.len() as u64;
+        let fraction = mix(host.node.as_u64()) >> 48;
         ((SHARDS as u64 + ((fraction * hosts) >> 16)) / hosts) as usize + 1
     }
 }

@@ -13,7 +13,7 @@ use crate::processes::ActorContext;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};
 
 /// The most questions that wait for the lease, or for one server, and the most pending starts of a shard.
-pub(super) const MAX_ASKING: usize = 4_096;
+pub(super) const MAX_WAITERS: usize = 4_096;
 
 /// One server of a shard.
 #[derive(Debug)]
@@ -21,14 +21,14 @@ pub(super) struct Slot {
     pub(super) key: String,
     pub(super) state: State,
     pub(super) activity: Arc<Activity>,
-    /// When the shard looks at the server next.
+    /// When the shard checks the server next.
     pub(super) due: Instant,
     /// Whether the shard started the server while it drained, for a nested request.
-    pub(super) is_extra: bool,
+    pub(super) started_during_drain: bool,
     /// Whether it was stopped ahead of a move while it had no work, so that only its final write is left.
     pub(super) is_evicted: bool,
     /// The routers that wait for this server, or for the next if it stops.
-    pub(super) asking: Asking,
+    pub(super) waiters: Waiters,
     /// When a router last learned of the server.
     located_at: Instant,
     /// The ticket of its start or its stop. While the server runs, that of a stop that is queued.
@@ -46,19 +46,24 @@ pub(super) enum State {
 
 /// The routers that wait for an answer.
 #[derive(Debug, Default)]
-pub(super) struct Asking(Vec<ReplyTo>);
+pub(super) struct Waiters(Vec<ReplyTo>);
 
 impl Slot {
     /// The slot of a server that starts now.
-    pub(super) fn new(now: Instant, key: String, activity: Arc<Activity>, is_extra: bool) -> Self {
+    pub(super) fn new(
+        now: Instant,
+        key: String,
+        activity: Arc<Activity>,
+        started_during_drain: bool,
+    ) -> Self {
         Self {
             key,
             state: State::Starting,
             activity,
             due: now,
-            is_extra,
+            started_during_drain,
             is_evicted: false,
-            asking: Asking::default(),
+            waiters: Waiters::default(),
             located_at: now,
             ticket: None,
         }
@@ -80,7 +85,7 @@ impl Slot {
 
     /// Tells the routers that wait where the server is.
     pub(super) fn announce(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        for router in mem::take(&mut self.asking.0) {
+        for router in mem::take(&mut self.waiters.0) {
             let found = self.found(cx.now(), server, router);
             answer(cx, router, &found);
         }
@@ -92,7 +97,7 @@ impl Slot {
         self.activity.expects_callers() && now < self.located_at + QUESTION_TIMEOUT
     }
 
-    /// Returns the reason for the log, unless the server has ended in order. `error` tells how it has ended.
+    /// Returns the reason for the log, unless the server has ended gracefully. `error` tells how it has ended.
     pub(super) fn crash(&self, error: &KeyedError) -> Option<ExitReason> {
         let text = match error {
             _ if self.state == State::Aborted => "killed at the end of `KeyedOptions::grace`",
@@ -116,7 +121,7 @@ impl Slot {
     }
 }
 
-impl Asking {
+impl Waiters {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -128,7 +133,7 @@ impl Asking {
 
     /// Lets a router wait. Returns `false` if too many do.
     pub(super) fn add(&mut self, router: ReplyTo) -> bool {
-        let has_room = self.0.len() < MAX_ASKING;
+        let has_room = self.0.len() < MAX_WAITERS;
         self.0.extend(has_room.then_some(router));
         has_room
     }

@@ -11,9 +11,9 @@ use crate::processes::behaviour::Pending;
 use crate::services::leases::{LeaseCall, LeaseReply, LeaseServer};
 use crate::types::{Duration, Instant, ProcessName};
 
-/// The time between two checks while there is a doubt, and while there is none.
-const SHORT_PAUSE: Duration = Duration::from_millis(200);
-const LONG_PAUSE: Duration = Duration::from_millis(800);
+/// The time between two checks while the quorum may be lost, and otherwise.
+const SHORT_INTERVAL: Duration = Duration::from_millis(200);
+const LONG_INTERVAL: Duration = Duration::from_millis(800);
 
 /// Asks the lease server of this node about a lease that nobody holds.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Standing {
     is_good: bool,
     /// Whether the last check has failed. One failure alone moves no shard: it may be one late answer.
     has_failed: bool,
-    has_doubt: bool,
+    is_suspected: bool,
     /// The cause of the last failure, if the lease server has named one.
     cause: Option<KeyedError>,
     check: Option<Pending<LeaseReply>>,
@@ -40,12 +40,12 @@ impl Standing {
     }
 
     /// Brings the next check forward.
-    pub(super) const fn doubt(&mut self) {
-        self.has_doubt = true;
+    pub(super) const fn suspect(&mut self) {
+        self.is_suspected = true;
     }
 
     pub(super) fn on_signal(&mut self, signal: &Signal) {
-        self.has_doubt |= matches!(signal, Signal::NodeUp { .. } | Signal::NodeDown { .. });
+        self.is_suspected |= matches!(signal, Signal::NodeUp { .. } | Signal::NodeDown { .. });
         let Some(reply) = self.check.and_then(|check| check.answer(signal)) else { return };
         self.cause = match reply {
             Ok(LeaseReply::OtherOptions(voter)) => Some(KeyedError::OtherOptions(voter)),
@@ -53,18 +53,21 @@ impl Standing {
         };
         let has_failed = !matches!(reply, Ok(LeaseReply::Free | LeaseReply::Taken(_)));
         self.is_good = !has_failed || self.is_good && !self.has_failed && self.cause.is_none();
-        (self.has_failed, self.check) = (has_failed, None);
+        self.has_failed = has_failed;
+        self.check = None;
     }
 
     /// Begins a check if one is due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, unheld: &ProcessName) {
-        let pause = if self.has_doubt || self.has_failed { SHORT_PAUSE } else { LONG_PAUSE };
+        let delay =
+            if self.is_suspected || self.has_failed { SHORT_INTERVAL } else { LONG_INTERVAL };
         if self.check.is_none()
-            && self.checked_at.is_none_or(|at| self.alarm.is_due(cx, at + pause))
+            && self.checked_at.is_none_or(|at| self.alarm.is_due(cx, at + delay))
         {
             let call = LeaseCall::Holder(unheld.clone());
             self.check = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();
-            (self.has_doubt, self.checked_at) = (false, Some(cx.now()));
+            self.is_suspected = false;
+            self.checked_at = Some(cx.now());
         }
     }
 }

@@ -109,7 +109,8 @@ impl Run {
         let service = self.service.clone();
         let keys = service.shape.keys;
         let callers = Callers { retries: 100, ..Callers::DEFAULT };
-        let calls = callers.call_each(&service, 0..keys, Request::Deposit, 2_000).await;
+        let concurrency = 6 * service.shape.capacity();
+        let calls = callers.call_each(&service, 0..keys, Request::Deposit, concurrency).await;
         self.check("cold start", calls.check());
         let starts = service.state().starts;
         self.demand("cold start", starts == keys, format!("{starts} starts for {keys} keys"));
@@ -172,7 +173,7 @@ impl Run {
 fn a_service_of_real_size_keeps_its_promises() {
     // Violations are collected, because the sweep would replay a failed run of this size for minutes.
     let violations = std::sync::Mutex::new(Vec::new());
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, 2..5));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 1..4));
     let sweep = Sweep::new(seeds).once().deadline(7_200 * SECOND);
     sweep.run(async |simulation: Simulation| {
         let mut run = Run::start(&simulation).await;

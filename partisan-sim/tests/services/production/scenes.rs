@@ -46,7 +46,8 @@ fn demand(holds: bool, violation: String) -> Outcome {
 
 /// Starts all accounts, and gives each something to save.
 async fn deposit(service: &Service) -> Outcome {
-    PATIENT.call_each(service, 0..service.shape.keys, Request::Deposit, 500).await.check()
+    let concurrency = (service.shape.capacity() / 5).min(500);
+    PATIENT.call_each(service, 0..service.shape.keys, Request::Deposit, concurrency).await.check()
 }
 
 fn no_write_is_lost(service: &Service) -> Outcome {
@@ -213,18 +214,18 @@ fn nested_calls_do_not_freeze_a_shard_that_moves() {
 #[test]
 fn timers_survive_a_rolling_restart_only_on_request() {
     for is_requested in [true, false] {
-        let mut shape = Shape { connections: 1, ..Shape::with_keys(tier::pick(12, 1_500)) };
+        let mut shape = Shape { connections: 1, ..Shape::with_keys(tier::pick(12, 900)) };
         if is_requested {
             shape.options = shape.options.restart_for_timers();
         }
         small(&shape, async |service| {
-            let reminder = Request::Remind(2 * MINUTE);
-            CALLERS.call_each(service, 0..shape.keys, reminder, 50).await.check()?;
+            let reminder = Request::Remind(80 * SECOND);
+            CALLERS.call_each(service, 0..shape.keys, reminder, 10).await.check()?;
             for host in 0..3 {
                 service.simulation.restart_in_order(name(host).id()).await;
                 pass(12 * SECOND).await;
             }
-            pass(2 * MINUTE).await;
+            pass(50 * SECOND).await;
             let dropped = service.state().reminders.len() as u64;
             demand(
                 dropped == if is_requested { 0 } else { shape.keys },

@@ -9,7 +9,7 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use core::mem;
 
-use super::{KeyedProcess, LOOK_PAUSE, Phase, SHORT_LOOK_PAUSE};
+use super::{CHECK_INTERVAL, KeyedProcess, Phase, SHORT_CHECK_INTERVAL};
 use crate::interface::Signal;
 use crate::processes::call::CallClass;
 use crate::processes::{ActorContext, Input};
@@ -138,12 +138,12 @@ impl KeyedProcess {
             }
             // No message reaches a server that is full, so it has to poll.
             _ if self.server.as_ref().is_some_and(|server| server.is_full()) => {
-                self.look_within(cx, super::STEP_TIME);
+                self.check_within(cx, super::STEP_TIME);
             }
             _ => {
                 let delay =
-                    max_wait.map_or(LOOK_PAUSE, |max| max.checked_sub(waited).unwrap_or(max));
-                self.look_within(cx, delay.clamp(SHORT_LOOK_PAUSE, LOOK_PAUSE));
+                    max_wait.map_or(CHECK_INTERVAL, |max| max.checked_sub(waited).unwrap_or(max));
+                self.check_within(cx, delay.clamp(SHORT_CHECK_INTERVAL, CHECK_INTERVAL));
             }
         }
         false
@@ -183,7 +183,7 @@ impl KeyedProcess {
         self.kind.counts.note_shed();
         cx.refuse_request(request, Failure::Overloaded);
         if self.has_due_input() {
-            self.look_within(cx, Duration::ZERO);
+            self.check_within(cx, Duration::ZERO);
         }
     }
 
@@ -222,7 +222,7 @@ impl KeyedProcess {
                 process.step(cx, |server, cx| server.handle_later(cx, signal));
             });
         } else if self.server.as_ref().is_some_and(|server| server.is_full()) {
-            self.look_within(cx, super::STEP_TIME);
+            self.check_within(cx, super::STEP_TIME);
         }
     }
 

@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Entry, Open, Task, pause};
+use super::{Entry, Open, Task, backoff};
 use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::services::keyed::agenda::Agenda;
@@ -71,7 +71,7 @@ impl Route {
         if error != KeyedError::NotRunning {
             self.error = Some(error);
         }
-        agenda.add(now + pause(&mut self.tries), Task::Search(shard));
+        agenda.add(now + backoff(&mut self.tries), Task::Search(shard));
     }
 }
 

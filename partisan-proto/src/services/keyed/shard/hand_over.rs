@@ -11,10 +11,10 @@
 use alloc::vec::Vec;
 
 use super::stops::Purpose;
-use super::{MIN_LOOK, Phase, Queued, SLOW_LOOK, Shard, Task};
+use super::{MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
-use crate::services::keyed::local::LOOK;
+use crate::services::keyed::local::CHECK;
 use crate::services::keyed::moving::{Move, Plan};
 use crate::services::keyed::shared::Gate;
 use crate::services::keyed::slot::{Slot, State};
@@ -92,7 +92,7 @@ impl Shard {
             // A long handler keeps this shard, and must not keep the others.
             self.queued.cancel(&mut self.turn);
         }
-        let delay = if gate == Gate::Open { SLOW_LOOK } else { MIN_LOOK };
+        let delay = if gate == Gate::Open { SLOW_POLL_INTERVAL } else { MIN_POLL_INTERVAL };
         self.agenda.reschedule(&mut self.move_due, now + delay, || Task::CheckMove);
     }
 
@@ -111,7 +111,7 @@ impl Shard {
                 slot.announce(cx, server);
             } else if slot.activity.busy_since().is_some() {
                 // The server must refuse the requests that wait behind its handler.
-                cx.send(&server.into(), LOOK.write(&()));
+                cx.send(&server.into(), CHECK.write(&()));
             }
         }
     }
@@ -120,8 +120,8 @@ impl Shard {
     pub(super) fn drain(&mut self, cx: &mut ActorContext<'_>) {
         self.phase = Phase::Draining;
         let moves = Err(KeyedError::NotRunning);
-        self.asking.answer(cx, &moves);
-        self.servers.values_mut().for_each(|slot| slot.asking.answer(cx, &moves));
+        self.waiters.answer(cx, &moves);
+        self.servers.values_mut().for_each(|slot| slot.waiters.answer(cx, &moves));
         self.refuse_pending(cx);
         // The ticket of a busy server would measure its handler, and not its final write. Such servers
         // are paced by the ends of their handlers.
@@ -146,7 +146,7 @@ impl Shard {
         match self.deadline {
             Some(deadline) => now < deadline,
             // Handlers of other shards go on, and would keep this one forever.
-            None => self.servers.values().any(|slot| !slot.is_extra),
+            None => self.servers.values().any(|slot| !slot.started_during_drain),
         }
     }
 

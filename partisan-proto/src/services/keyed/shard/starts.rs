@@ -5,13 +5,13 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
-use super::{ACTIVATION_BITS, EXPLAIN_AFTER, MIN_LOOK, Phase, Queued, Shard, Task};
+use super::{ACTIVATION_BITS, EXPLAIN_AFTER, MIN_POLL_INTERVAL, Phase, Queued, Shard, Task};
 use crate::processes::ActorContext;
 use crate::services::keyed::activation::KeyedProcess;
 use crate::services::keyed::admission::{Outcome, Priority, Stage, Ticket};
 use crate::services::keyed::messages::Found;
 use crate::services::keyed::shared::{Activity, Gate, Kind};
-use crate::services::keyed::slot::{Asking, MAX_ASKING, Slot, State};
+use crate::services::keyed::slot::{MAX_WAITERS, Slot, State, Waiters};
 use crate::services::keyed::{Activation, KeyedError, START_TIMEOUT, check_key};
 use crate::types::{Instant, ProcessId, ReplyTo, Serial, TraceParent};
 
@@ -24,7 +24,7 @@ pub(super) struct PendingStart {
     since: Instant,
     /// `None` if its turn came between two questions. The next question takes the old place again.
     ticket: Option<Ticket>,
-    asking: Asking,
+    waiters: Waiters,
     /// The time of its [`Task::CheckPending`].
     due: Instant,
 }
@@ -45,10 +45,10 @@ impl Shard {
         if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
             return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, router));
         }
-        if slot.asking.is_empty() {
+        if slot.waiters.is_empty() {
             self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
         }
-        (!slot.asking.add(router)).then_some(Err(KeyedError::NotRunning))
+        (!slot.waiters.add(router)).then_some(Err(KeyedError::NotRunning))
     }
 
     fn request_start(
@@ -60,7 +60,7 @@ impl Shard {
     ) -> Result<(), KeyedError> {
         check_key(&key)?;
         let is_paused = self.phase == Phase::Serving && !self.gate.admits(is_nested);
-        let is_full = self.pending.len() >= MAX_ASKING && !self.pending.contains_key(&key);
+        let is_full = self.pending.len() >= MAX_WAITERS && !self.pending.contains_key(&key);
         if is_paused || is_full {
             return Err(KeyedError::NotRunning);
         }
@@ -68,13 +68,14 @@ impl Shard {
             return Err(error.clone());
         }
         let now = cx.now();
-        let fresh = PendingStart { since: now, ticket: None, asking: Asking::default(), due: now };
+        let fresh =
+            PendingStart { since: now, ticket: None, waiters: Waiters::default(), due: now };
         let pending = self.pending.entry(key.clone()).or_insert(fresh);
-        if pending.asking.is_empty() {
+        if pending.waiters.is_empty() {
             let task = || Task::CheckPending(key.clone());
             self.agenda.reschedule(&mut pending.due, now + EXPLAIN_AFTER, task);
         }
-        if !pending.asking.add(router) {
+        if !pending.waiters.add(router) {
             return Err(KeyedError::NotRunning);
         }
         // A handler that has begun waits for a nested start. A kept key must not starve in an overload.
@@ -98,9 +99,9 @@ impl Shard {
     pub(super) fn on_start_admitted(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(pending) = self.pending.get_mut(&key) else { return };
         if self.gate != Gate::Open {
-            pending.asking.answer(cx, &Err(KeyedError::NotRunning));
+            pending.waiters.answer(cx, &Err(KeyedError::NotRunning));
             self.remove_pending(&key);
-        } else if pending.asking.is_empty() {
+        } else if pending.waiters.is_empty() {
             self.queued.cancel(&mut pending.ticket);
         } else {
             self.start_pending(cx, key);
@@ -109,12 +110,12 @@ impl Shard {
 
     pub(super) fn on_pending_timer(&mut self, cx: &mut ActorContext<'_>, key: &str) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        if pending.asking.is_empty() {
+        if pending.waiters.is_empty() {
             self.kind.admission.on_expired(Stage::Start, cx.now().since(pending.since));
             self.kind.counts.note_shed();
             return self.remove_pending(key);
         }
-        pending.asking.answer(cx, &Err(KeyedError::Starting));
+        pending.waiters.answer(cx, &Err(KeyedError::Starting));
         let task = || Task::CheckPending(key.into());
         self.agenda.reschedule(&mut pending.due, cx.now() + 2 * EXPLAIN_AFTER, task);
     }
@@ -122,7 +123,7 @@ impl Shard {
     /// Sends the routers of all pending starts on to the next host.
     pub(super) fn refuse_pending(&mut self, cx: &mut ActorContext<'_>) {
         for mut pending in mem::take(&mut self.pending).into_values() {
-            pending.asking.answer(cx, &Err(KeyedError::NotRunning));
+            pending.waiters.answer(cx, &Err(KeyedError::NotRunning));
             self.queued.cancel(&mut pending.ticket);
         }
     }
@@ -136,14 +137,14 @@ impl Shard {
     fn start_pending(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(mut pending) = self.pending.remove(&key) else { return };
         self.agenda.remove(pending.due, Task::CheckPending(key.clone()));
-        match self.activate(cx, key, pending.asking.trace(cx)) {
+        match self.activate(cx, key, pending.waiters.trace(cx)) {
             Ok((serial, slot)) => {
-                slot.asking = pending.asking;
+                slot.waiters = pending.waiters;
                 slot.ticket = pending.ticket;
                 self.agenda.add(pending.due, Task::Explain(serial));
             }
             Err(error) => {
-                pending.asking.answer(cx, &Err(error));
+                pending.waiters.answer(cx, &Err(error));
                 self.queued.cancel(&mut pending.ticket);
             }
         }
@@ -166,15 +167,15 @@ impl Shard {
         let fence = (self.fence << ACTIVATION_BITS) + self.activations;
         self.activations += 1;
         let now = cx.now();
-        let is_extra = self.phase != Phase::Serving;
-        let timeout = if is_extra { options.grace } else { START_TIMEOUT };
+        let started_during_drain = self.phase != Phase::Serving;
+        let timeout = if started_during_drain { options.grace } else { START_TIMEOUT };
         let activity = Arc::new(Activity::new(Arc::clone(&self.tenure), now));
-        activity.set_gate(if is_extra { Gate::Nested } else { Gate::Open });
+        activity.set_gate(if started_during_drain { Gate::Nested } else { Gate::Open });
         let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
         let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
         let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process.traced(trace)));
         self.keys.insert(key.clone(), serial);
-        self.servers.insert(serial, Slot::new(now, key, activity, is_extra));
+        self.servers.insert(serial, Slot::new(now, key, activity, started_during_drain));
         self.set_server_timer(serial, now + timeout);
         self.servers.get_mut(&serial).map(|slot| (serial, slot)).ok_or(KeyedError::NotRunning)
     }
@@ -190,7 +191,8 @@ impl Shard {
         if let Some(ticket) = slot.ticket.take() {
             ticket.finish(cx, Outcome::default());
         }
-        let delay = if slot.is_extra { MIN_LOOK } else { self.kind.options.idle };
+        let delay =
+            if slot.started_during_drain { MIN_POLL_INTERVAL } else { self.kind.options.idle };
         self.set_server_timer(serial, cx.now() + delay);
     }
 }

@@ -4,10 +4,12 @@
 //! counts from the admission, so a final write never spends it in the queue of the database behind
 //! thousands of others.
 
-use super::{ABORT_TIMEOUT, MAX_FAILURES, MIN_LOOK, Phase, Queued, SLOW_LOOK, Shard, Task};
+use super::{
+    ABORT_TIMEOUT, MAX_FAILURES, MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task,
+};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
-use crate::services::keyed::activation::LOOK_PAUSE;
+use crate::services::keyed::activation::CHECK_INTERVAL;
 use crate::services::keyed::admission::{Outcome, Priority, Stage};
 use crate::services::keyed::local::RESTART;
 use crate::services::keyed::messages::STOP;
@@ -52,16 +54,22 @@ impl Shard {
             State::Running if slot.ticket.is_some() => {}
             // A router has just located this server, and its call may still be in flight.
             State::Running if slot.expects_callers(now) => {
-                let delay = if slot.is_extra { MIN_LOOK } else { options.idle.max(SLOW_LOOK) };
+                let delay = if slot.started_during_drain {
+                    MIN_POLL_INTERVAL
+                } else {
+                    options.idle.max(SLOW_POLL_INTERVAL)
+                };
                 self.set_server_timer(serial, now + delay);
             }
-            State::Running if slot.is_extra => self.request_stop(cx, serial, Purpose::Drain),
+            State::Running if slot.started_during_drain => {
+                self.request_stop(cx, serial, Purpose::Drain)
+            }
             State::Running if options.kept.contains(&slot.key) => {}
             State::Running if now < idle_at => self.set_server_timer(serial, idle_at),
             // Only background work is left. It may finish, but no timer begins more of it.
             State::Running if slot.activity.busy_since().is_some() => {
                 last_used.into_iter().for_each(|time| slot.activity.set_overdue(time));
-                self.set_server_timer(serial, now + options.idle.min(LOOK_PAUSE));
+                self.set_server_timer(serial, now + options.idle.min(CHECK_INTERVAL));
             }
             State::Running => self.request_stop(cx, serial, Purpose::Idle),
             State::Stopping if can_wait && now < grace_end => {
@@ -173,9 +181,9 @@ impl Shard {
         self.restart_for_timers(cx, &slot);
         if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
-            return slot.asking.answer(cx, &Err(KeyedError::NotRunning));
+            return slot.waiters.answer(cx, &Err(KeyedError::NotRunning));
         }
-        slot.asking.answer(cx, &Err(error.clone()));
+        slot.waiters.answer(cx, &Err(error.clone()));
         if self.failures.len() < MAX_FAILURES {
             self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
             self.failures.insert(slot.key, error);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
-use crate::services::keyed::activation::{KeyedProcess, SHORT_LOOK_PAUSE};
+use crate::services::keyed::activation::{KeyedProcess, SHORT_CHECK_INTERVAL};
 use crate::services::keyed::messages::{STARTED, STOP};
 use crate::services::keyed::shared::{Activity, Gate, Tenure};
 use crate::services::leases::Offset;
@@ -94,7 +94,7 @@ fn begun_requests_keep_a_server_until_its_node_says_that_they_have_ended() {
     solo.message(STOP.write(&()));
     answer_call(&mut solo, Ok(&begun[1..]));
     assert_eq!((solo.ended(), idle_since(&activity)), (None, None));
-    solo.advance(SHORT_LOOK_PAUSE);
+    solo.advance(SHORT_CHECK_INTERVAL);
     answer_call(&mut solo, Ok(&begun[..1]));
     assert_eq!(solo.ended(), Some(&unserved(solo.me())));
     assert!(begun.into_iter().all(|request| solo.take_reply(request).is_none()));
@@ -144,7 +144,7 @@ fn after_a_suspend_a_server_takes_no_step_until_its_lease_is_renewed() {
     solo.advance(3 * SECOND);
     assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
     activity.tenure.trust(Some(Offset(1_000)));
-    solo.advance(SECOND + SHORT_LOOK_PAUSE);
+    solo.advance(SECOND + SHORT_CHECK_INTERVAL);
     assert_eq!([begun, later].map(|it| reply(&mut solo, it)), [Some(5_u8), Some(6)]);
 
     suspend();
@@ -162,6 +162,38 @@ fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
     let mut solo = start("a");
     down(&mut solo, 1, process(1, 50), ExitReason::Killed);
     assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+}
+
+#[test]
+fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
+    // Each reading is 30 ms after the last, so each step seems to take that long.
+    let readings = AtomicU32::new(0);
+    let kind = kind(options().clocks(move || {
+        let time = Duration::from_millis(30) * readings.fetch_add(1, Ordering::Relaxed);
+        (time, time)
+    }));
+    let (mut solo, _) = start_of(Arc::clone(&kind), "a");
+    let is_held = |_| {
+        let request = call(&mut solo, 5);
+        reply::<_, u8>(&mut solo, request).is_none().then_some(request)
+    };
+    let held = (0..8).find_map(is_held).expect("one of seven steps is timed");
+    solo.advance(2 * SECOND);
+    assert_eq!(solo.take_reply(held), None);
+
+    let mut effects = Vec::new();
+    let router = process(1, 9);
+    kind.admission.poll(&mut ActorContext::new(
+        solo.now(),
+        router,
+        &mut 0,
+        &mut || Serial(0),
+        &mut effects,
+    ));
+    let [Effect::Send(wake)] = &effects[..] else { panic!("{effects:?}") };
+    solo.message(wake.payload.clone());
+    solo.advance(SHORT_CHECK_INTERVAL);
+    assert_eq!(reply(&mut solo, held), Some(5_u8));
 }
 
 #[test]

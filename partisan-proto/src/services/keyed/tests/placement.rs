@@ -1,7 +1,7 @@
 //! The shares of the hosts, and the router of a host.
 
 use super::*;
-use crate::services::keyed::placement::PATIENCE;
+use crate::services::keyed::placement::AGREEMENT_TIMEOUT;
 use crate::services::keyed::router::MAX_DRAINS;
 use crate::services::keyed::shares::{Shares, score};
 use crate::services::leases::{LEASE_SERVER, LeaseReply};
@@ -100,7 +100,7 @@ fn a_question_goes_on_only_to_a_lower_score_and_one_that_lasts_gets_the_shard() 
     assert_eq!(find(&mut solo, passed), Ok(owners[usize::from(passed)]));
 
     let refused = (0..=ShardId::MAX).find(|it| is_higher(&owners, *it).is_gt()).unwrap();
-    for pause in [PATIENCE + SECOND, PATIENCE / 2, PATIENCE / 2] {
+    for pause in [AGREEMENT_TIMEOUT + SECOND, AGREEMENT_TIMEOUT / 2, AGREEMENT_TIMEOUT / 2] {
         assert_eq!(find(&mut solo, refused), Err(KeyedError::NotRunning));
         solo.advance(pause);
     }

@@ -8,7 +8,7 @@ use crate::services::keyed::messages::{QUESTION_TIMEOUT, STARTED, STOP};
 use crate::services::keyed::shard::{
     ABORT_TIMEOUT, ACTIVATION_BITS, EXPLAIN_AFTER, MAX_FAILURES, Shard,
 };
-use crate::services::keyed::slot::MAX_ASKING;
+use crate::services::keyed::slot::MAX_WAITERS;
 use crate::services::leases::LeaseReply;
 use crate::types::{ChannelId, write_behind};
 
@@ -155,8 +155,8 @@ fn a_node_runs_as_many_servers_as_stated() {
 #[test]
 fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
     let mut solo = serving(options());
-    let asked: Vec<_> = (0..=MAX_ASKING).map(|_| locate(&mut solo, "a")).collect();
-    let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_ASKING - back]));
+    let asked: Vec<_> = (0..=MAX_WAITERS).map(|_| locate(&mut solo, "a")).collect();
+    let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_WAITERS - back]));
     assert_eq!(answers, [None, Some(Found::Err(KeyedError::NotRunning))]);
     for number in 0..=MAX_FAILURES {
         locate(&mut solo, &format!("{number}"));
