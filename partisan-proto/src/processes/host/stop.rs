@@ -78,7 +78,7 @@ pub(super) enum Role {
 pub enum StopStep {
     /// Ask a process to end. If it traps exits, it gets
     /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). If not, it
-    /// ends with `Shutdown` as soon as its output has left.
+    /// ends with `Shutdown` as soon as its running handler has finished and its output has left.
     Ask(Serial),
     /// End a process whose time is over, with `Killed`.
     Kill(Serial),
