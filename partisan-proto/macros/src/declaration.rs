@@ -89,7 +89,7 @@ impl Method {
 
 impl Parameter {
     fn parse(input: &mut PatType) -> Result<Self> {
-        if let Type::Reference(reference) = &*input.ty
+        if let Type::Reference(reference) = ungrouped(&input.ty)
             && reference.mutability.is_none()
             && is_named(&reference.elem, "AsyncContext")
         {
@@ -131,7 +131,7 @@ fn check_method(item: &TraitItemFn) -> Result<()> {
 
 /// Catches the mistakes for which the compiler's own message would point into generated code.
 fn check_type(ty: &Type) -> Result<()> {
-    match ty {
+    match ungrouped(ty) {
         _ if is_named(ty, "AsyncContext") => reject(ty, "take the context as `&AsyncContext`"),
         _ if is_named(ty, "Self") => reject(ty, "a client does not know `Self`; name a type"),
         Type::ImplTrait(_) => reject(ty, "`impl Trait` cannot be sent; use a concrete type"),
@@ -184,7 +184,7 @@ fn wire_name(options: TokenStream, declared: &Ident) -> Result<String> {
 
 /// Whether CBOR encodes some value of this type as it encodes `None`.
 fn can_be_null(ty: &Type) -> bool {
-    is_named(ty, "Option") || matches!(ty, Type::Tuple(tuple) if tuple.elems.is_empty())
+    is_named(ty, "Option") || matches!(ungrouped(ty), Type::Tuple(tuple) if tuple.elems.is_empty())
 }
 
 fn is_named(ty: &Type, name: &str) -> bool {
@@ -203,11 +203,17 @@ fn type_arguments(ty: &Type) -> impl Iterator<Item = &Type> {
 }
 
 fn last_segment(ty: &Type) -> Option<&PathSegment> {
-    match ty {
+    match ungrouped(ty) {
         Type::Path(ty) => ty.path.segments.last(),
-        // A `macro_rules!` macro wraps each type that it passes on.
-        Type::Group(group) => last_segment(&group.elem),
         _ => None,
+    }
+}
+
+/// A `macro_rules!` macro wraps each type that it passes on in an invisible group.
+fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungrouped(&group.elem),
+        _ => ty,
     }
 }
 
