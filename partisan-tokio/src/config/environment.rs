@@ -188,6 +188,11 @@ fn parse<T: DeserializeOwned>(keys: &[String], shape: Shape, text: &str) -> Resu
             return checked::<T>(keys, list_of_strings(text))
                 .or_else(|error| as_toml().ok_or(error));
         }
+        // A shell turns `["a","b"]` into `[a,b]`, so the brackets are not what is missing.
+        Shape::List if toml_value(text).is_none() => {
+            return checked::<T>(keys, text.into())
+                .map_err(|error| format!("{error}, with quotes around each string; or write a,b"));
+        }
         Shape::Choice(_) if !text.starts_with('{') => text.into(),
         _ => toml_value(text).unwrap_or_else(|| text.into()),
     };

@@ -69,6 +69,13 @@ fn addresses_may_begin_with_ipv6_and_may_be_quoted() {
 }
 
 #[test]
+fn the_error_for_a_list_that_has_lost_its_quotes_names_them() {
+    for variable in ["LEASES_VOTERS=[ada,bob,cy]", "LISTEN=[127.0.0.1:0]"] {
+        assert!(refusal("", variable).contains("quotes around each string"), "{variable}");
+    }
+}
+
+#[test]
 fn a_path_keeps_its_quotes_and_references_and_gets_a_warning() {
     for (path, cause) in
         [("\"/a\"", "has quotes"), ("${STATE_DIRECTORY}", "refers"), ("$HOME/a", "refers")]
