@@ -264,14 +264,14 @@ impl<A: Actor + ?Sized> Runner<A> {
 
     /// Ends an actor that does not trap exits, when its node stops. The actor finishes what is ready, such as
     /// the confirmation of a stream, and its [running handler](Actor::running_handler). It ends once its output
-    /// has left.
+    /// has left. A second call ends it without waiting for that handler.
     pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
         let Step { now, serials, effects, mailboxes, catch } = step;
         if self.is_waiting {
             let mailboxes = mailboxes.map(|it| it as &mut dyn FnMut(Offer) -> bool);
             self.resume(Step { now, serials, effects, mailboxes, catch }, task);
         }
-        self.callers.is_finishing = self.running_handler.is_some();
+        self.callers.is_finishing = !self.callers.is_finishing && self.running_handler.is_some();
         if !self.callers.is_finishing {
             effects.push(Effect::End(ExitReason::Shutdown));
         }

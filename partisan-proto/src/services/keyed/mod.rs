@@ -48,7 +48,7 @@
 //! **Promised**, whatever happens to nodes and connections:
 //! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
 //!    server compares the time with its lease before each step. After a suspend of its machine, it waits for a
-//!    renewal ([`KeyedOptions::clocks`]).
+//!    renewal, and is killed if the lease may have expired ([`KeyedOptions::clocks`]).
 //! 2. Each [`Activation`] of a key has a greater fencing token than all before it.
 //! 3. A request is carried out at most once, and an error says whether it may have been
 //!    ([`KeyedError::may_have_run`]).

@@ -151,7 +151,9 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
-        self.ask(nested_request(&payload), options).await?.answer().await
+        let payload = nested_request(&payload);
+        let request = send_call(&self.node, self.server.target(), self.mailbox(), payload, options);
+        decoded(request.await?.answer().await?)
     }
 
     async fn ask<R: DeserializeOwned>(

@@ -110,12 +110,13 @@ impl KeyedProcess {
             _ => None,
         };
         let now = cx.now();
-        let was_held_back = now > self.pacing.wait(now).since;
+        let held_back = now.since(self.pacing.wait(now).since);
         let waited = now.since(self.work.queued_since().unwrap_or(now));
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
         if time_left == Some(Duration::ZERO) {
-            if was_held_back {
+            // Time in the key's own queue is no sign that the whole kind is overloaded.
+            if held_back > waited / 4 {
                 self.kind.admission.on_expired(Stage::Handler, waited);
                 self.kind.counts.note_shed();
             }

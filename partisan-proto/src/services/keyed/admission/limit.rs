@@ -164,7 +164,8 @@ impl Limit {
         // A stop that is held back in error is killed, so a shutdown needs more evidence.
         let has_evidence = !self.has_deadline || self.recent.len() == HISTORY;
         let is_eager = self.is_eager && !(has_evidence && self.are_jobs_queueing());
-        if is_eager && self.has_deadline && age > self.budget / 10 {
+        let latency = if self.recent.is_empty() { age } else { self.median_latency() };
+        if is_eager && self.has_deadline && latency > self.budget / 10 {
             // Stops this slow can meet the deadline only if all begin now.
             self.change(now, usize::MAX);
         } else if is_eager && !(self.has_deadline && self.recent.is_empty()) {
