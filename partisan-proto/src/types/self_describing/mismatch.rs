@@ -193,7 +193,7 @@ impl<'a> Item<'a> {
             (4, _) => Some(Shape::Array(self.parts(&[])?)),
             (5, _) => Some(Shape::Map(self.parts(fields)?)),
             (7, _) if self.bytes == NULL => Some(Shape::Null),
-            (7, []) => read(self.bytes).map(Shape::Bool),
+            (7, _) if self.bytes.len() == 1 => read(self.bytes).map(Shape::Bool),
             (7, _) => read(self.bytes).map(Shape::Float),
             // The narrowest type, because most visitors take no 128-bit numbers.
             _ => (read(self.bytes).map(Shape::U64))
