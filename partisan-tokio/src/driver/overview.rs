@@ -181,6 +181,10 @@ impl Actor for Inspected {
         self.server.lock().backlog()
     }
 
+    fn running_handler(&self) -> Option<u64> {
+        self.server.lock().running_handler()
+    }
+
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         self.server.lock().inspect(now, overview);
     }

@@ -173,7 +173,7 @@ impl GroupServer {
             }
             if !peer.is_full_request && *full_requests < MAX_RESPONDERS {
                 peer.is_full_request = true;
-                *full_requests = *full_requests + 1;
+                *full_requests += 1;
             }
             let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
             let unknown = RecordState { node: *node, server, beat: 0, version: 0 };

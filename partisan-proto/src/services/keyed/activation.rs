@@ -134,6 +134,7 @@ impl KeyedProcess {
         }
         let reading = clocks.read();
         if reading.is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
+            // The clocks have drifted apart, as in a suspend, so the lease may be over. Wait for a renewal.
             self.suspended.get_or_insert_default();
             cx.send(&self.shard.into(), RENEW.write(&()));
             self.check_within(cx, SHORT_CHECK_INTERVAL);

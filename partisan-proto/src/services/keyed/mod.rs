@@ -380,6 +380,7 @@ impl ReadClocks {
     }
 }
 
+/// Each node has its own clocks, so they must not make the options of two nodes differ.
 impl PartialEq for ReadClocks {
     fn eq(&self, _: &Self) -> bool {
         true

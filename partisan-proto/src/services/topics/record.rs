@@ -100,7 +100,7 @@ impl EventRun {
     pub fn next_event(&mut self) -> Option<(&[u8], &Bytes)> {
         let (_, event) = take(&mut &self.records[self.next..])?;
         self.next = self.next + HEAD + event.len();
-        self.count = self.count - 1;
+        self.count -= 1;
         Some((event, &self.records))
     }
 }

@@ -171,6 +171,7 @@ impl KeyedProcess {
             if !ticket.is_admitted() {
                 return false;
             }
+            // A ticket must not sit unused behind requests that have none.
             priority = Priority::High;
         }
         self.pacing.has_turn = admission.can_run(cx, priority, &mut wait.place);

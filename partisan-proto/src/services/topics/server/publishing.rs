@@ -48,7 +48,7 @@ impl Queue {
         if bytes > if is_first { 2 * MAX_WAITING_BYTES } else { MAX_WAITING_BYTES } {
             return Err(TopicRefusal::Busy);
         }
-        self.count = self.count + 1;
+        self.count += 1;
         self.bytes = bytes;
         let queue = self.by_topic.entry(publication.topic.clone()).or_default();
         queue.push_back((publication, caller));
