@@ -1,8 +1,15 @@
-//! Turns programs on several machines into one service. Call a key, and its one server answers from
-//! the node that runs it. Publish to a topic, and subscribers on every node receive it.
+//! Cluster membership, messaging and virtual actors on tokio: the async API and TCP driver of Partisan.
+//! Call a key, and its one server answers from the node that runs it. Publish to a topic, and
+//! subscribers on every node receive it.
 //!
 //! ```
+//! use partisan_tokio::behaviour::interface;
 //! use partisan_tokio::prelude::*;
+//!
+//! #[interface]
+//! trait Chat {
+//!     async fn say(&mut self, line: String) -> usize;
+//! }
 //!
 //! /// The server of one chat room. The cluster runs at most one for each key.
 //! #[derive(Debug)]
@@ -11,14 +18,9 @@
 //!     lines: usize,
 //! }
 //!
-//! impl Protocol for Room {
-//!     type Call = String;
-//!     type Reply = usize;
-//!     type Cast = Never;
-//! }
-//!
-//! impl AsyncServer for Room {
-//!     async fn handle_call(&mut self, line: String, _: &AsyncContext) -> usize {
+//! #[interface]
+//! impl Chat for Room {
+//!     async fn say(&mut self, line: String) -> usize {
 //!         self.news.publish(&line).await.expect("the line is published");
 //!         self.lines += 1;
 //!         self.lines
@@ -36,7 +38,7 @@
 //!     let rooms = Keyed::start(service.leases()?, KeyedOptions::new("rooms")?, create).await?;
 //!
 //!     let work = async {
-//!         assert_eq!(rooms.call("lobby", &"hello".into()).await?, 1);
+//!         assert_eq!(rooms.key("lobby").say("hello".into()).await?, 1);
 //!         assert_eq!(subscriber.recv().await, Some(TopicEvent::Message("hello".into())));
 //!         Ok(())
 //!     };

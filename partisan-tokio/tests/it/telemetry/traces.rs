@@ -263,7 +263,7 @@ async fn a_start_joins_the_trace_of_its_caller_and_a_failure_has_an_error_status
     let [front, host] = [0, 1].map(|index| cluster.node(index));
     let leases = host.leases(LeaseOptions::single_node(&host.name())).await.unwrap();
     let options = KeyedOptions::new("jobs").unwrap();
-    Keyed::start(&leases, options.clone(), |it| Fragile(it.key.clone())).await.unwrap();
+    Keyed::start(&leases, options.clone(), |it| Fragile(it.key)).await.unwrap();
     host.register_function("refuse", async |()| Err::<(), _>(())).unwrap();
     let jobs = Keyed::<Fragile>::client(front, options).await.unwrap();
     let request = async {
