@@ -81,7 +81,7 @@ pub struct NodeCounters {
     /// Casts, and messages of actors, that could not be sent.
     pub casts_lost: u64,
     /// Keyed servers that were killed at the end of their grace. A hand-over adds its kills when it is over.
-    pub keyed_servers_killed: u64,
+    pub servers_killed: u64,
     /// Timers of the node that ran at least 20 ms late, because the threads of the runtime were busy.
     pub runtime_lags: u64,
 }
@@ -96,7 +96,7 @@ pub(crate) struct DriverCounters {
     pub(crate) warnings: AtomicU64,
     pub(crate) report_limit: Mutex<ReportLimit>,
     pub(crate) casts_lost: AtomicU64,
-    pub(crate) keyed_servers_killed: AtomicU64,
+    pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,
     /// The counts of each histogram that the application's recorder knows.
     #[cfg(feature = "metrics")]
@@ -352,7 +352,7 @@ impl Driver {
             reported_errors: read(&self.counters.errors),
             reported_warnings: read(&self.counters.warnings),
             casts_lost: read(&self.counters.casts_lost),
-            keyed_servers_killed: read(&self.counters.keyed_servers_killed),
+            servers_killed: read(&self.counters.servers_killed),
             runtime_lags: read(&self.counters.runtime_lags),
         }
     }

@@ -81,11 +81,7 @@ fn driver(all: &NodeCounters) -> [Counter; 10] {
         ),
         ("reported_errors", "Errors that behaviors reported.", all.reported_errors),
         ("reported_warnings", "Warnings that behaviors reported.", all.reported_warnings),
-        (
-            "keyed_servers_killed",
-            "Keyed servers killed at the end of their grace.",
-            all.keyed_servers_killed,
-        ),
+        ("servers_killed", "Keyed servers killed at the end of their grace.", all.servers_killed),
         ("runtime_lags", "Timers of the node that ran at least 20 ms late.", all.runtime_lags),
         ("casts_lost", "Casts, and messages of actors, that could not be sent.", all.casts_lost),
     ]

@@ -1,6 +1,6 @@
 //! Limits the rate of the reports that every single call can cause.
 
-use crate::processes::behaviour::Report;
+use crate::processes::report::Report;
 use crate::types::{Duration, Instant};
 
 /// How many reports of one kind a node logs in a [`WINDOW`].

@@ -232,7 +232,7 @@ fn options_of(send: &interface::Send) -> SendOptions {
 pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report: &Report) {
     let counters = &driver.counters;
     if let Report::KeysKilled { servers, .. } = report {
-        counters.keyed_servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
+        counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
     }
     let (name, about) = (report.name(), report.about());
     let reason = report.reason().map(one_line).map(tracing::field::display);

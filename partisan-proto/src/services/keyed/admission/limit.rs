@@ -138,6 +138,9 @@ impl Limit {
             _ if self.is_eager => Some(CROWD.max(2 * jobs)),
             _ => Some(UNCONTENDED.max(jobs)),
         };
+        if self.is_set() {
+            self.uncontended.clear();
+        }
         self.recent.clear();
         self.fastest = Duration::MAX;
         self.instant_streak = 0;
@@ -192,7 +195,12 @@ impl Limit {
         self.fastest = self.fastest.min(sample.latency);
         if sample.in_flight <= UNCONTENDED {
             remember(&mut self.uncontended, sample.latency);
-            self.base = median(self.uncontended.iter().copied());
+            // The first jobs of each batch wait behind those of other hosts. If that raised the base, the
+            // hosts would outbid each other without end.
+            let can_rise = self.uncontended.len() <= UNCONTENDED
+                || self.jobs.is_none_or(|limit| limit <= UNCONTENDED);
+            let median = median(self.uncontended.iter().copied());
+            self.base = if can_rise { median } else { self.base.min(median) };
         }
         sample.is_late = self.is_late(sample);
         remember(&mut self.recent, sample);
@@ -212,7 +220,7 @@ impl Limit {
     }
 
     fn queueing_delay(&self) -> Duration {
-        QUEUEING_DELAY.max(self.base / 2).min(self.budget / 8)
+        QUEUEING_DELAY.min(self.budget / 8)
     }
 
     fn target(&self) -> Duration {

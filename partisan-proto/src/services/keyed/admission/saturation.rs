@@ -13,7 +13,7 @@ use crate::types::{Duration, Instant};
 /// Faster jobs are taken not to have queued.
 pub(super) const SLOW: Duration = Duration::from_millis(50);
 /// An interval ends when it has this many slow jobs, and has lasted for twice [`SLOW`].
-const MIN_SAMPLES: u32 = 4;
+const MIN_SAMPLES: u32 = 3;
 /// So many rises in a row are no chance.
 const RISES: u32 = 3;
 
@@ -83,8 +83,10 @@ impl Saturation {
             *last = latency;
             self.rises = 0;
         } else if latency > *last + *last / 5 {
+            // A steep rise counts twice, because a slow database gives few samples before callers time out.
+            let is_steep = latency > *last + *last / 2 && in_flight >= 2 * fastest.in_flight;
             *last = latency;
-            self.rises += 1;
+            self.rises += 1 + u32::from(is_steep);
         }
         (self.rises >= RISES).then_some(*first)
     }
