@@ -48,8 +48,7 @@ use crate::types::{ChannelId, Duration, Instant, ProcessId, ProcessName, Target}
 
 /// How often the router polls windows in which jobs wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// The gap between two time slices. Any timer will do, because a runtime that fires one also polls
-/// its sockets.
+/// The shortest gap between two time slices. A runtime that fires a timer also polls its sockets.
 const SLICE_GAP: Duration = Duration::from_millis(1);
 
 /// `core` has no mutex. The lock is held for a few map operations, and never while code of the
@@ -105,7 +104,7 @@ impl Admission {
             router: options.router.clone(),
             state: Mutex::new(State {
                 windows: limits.map(Window::new),
-                slice: TimeSlice::new(),
+                slice: TimeSlice::default(),
                 last_ticket: 0,
                 poll_at: None,
                 admitted: Vec::new(),
@@ -226,8 +225,8 @@ impl Admission {
         }
         let now = cx.now();
         self.update(cx, |state| {
-            if state.poll_at.is_some_and(|at| at <= now) {
-                state.slice.renew(&mut state.admitted);
+            if let Some(due) = state.poll_at.filter(|at| *at <= now) {
+                state.slice.poll(now, due, &mut state.admitted);
                 state.windows.iter_mut().for_each(|window| window.poll(now));
                 state.poll_at = state.poll_interval().map(|interval| now + interval);
             }

@@ -148,7 +148,7 @@ fn the_newest_job_goes_first_from_an_expiry_until_the_queue_is_empty() {
 
 #[test]
 fn a_slice_that_is_used_up_stops_all_servers_until_it_is_renewed() {
-    let mut slice = TimeSlice::new();
+    let mut slice = TimeSlice::default();
     let mut places = [None; 100];
     let mut run = |slice: &mut TimeSlice, id: u64| {
         let can_run =
@@ -158,10 +158,14 @@ fn a_slice_that_is_used_up_stops_all_servers_until_it_is_renewed() {
         }
         can_run
     };
-    assert_eq!((0..99).filter(|id| run(&mut slice, *id)).count(), 4);
-    for expected in [[4, 5, 6, 7], [8, 9, 10, 11]] {
+    assert_eq!((0..99).filter(|id| run(&mut slice, *id)).count(), 6);
+    for expected in [[6, 7, 8, 9, 10, 11], [12, 13, 14, 15, 16, 17]] {
         let mut woken = Vec::new();
-        slice.renew(&mut woken);
+        // The first timer begins the gap, and the second is late.
+        for (now, due) in [(0, 0), (9, 1), (10, 10)] {
+            assert!(woken.is_empty());
+            slice.poll(Instant::ZERO + ms(now), Instant::ZERO + ms(due), &mut woken);
+        }
         assert!(!run(&mut slice, 99), "a newcomer does not overtake");
         let woken = woken.iter().map(|(place, _)| place.id);
         assert_eq!(woken.filter(|id| run(&mut slice, *id)).collect::<Vec<_>>(), expected);

@@ -2,7 +2,8 @@
 //!
 //! A runtime runs its tasks in order. Behind a thousand handlers that each compute for 5 ms, a lease
 //! renewal waits for 5 s at every hop. So servers measure their steps, and stop when they have used
-//! up the slice together. A timer of the router renews it. With a free thread that timer fires
+//! up the slice together. The router renews it after a gap without handlers, which ends when one of
+//! its timers fires on time: then the runtime has caught up. With a free thread, a timer fires on time
 //! before the slice ends, and nobody waits.
 
 use alloc::vec::Vec;
@@ -10,16 +11,20 @@ use core::ops::Range;
 use core::{iter, mem};
 
 use super::queue::{Place, Queue, Waiter};
-use crate::types::{Duration, Serial};
+use crate::types::{Duration, Instant, Serial};
 
 /// About the longest delay that handlers of one kind add to a task of the library.
-const SLICE: Duration = Duration::from_millis(20);
+const SLICE: Duration = Duration::from_millis(30);
+/// A timer that is later than this has waited for a thread.
+const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
+/// A gap ends after the time of so many slices, because something else may keep the runtime busy.
+const MAX_GAP: u32 = 3;
 /// Shorter steps are free, so that they take no lock.
 pub(crate) const MIN_CHARGE: Duration = Duration::from_micros(100);
-/// The fewest servers that a renewal wakes.
+/// The fewest servers that a poll wakes.
 const MIN_BATCH: usize = 8;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TimeSlice {
     /// For how long any thread has run a handler. Steps that overlap count once, so the slice suits any
     /// number of threads.
@@ -27,20 +32,13 @@ pub(super) struct TimeSlice {
     /// The steady clock at the end of the last step that was charged.
     charged_until: Duration,
     pub(super) queue: Queue,
-    /// How many servers the last renewal woke. It follows how many fit into a slice.
-    batch: usize,
+    /// How many servers have run since the last ones were woken.
+    runs: usize,
+    /// When a poll first found the slice used up.
+    gap_since: Option<Instant>,
 }
 
 impl TimeSlice {
-    pub(super) fn new() -> Self {
-        Self {
-            used: Duration::ZERO,
-            charged_until: Duration::ZERO,
-            queue: Queue::default(),
-            batch: 0,
-        }
-    }
-
     pub(super) fn is_in_use(&self) -> bool {
         !self.used.is_zero() || !self.queue.is_empty()
     }
@@ -65,6 +63,7 @@ impl TimeSlice {
         let was_woken = earlier.is_some_and(|place| !self.queue.remove(place));
         let is_first = self.queue.priority().is_none_or(|other| fresh.priority < other);
         if self.used < SLICE && (was_woken || is_first) {
+            self.runs = self.runs.saturating_add(1);
             return true;
         }
         let queued = Place { priority: fresh.priority, ..earlier.unwrap_or(fresh) };
@@ -72,11 +71,22 @@ impl TimeSlice {
         false
     }
 
-    /// Begins the next slice. Servers that are woken and find it used up queue again.
-    pub(super) fn renew(&mut self, woken: &mut Vec<(Place, Waiter)>) {
-        let was_used_up = mem::take(&mut self.used) >= SLICE;
-        let batch = if was_used_up { self.batch - self.batch / 4 } else { self.batch * 2 };
-        self.batch = batch.max(MIN_BATCH).min(self.queue.len());
-        woken.extend(iter::from_fn(|| self.queue.pop()).take(self.batch));
+    /// Handles a timer that was `due` then. Servers that are woken and find the slice used up queue again.
+    pub(super) fn poll(&mut self, now: Instant, due: Instant, woken: &mut Vec<(Place, Waiter)>) {
+        let is_punctual = now.since(due) <= MAX_TIMER_DELAY;
+        if self.used >= SLICE {
+            let gap = now.since(*self.gap_since.get_or_insert(now));
+            if gap.is_zero() || (!is_punctual && gap < MAX_GAP * SLICE) {
+                return;
+            }
+            self.gap_since = None;
+            self.used = Duration::ZERO;
+        } else if is_punctual && self.queue.is_empty() {
+            // Not while servers wait: a timer that fires between two of them would skip the gap.
+            self.used = Duration::ZERO;
+        }
+        // Waking far more servers than can run would itself flood the runtime.
+        let batch = mem::take(&mut self.runs).saturating_mul(2).max(MIN_BATCH);
+        woken.extend(iter::from_fn(|| self.queue.pop()).take(batch));
     }
 }

@@ -183,13 +183,16 @@ fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
 
     let mut effects = Vec::new();
     let router = process(1, 9);
-    kind.admission.poll(&mut ActorContext::new(
-        solo.now(),
-        router,
-        &mut 0,
-        &mut || Serial(0),
-        &mut effects,
-    ));
+    for _ in 0..2 {
+        solo.advance(Duration::from_millis(1));
+        kind.admission.poll(&mut ActorContext::new(
+            solo.now(),
+            router,
+            &mut 0,
+            &mut || Serial(0),
+            &mut effects,
+        ));
+    }
     let [Effect::Send(wake)] = &effects[..] else { panic!("{effects:?}") };
     solo.message(wake.payload.clone());
     solo.advance(SHORT_CHECK_INTERVAL);
