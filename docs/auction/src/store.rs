@@ -81,6 +81,7 @@ impl<T: Default + Serialize + DeserializeOwned> Stored<T> {
     }
 
     /// Reads the state, and shuts out all earlier servers of the key.
+    #[tracing::instrument(name = "sqlite", skip_all)]
     pub async fn load(&mut self) -> Result<()> {
         let row = self.row.clone();
         let load = move |db: &Connection| db.query_one(LOAD, row, |row| row.get(0)).optional();
