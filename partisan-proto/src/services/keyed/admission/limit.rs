@@ -127,7 +127,11 @@ impl Limit {
     /// The age beyond which a job is an outlier, and does not count.
     pub(super) fn max_age(&self) -> Duration {
         // A stop is killed after its budget. Admitting more before that would only kill those too.
-        if self.stage == Stage::Stop { self.budget } else { 8 * self.target() }
+        if self.stage == Stage::Stop {
+            self.budget
+        } else {
+            self.stall_timeout().max(8 * self.target())
+        }
     }
 
     /// Returns to the first limit, with room for the `jobs` that are in flight.
@@ -175,7 +179,7 @@ impl Limit {
             self.change(now, limit.max(2 * counted));
         } else if self.stage == Stage::Stop {
             // A stop is never admitted on a guess.
-        } else if now.since(self.finished_at) > self.target() && counted <= 2 * limit {
+        } else if now.since(self.finished_at) > self.stall_timeout() && counted <= 2 * limit {
             // The jobs in flight may wait for one in the queue: a call that a handler makes by way
             // of a task or another process is not known to be nested.
             self.change(now, limit + 1);
@@ -225,6 +229,13 @@ impl Limit {
 
     fn target(&self) -> Duration {
         self.base + self.queueing_delay()
+    }
+
+    /// For how long no job may end although the database works. The jobs of one host can sit together in
+    /// its queue, and then end in bursts.
+    fn stall_timeout(&self) -> Duration {
+        let fastest = self.recent.iter().map(|sample| sample.latency).min().unwrap_or_default();
+        self.target().max(2 * fastest)
     }
 
     fn median_latency(&self) -> Duration {
@@ -300,11 +311,11 @@ impl Limit {
         let latency = self.median_latency();
         match self.trial.take() {
             None => {
-                self.change(now, 2 * limit);
+                self.change(now, limit + limit / 2);
                 self.trial = Some((limit, latency));
             }
             Some((_, before))
-                if latency.abs_diff(before) <= before / 16 && !self.are_most_late() =>
+                if latency.abs_diff(before) <= before / 32 && !self.are_most_late() =>
             {
                 self.base = latency;
                 self.change(now, limit);

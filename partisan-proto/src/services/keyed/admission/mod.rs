@@ -176,13 +176,11 @@ impl Admission {
         }
     }
 
-    /// Whether a request with this timeout is unlikely to get its turn. The expiry of a far less patient
-    /// one does not show that.
+    /// Whether a request with this timeout is unlikely to get its turn.
     pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        let futile =
-            state.window(Stage::Handler).queue.futile_wait().max(state.slice.queue.futile_wait());
-        futile.is_some_and(|waited| waited >= timeout / 2)
+        state.window(Stage::Handler).queue.is_hopeless(timeout)
+            || state.slice.queue.is_hopeless(timeout)
     }
 
     /// Tells the window of stops whether all of them share the deadline of a shutdown.

@@ -8,12 +8,17 @@ use alloc::collections::BTreeMap;
 
 use crate::types::{Duration, Instant, Serial};
 
+/// If so many callers give up before their timeout, that is their habit.
+const HABIT: u32 = 8;
+
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiters: BTreeMap<Place, Waiter>,
     /// In an overload, the longest time that a caller has waited in vain.
     futile_wait: Option<Duration>,
+    /// How many callers have given up in this overload.
+    expiries: u32,
 }
 
 /// The position of a job in a queue.
@@ -49,8 +54,11 @@ impl Queue {
         self.waiters.is_empty()
     }
 
-    pub(super) const fn futile_wait(&self) -> Option<Duration> {
-        self.futile_wait
+    /// Whether a job with this timeout is unlikely to get its turn. A few far less patient callers do not
+    /// show that.
+    pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
+        let divisor = if self.expiries >= HABIT { 8 } else { 2 };
+        self.futile_wait.is_some_and(|waited| waited >= timeout / divisor)
     }
 
     pub(super) fn has(&self, place: Place) -> bool {
@@ -81,6 +89,7 @@ impl Queue {
     }
 
     pub(super) fn on_expired(&mut self, waited: Duration) {
+        self.expiries = self.futile_wait.map_or(1, |_| self.expiries.saturating_add(1));
         self.futile_wait = self.futile_wait.max(Some(waited)).filter(|_| !self.is_empty());
     }
 }

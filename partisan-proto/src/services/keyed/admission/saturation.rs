@@ -68,7 +68,8 @@ impl Saturation {
         let interval =
             self.interval.take_if(|it| it.samples >= MIN_SAMPLES && length >= 2 * SLOW)?;
         Some(Measurement {
-            throughput: f64::from(interval.samples) / length.as_secs_f64(),
+            // The first job only opens the interval.
+            throughput: f64::from(interval.samples - 1) / length.as_secs_f64(),
             mean_latency: interval.total_latency / interval.samples,
             rising_from: self.compare(interval.fastest, in_flight),
         })

@@ -141,9 +141,10 @@ fn the_newest_job_goes_first_from_an_expiry_until_the_queue_is_empty() {
     (1..4).for_each(|id| queue.push(place(Priority::Normal, id), WAITER));
     assert_eq!(queue.pop().unwrap().0.id, 1);
     queue.on_expired(GRACE);
+    assert!(queue.is_hopeless(GRACE) && !queue.is_hopeless(3 * GRACE));
     queue.push(place(Priority::High, 0), WAITER);
     assert_eq!([(); 3].map(|()| queue.pop().unwrap().0.id), [0, 3, 2]);
-    assert_eq!(queue.futile_wait(), None);
+    assert!(!queue.is_hopeless(GRACE));
 }
 
 #[test]
