@@ -201,8 +201,12 @@ impl Limit {
             remember(&mut self.uncontended, sample.latency);
             // The first jobs of each batch wait behind those of other hosts. If that raised the base, the
             // hosts would outbid each other without end.
-            let can_rise = self.uncontended.len() <= UNCONTENDED
-                || self.jobs.is_none_or(|limit| limit <= UNCONTENDED);
+            let can_rise = match self.jobs {
+                None => true,
+                // On a slow database, even the smallest limit of handlers is a full load. A trial decides.
+                Some(_) if self.stage == Stage::Handler => false,
+                Some(limit) => limit <= UNCONTENDED || self.uncontended.len() <= UNCONTENDED,
+            };
             let median = median(self.uncontended.iter().copied());
             self.base = if can_rise { median } else { self.base.min(median) };
         }
