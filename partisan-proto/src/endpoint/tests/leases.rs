@@ -56,7 +56,10 @@ impl Machine {
     /// Runs an endpoint whose bytes go nowhere, until it has nothing to do at once. A careless driver reads
     /// its clock once in a turn.
     fn run_alone(&self, endpoint: &mut Endpoint, is_careless: bool) {
-        while endpoint.wake_at().is_some_and(|at| at <= self.now()) {
+        // Keyed servers that block their thread leave gaps of this length.
+        let gap = Duration::from_millis(1);
+        while let Some(at) = endpoint.wake_at().filter(|at| *at <= self.now() + gap) {
+            self.set(at);
             let began = self.now();
             while endpoint.poll_io(if is_careless { began } else { self.now() }).is_some() {}
             while endpoint.poll_event().is_some() {}

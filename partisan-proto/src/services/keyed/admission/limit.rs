@@ -165,7 +165,9 @@ impl Limit {
     pub(super) fn on_waiting(&mut self, now: Instant, counted: usize, age: Duration) {
         let Some(limit) = self.jobs else { return };
         let unchanged = now.since(self.changed_at);
-        if unchanged < (QUEUEING_DELAY / 2).min(self.budget / 32) {
+        // A shutdown with a long grace has no need to hurry.
+        let interval = if self.has_deadline { self.budget / 32 } else { QUEUEING_DELAY / 2 };
+        if unchanged < interval {
             return;
         }
         // A stop that is held back in error is killed, so a shutdown needs more evidence.
@@ -228,7 +230,9 @@ impl Limit {
     }
 
     fn queueing_delay(&self) -> Duration {
-        QUEUEING_DELAY.min(self.budget / 8)
+        // Stops are background work, and a call to a moved key waits behind them several times.
+        let divisor = if self.stage == Stage::Stop { 2 } else { 1 };
+        (QUEUEING_DELAY / divisor).min(self.budget / 8)
     }
 
     fn target(&self) -> Duration {
