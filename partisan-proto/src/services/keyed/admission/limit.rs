@@ -173,7 +173,7 @@ impl Limit {
         // A stop that is held back in error is killed, so a shutdown needs more evidence.
         let has_evidence = !self.has_deadline || self.recent.len() == HISTORY;
         let is_eager = self.is_eager && !(has_evidence && self.are_jobs_queueing());
-        let latency = if self.recent.is_empty() { age } else { self.median_latency() };
+        let latency = if self.recent.len() < HISTORY { age } else { self.median_latency() };
         if is_eager && self.has_deadline && latency > self.budget / 10 {
             // Stops this slow can meet the deadline only if all begin now.
             self.change(now, usize::MAX);
@@ -243,7 +243,8 @@ impl Limit {
     /// its queue, and then end in bursts.
     fn stall_timeout(&self) -> Duration {
         let fastest = self.recent.iter().map(|sample| sample.latency).min().unwrap_or_default();
-        self.target().max(2 * fastest)
+        // A call that waits for its own caller must get through within the default timeout.
+        self.target().max((2 * fastest).min(QUESTION_TIMEOUT / 2))
     }
 
     fn median_latency(&self) -> Duration {

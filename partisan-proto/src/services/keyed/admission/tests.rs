@@ -172,3 +172,13 @@ fn a_slice_that_is_used_up_stops_all_servers_until_it_is_renewed() {
         assert_eq!(woken.filter(|id| run(&mut slice, *id)).collect::<Vec<_>>(), expected);
     }
 }
+
+#[test]
+fn coarse_timers_do_not_pause_a_light_load() {
+    let mut slice = TimeSlice::default();
+    for tick in (0..100).map(|number| ms(16 * number)) {
+        assert!(slice.can_run(Serial(1), place(Priority::Normal, 1), &mut None));
+        slice.charge(tick..tick + ms(5));
+        slice.poll(Instant::ZERO + tick + ms(16), Instant::ZERO + tick, &mut Vec::new());
+    }
+}

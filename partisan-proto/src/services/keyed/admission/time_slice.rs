@@ -17,8 +17,6 @@ use crate::types::{Duration, Instant, Serial};
 const SLICE: Duration = Duration::from_millis(30);
 /// A timer that is later than this has waited for a thread.
 const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
-/// A gap ends after the time of so many slices, because something else may keep the runtime busy.
-const MAX_GAP: u32 = 3;
 /// Shorter steps are free, so that they take no lock.
 pub(crate) const MIN_CHARGE: Duration = Duration::from_micros(100);
 /// The fewest servers that a poll wakes.
@@ -36,6 +34,7 @@ pub(super) struct TimeSlice {
     runs: usize,
     /// When a poll first found the slice used up.
     gap_since: Option<Instant>,
+    renewed_at: Instant,
 }
 
 impl TimeSlice {
@@ -74,16 +73,20 @@ impl TimeSlice {
     /// Handles a timer that was `due` then. Servers that are woken and find the slice used up queue again.
     pub(super) fn poll(&mut self, now: Instant, due: Instant, woken: &mut Vec<(Place, Waiter)>) {
         let is_punctual = now.since(due) <= MAX_TIMER_DELAY;
+        let is_mostly_idle = self.used < now.since(self.renewed_at) / 2;
         if self.used >= SLICE {
             let gap = now.since(*self.gap_since.get_or_insert(now));
-            if gap.is_zero() || (!is_punctual && gap < MAX_GAP * SLICE) {
+            // The gap is bounded, because timers may be coarse, or other tasks keep the runtime busy.
+            if gap.is_zero() || (!is_punctual && gap < SLICE) {
                 return;
             }
             self.gap_since = None;
             self.used = Duration::ZERO;
-        } else if is_punctual && self.queue.is_empty() {
+            self.renewed_at = now;
+        } else if (is_punctual || is_mostly_idle) && self.queue.is_empty() {
             // Not while servers wait: a timer that fires between two of them would skip the gap.
             self.used = Duration::ZERO;
+            self.renewed_at = now;
         }
         // Waking far more servers than can run would itself flood the runtime.
         let batch = mem::take(&mut self.runs).saturating_mul(2).max(MIN_BATCH);
