@@ -54,6 +54,8 @@ pub(super) struct Limit {
     fastest: Duration,
     /// How many jobs have ended at once since the last one that took time.
     instant_streak: usize,
+    /// How many jobs in a row have ended under the smallest limit.
+    jobs_at_minimum: usize,
     finished_at: Instant,
     /// When the window filled, or the limit last changed.
     changed_at: Instant,
@@ -100,6 +102,7 @@ impl Limit {
             recent: VecDeque::new(),
             fastest: Duration::MAX,
             instant_streak: 0,
+            jobs_at_minimum: 0,
             finished_at: Instant::ZERO,
             changed_at: Instant::ZERO,
             trial: None,
@@ -199,6 +202,9 @@ impl Limit {
         }
         self.instant_streak = 0;
         self.fastest = self.fastest.min(sample.latency);
+        let is_at_minimum = self.jobs == Some(MIN_LIMIT);
+        self.jobs_at_minimum =
+            if is_at_minimum { self.jobs_at_minimum.saturating_add(1) } else { 0 };
         if sample.in_flight <= UNCONTENDED {
             remember(&mut self.uncontended, sample.latency);
             // The first jobs of each batch wait behind those of other hosts. If that raised the base, the
@@ -207,7 +213,9 @@ impl Limit {
                 None => true,
                 // On a slow database, even the smallest limit of handlers is a full load. A trial decides.
                 Some(_) if self.stage == Stage::Handler => false,
-                Some(limit) => limit <= UNCONTENDED || self.uncontended.len() <= UNCONTENDED,
+                // Other hosts have had time to back off too, so the jobs themselves have become slower.
+                Some(_) if self.jobs_at_minimum > 4 * HISTORY => true,
+                Some(_) => self.uncontended.len() <= UNCONTENDED,
             };
             let median = median(self.uncontended.iter().copied());
             self.base = if can_rise { median } else { self.base.min(median) };

@@ -82,6 +82,13 @@ fn stops_that_take_most_of_the_grace_and_share_nothing_still_run_together() {
 }
 
 #[test]
+fn stops_speed_up_again_if_the_database_stays_slower() {
+    let query = |job| if job < 100 { 20 } else { 280 };
+    let run = run(Limit::of_stops(GRACE), 2_000, 1 << 20, UNLIMITED, query);
+    assert!(run.took < 5 * GRACE, "{run:?}");
+}
+
+#[test]
 fn servers_with_nothing_to_save_do_not_open_the_window_of_stops() {
     let mut window = Window::new(Limit::of_stops(GRACE));
     for id in 0..1_000 {
