@@ -173,7 +173,7 @@ impl Run {
 fn a_service_of_real_size_keeps_its_promises() {
     // Violations are collected, because the sweep would replay a failed run of this size for minutes.
     let violations = std::sync::Mutex::new(Vec::new());
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 1..4));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
     let sweep = Sweep::new(seeds).once().deadline(7_200 * SECOND);
     sweep.run(async |simulation: Simulation| {
         let mut run = Run::start(&simulation).await;
