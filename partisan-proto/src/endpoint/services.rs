@@ -118,6 +118,11 @@ impl Endpoint {
         name: ProcessName,
         router: KeyRouter,
     ) -> Result<Keyed<P>, CommandError> {
+        if KeyRouter::needs_groups(self.node.config())
+            && self.node.whereis(&Service::Groups.name()).is_none()
+        {
+            self.start_service(now, Service::Groups)?;
+        }
         let options = SpawnOptions { name: Some(name), trap_exit: true, ..SpawnOptions::default() };
         self.spawn(now, router, options).map(Keyed::new)
     }

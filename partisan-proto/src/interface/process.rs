@@ -303,6 +303,8 @@ pub enum ReachNews {
     Session(NodeId),
     /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.
     Lost(NodeId),
+    /// That loss suggests that the node has crashed, and is not due to a limit on sessions.
+    Unreachable(NodeId),
 }
 
 impl ProcessAct {

@@ -13,12 +13,13 @@ use super::parts::Parts;
 use super::services::{OptionalParts, Services};
 use crate::connections::Users;
 use crate::interface::{
-    Action, Answer, Broadcast, Change, Context, Lane, Notification, Send, SendReliable, Step, Timer,
+    Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Send, SendReliable,
+    Signal, Step, Timer,
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,
-    write_whole,
+    TimerId, read_whole, write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER, AddressNews, Frame, ProcessMessage};
 
@@ -131,6 +132,11 @@ impl Parts<'_> {
                 if reason.is_some() {
                     parts.change(cx, transport, &down);
                     parts.processes.tell_of_loss(cx, peer.instance.node);
+                    if *reason != Some(CloseReason::NotWanted) {
+                        parts
+                            .processes
+                            .tell_services(cx, ReachNews::Unreachable(peer.instance.node));
+                    }
                 } else {
                     parts.processes.on_idle_end(cx, peer.instance.node);
                     parts.change_calls(cx, transport.connections, &down);
@@ -162,6 +168,19 @@ impl Parts<'_> {
             Step::Address(instance, spec) => {
                 _ = transport.connections.note_address(cx, *instance, spec)
             }
+        }
+    }
+
+    /// Handles a [`report_death`](crate::processes::host::report_death), which travels as a timer.
+    pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
+        let processes = self.services.processes(cx);
+        if processes.lives(timer.owner) {
+            let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
+            cx.act(Action::Signal { process: timer.owner, signal });
+        }
+        if let Some(dead) = read_whole(report).ok().filter(|_| processes.is_of_library(timer.owner))
+        {
+            self.transport.connections.on_declared_dead(cx, dead);
         }
     }
 
@@ -244,6 +263,12 @@ impl Parts<'_> {
             if is_news && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
                 self.services.processes(cx).tell_of_loss(cx, node);
+                if matches!(
+                    reason,
+                    ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_)
+                ) {
+                    self.services.processes(cx).tell_services(cx, ReachNews::Unreachable(node));
+                }
             }
             if let Some(parts) = self.services.get_mut() {
                 parts.processes.on_unreachable(cx, &mut self.transport, node);

@@ -13,7 +13,7 @@ use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
 use crate::processes::Late;
 use crate::processes::call::CallRoute;
-use crate::processes::host::Notice;
+use crate::processes::host::{Notice, is_death_report};
 use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, Misbehaviour, NodeId, RequestId,
     Serial, Ticket, TimerId,
@@ -461,6 +461,11 @@ impl Parts<'_> {
                 if Notice::is_confirmation(target, cx.me.instance.node) =>
             {
                 self.on_confirmation(cx, TimerId { owner: process, number });
+            }
+            ProcessAct::SendAfter { number, ref target, ref payload, .. }
+                if is_death_report(target, cx.me.instance.node) =>
+            {
+                self.on_death_report(cx, TimerId { owner: process, number }, payload);
             }
             act => self.services.processes(cx).act(cx, &mut self.transport, process, act),
         }

@@ -35,6 +35,7 @@
 //! seed send the same bytes at the same times.
 
 mod calls;
+mod directory;
 mod dropped;
 mod everything;
 mod faults;

@@ -312,11 +312,20 @@ fn spawn_router<'a>(
     router: KeyRouter,
 ) -> Boxed<'a, Result<Spawned, NodeError>> {
     let locations = LockedLocations((0..Locations::PARTS).map(|_| Mutex::default()).collect());
+    // The driver holds one reference itself, and each `ReadyGuard` another.
+    let guards = Arc::downgrade(&node.driver.ready_guards);
+    let router = router.standby_until(move || guards.strong_count() <= 1);
     let router = router.not_counting(node.driver.own.id);
     let counts = router.counts();
     let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
     let router = node.spawn_actor_with(spawn, router.sharing(locations.clone()));
-    Boxed::new(async { Ok((router.await?, locations, counts)) })
+    Boxed::new(async {
+        if KeyRouter::needs_groups(node.config()) {
+            // What keeps this server from starting also fails the router below.
+            _ = node.start_groups().await;
+        }
+        Ok((router.await?, locations, counts))
+    })
 }
 
 /// Gives the servers the clocks of their machine, so that they notice a suspend.

@@ -44,6 +44,8 @@ pub(super) struct Entry {
     questions: u32,
     /// How many waits for it have failed since then.
     pub(super) failures: u32,
+    /// Whether the directory has declared it dead since then.
+    pub(super) is_dead: bool,
 }
 
 impl Addresses {
@@ -177,11 +179,28 @@ impl Connections {
         entry.and_then(|entry| entry.epoch).unwrap_or(Epoch(0))
     }
 
+    /// Makes senders wait only briefly for a node that the directory has declared dead. They still get
+    /// one lookup and one dial, because the node may have restarted.
+    pub(crate) fn on_declared_dead(&mut self, cx: &mut Context<'_>, dead: Instance) {
+        let Some(state) = &mut self.on_demand else { return };
+        let entry = state.addresses.entry(cx.config, dead.node);
+        if entry.known.as_ref().is_some_and(|(known, _)| *known > dead) {
+            return;
+        }
+        entry.is_dead = true;
+        if let Some(demand) = state.demands.get_mut(&dead.node) {
+            demand.doubts_address = true;
+            cx.on_demand(Step::Poll(dead.node));
+        }
+    }
+
     /// A node has shown that it runs, so earlier failures mean nothing.
     fn on_sign_of_life(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(state) = &mut self.on_demand else { return };
         state.addresses.sought.remove(&node);
-        state.addresses.entry(cx.config, node).failures = 0;
+        let entry = state.addresses.entry(cx.config, node);
+        entry.failures = 0;
+        entry.is_dead = false;
         if let Some(until) = state.failed.get_mut(&node) {
             *until = cx.now;
         } else if let Some(demand) = state.demands.get_mut(&node) {

@@ -31,7 +31,7 @@ pub(super) struct Demand {
     /// Why there is no session yet.
     reason: ReachError,
     /// Whether the known address has led to no such node.
-    doubts_address: bool,
+    pub(super) doubts_address: bool,
     /// Whether the peer was asked to dial the lanes of the present session.
     has_asked_for_lanes: bool,
 }
@@ -162,7 +162,7 @@ impl Connections {
         if demand.doubts_address || is_slow || !can_dial {
             next = state.addresses.ask(cx, node);
             let entry = state.addresses.entry(cx.config, node);
-            if entry.failures > 0 {
+            if entry.failures > 0 || entry.is_dead {
                 let answered = entry.asked_at.map(|at| at + ANSWER_TIME);
                 next = next.min(answered.filter(|at| *at > cx.now)?);
             }

@@ -14,6 +14,7 @@
 //! | [`Service`] | which servers belong to the library, and how they start |
 //! | [`Stop`] | in which order the processes of a node end |
 
+mod deaths;
 mod directory;
 mod dispatch;
 mod input;
@@ -28,6 +29,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use deaths::{is_death_report, report_death};
 pub use directory::{Directory, NameRefused};
 pub use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Scope};
 pub use input::{Queued, urgent_signal};

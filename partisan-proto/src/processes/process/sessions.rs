@@ -86,8 +86,13 @@ impl Processes {
 
     /// Tells the servers of the library that messages to or from a node may be lost.
     pub(crate) fn tell_of_loss(&self, cx: &mut Context<'_>, node: NodeId) {
+        self.tell_services(cx, ReachNews::Lost(node));
+    }
+
+    /// Sends news to each server of the library that monitors nodes.
+    pub(crate) fn tell_services(&self, cx: &mut Context<'_>, news: ReachNews) {
         for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
-            cx.act(Action::Signal { process, signal: Signal::Reach(ReachNews::Lost(node)) });
+            cx.act(Action::Signal { process, signal: Signal::Reach(news) });
         }
     }
 

@@ -121,6 +121,7 @@ impl<T> Request<T> {
     ) -> Option<Result<T, ServiceError>> {
         loop {
             let reply = match self.call.as_ref().ok()? {
+                _ if server.is_fetching() => return None,
                 Call::Member(request) => Reply::Member(server.read(request)?),
                 Call::Group(GroupCall::Groups) => Reply::Group(GroupReply::Groups(server.groups())),
                 Call::Group(GroupCall::Processes(group)) | Call::PickAmong(group, _) => {

@@ -129,6 +129,14 @@ impl CatchUp {
         has_room
     }
 
+    /// Whether more records may be about to arrive. Outside a full mesh, there may be servers behind a
+    /// peer that runs none.
+    pub(super) fn may_learn(&self, is_partial: bool) -> bool {
+        !self.has_begun
+            || self.awaited.values().any(|peer| peer.due.is_some())
+            || (is_partial && self.has_had_peer)
+    }
+
     fn is_over(&self, now: Instant) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             NAME_PATIENCE

@@ -59,6 +59,7 @@ impl Discovery {
 impl GroupServer {
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if self.connected.is_empty() {
+            self.begin_fetching(cx);
             self.schedule(cx, GREET_DELAY, Task::Greet);
             if self.catch_up.is_none() {
                 self.begin_catch_up(cx);

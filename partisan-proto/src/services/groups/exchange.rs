@@ -33,6 +33,8 @@ pub(super) enum Task {
     BroadcastHeartbeat,
     /// Poll the peers during the initial synchronization.
     CatchUp,
+    /// Stop holding back reads for the initial synchronization.
+    EndFetching,
     /// Request the changes and values that broadcasts have missed.
     Repair,
     /// Broadcast this node's whole record.
@@ -50,6 +52,8 @@ pub(super) enum Task {
     RefreshNeighbor,
     /// Refute the suspicion that a former peer must have about this node.
     Refute,
+    /// Suspect a node that could not be reached, unless it has been declared dead meanwhile.
+    Suspect(NodeId),
     /// Challenge a suspect whose heartbeat is still this one.
     Challenge(RecordState),
     /// Challenge that suspect even though this server's heartbeat should have prompted an answer.
@@ -83,6 +87,7 @@ impl GroupServer {
             Task::BroadcastChanges => self.broadcast_changes(cx, Spread::Usual),
             Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Spread::Thorough),
             Task::CatchUp => self.poll_peers(cx),
+            Task::EndFetching => self.first_reads.on_timeout(),
             Task::Repair => self.repair(cx, None),
             Task::Greet => self.greet(cx),
             Task::RepeatSearch => self.repeat_search(cx),
@@ -90,6 +95,7 @@ impl GroupServer {
             Task::SendHeartbeat(node) => self.send_heartbeat(cx, node),
             Task::InviteUnknown(node) => self.invite_unknown(cx, node),
             Task::RefreshNeighbor => self.refresh_neighbor(cx),
+            Task::Suspect(node) => self.suspect_indirectly(cx, node, Duration::ZERO),
             Task::Refute => self.refute(cx),
             Task::Challenge(state) => self.challenge(cx, state),
             Task::LastChallenge(state) => self.last_challenge(cx, state),
@@ -223,11 +229,12 @@ impl GroupServer {
     }
 
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
-        let node = part.state.node;
+        let state = part.state;
+        let node = state.node;
         let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
         self.apply(cx, part);
         self.repair_if_due(cx, node);
-        self.on_heartbeat(cx, node);
+        self.on_heartbeat(cx, &state);
         if is_new {
             self.on_new_server(cx, node);
         }

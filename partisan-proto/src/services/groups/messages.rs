@@ -24,6 +24,7 @@ const OFFER: u8 = 2;
 const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const FORWARDER_PREFIX: &str = "partisan.courier.";
+const ROUTER_SUFFIX: &str = ".router";
 const GOSSIP_SUFFIX: &str = ".all";
 
 /// A message to a group server. Variants are appended, and never change.
@@ -140,6 +141,16 @@ pub(super) fn gossip_name(node: NodeId) -> Place {
 pub(super) fn is_gossip_name(place: &Place) -> bool {
     let Place::Name(name) = place else { return false };
     name.as_str().starts_with(OFFERS_PREFIX) && name.as_str().ends_with(GOSSIP_SUFFIX)
+}
+
+/// Announces a router of keyed servers. It has a prefix that released servers already reserve.
+pub(super) fn router_name(router: ProcessId) -> Place {
+    name(&format!("{OFFERS_PREFIX}{}.{}{ROUTER_SUFFIX}", router.node, router.serial.0))
+}
+
+/// Whether a cluster name looks like a [`router_name`].
+pub(super) fn is_router_name(name: &ProcessName) -> bool {
+    name.as_str().ends_with(ROUTER_SUFFIX) && is_announcement(name.as_str())
 }
 
 /// Announces that the node's members have values. The server registers the name again for each new

@@ -89,9 +89,11 @@
 
 mod catch_up;
 mod declaration;
+pub(super) mod directory;
 mod discovery;
 mod exchange;
 mod fanout;
+mod first_reads;
 mod followers;
 mod members;
 mod messages;

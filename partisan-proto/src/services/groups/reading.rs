@@ -88,6 +88,9 @@ impl GroupServer {
     /// wait.
     #[must_use]
     pub fn read(&self, request: &MemberRequest) -> Option<MemberReply> {
+        if self.is_fetching() {
+            return None;
+        }
         self.answer(&request.clone().into_wire())
     }
 

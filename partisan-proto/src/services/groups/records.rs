@@ -221,7 +221,9 @@ impl Records {
         // The notice may overtake the node's record, so even an unknown node gets a tombstone.
         let record = self.by_node.entry(lost.node);
         let record = record.or_insert_with(|| Record::new(beginning, now));
-        if record.is_dead || !is_no_fresher(&record.state, lost) {
+        // A second notice may have a higher heartbeat. The tombstone takes it, because gossip with that
+        // heartbeat may still be in flight.
+        if !is_no_fresher(&record.state, lost) {
             return Vec::new();
         }
         let left = self.clear(lost.node);
@@ -426,7 +428,7 @@ impl Records {
 }
 
 /// Whether `state` has neither a newer server nor a higher heartbeat than `than`.
-fn is_no_fresher(state: &RecordState, than: &RecordState) -> bool {
+pub(super) fn is_no_fresher(state: &RecordState, than: &RecordState) -> bool {
     (state.server, state.beat) <= (than.server, than.beat)
 }
 

@@ -82,6 +82,11 @@ impl GroupServer {
         self.schedule(cx, MIN_BACKOFF, Task::Repair);
     }
 
+    /// Whether this server knows of values that it has not received.
+    pub(super) fn lacks_values(&self) -> bool {
+        self.gaps.by_node.keys().any(|node| self.values.request(&self.records, *node).is_some())
+    }
+
     pub(super) fn repair_if_due(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if self.gaps.by_node.get(&node).is_some_and(|gap| gap.due <= cx.now()) {
             self.repair(cx, None);

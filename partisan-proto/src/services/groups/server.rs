@@ -6,8 +6,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::catch_up::CatchUp;
+use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
+use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::messages::{
     GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
@@ -72,7 +74,11 @@ pub struct GroupServer {
     pub(super) suspicions: Suspicions,
     /// Whether the membership manager routinely replaces healthy neighbors.
     pub(super) has_neighbor_churn: bool,
+    /// Whether the overlay is not a full mesh.
+    pub(super) is_partial: bool,
     pub(super) gaps: Gaps,
+    pub(super) first_reads: FirstReads,
+    enlisted: Enlisted,
 }
 
 /// A process of this node that uses groups.
@@ -154,6 +160,9 @@ impl GroupServer {
         caller: Caller<MemberReply>,
     ) {
         match (self.answer(&request), request) {
+            (Some(_), request) if self.is_fetching() => {
+                self.defer_read(cx, Read::Member(request, caller));
+            }
             (Some(reply), _) => caller.reply(cx, &reply),
             (None, MemberRequest::Reachable { group, is_offer }) => {
                 self.await_probes(cx, group, is_offer, caller);
@@ -271,6 +280,7 @@ impl GroupServer {
     pub(super) fn propagate(&mut self, cx: &mut ActorContext<'_>, changes: Vec<Change>) {
         for change in changes {
             self.values.on_change(&change);
+            self.enlisted.on_change(&change);
             let Change { place, process, joined } = change;
             match &place {
                 Place::Group(group) => self.on_member(cx, group, process, joined),
@@ -374,6 +384,11 @@ impl GroupServer {
         if self.entries >= MAX_JOINED && !self.local.get(&process.serial).is_some_and(has_joined) {
             return GroupReply::Full;
         }
+        self.add_member(cx, place, process);
+        GroupReply::Done
+    }
+
+    fn add_member(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) {
         if matches!(place, Place::Group(_)) && !core::mem::replace(&mut self.has_announced, true) {
             let process = cx.me();
             self.change(cx, Change { place: offers_name(process.node), process, joined: true });
@@ -382,7 +397,6 @@ impl GroupServer {
             self.entries += 1;
             self.change(cx, Change { place, process, joined: true });
         }
-        GroupReply::Done
     }
 
     fn join_with(
@@ -459,7 +473,9 @@ impl GroupServer {
     /// Runs after each input, and resumes whatever that input may have unblocked.
     fn after_input(&mut self, cx: &mut ActorContext<'_>) {
         self.end_catch_up(cx);
+        self.resume_reads(cx);
         self.resume_senders(cx);
+        self.enlisted.flush(cx);
         self.followers.flush(cx, &self.records, &self.values);
     }
 }
@@ -498,6 +514,10 @@ impl GenServer for GroupServer {
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         let call = call.into_wire();
+        if matches!(call, GroupCall::Processes(_) | GroupCall::Groups) && self.is_fetching() {
+            self.defer_read(cx, Read::Group(call, caller));
+            return CallResult::later();
+        }
         let must_wait = match &call {
             // During the catch-up, a name that looks free may have a holder on another node.
             GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
@@ -587,6 +607,10 @@ impl GenServer for GroupServer {
             Info::Signal(Signal::Reach(ReachNews::NeighborsChange)) => {
                 self.has_neighbor_churn = true
             }
+            Info::Signal(Signal::Reach(ReachNews::NoMesh)) => self.is_partial = true,
+            Info::Signal(Signal::Reach(ReachNews::Unreachable(node))) => {
+                self.on_unreachable(cx, node)
+            }
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, reason }) => {
                 self.on_node_down(cx, instance.node, reason);
@@ -594,6 +618,10 @@ impl GenServer for GroupServer {
             Info::Message { from, channel, payload } => {
                 if let Some(news) = MemberMessage::read(&payload) {
                     self.on_member_message(cx, from, channel, news);
+                } else if from == cx.me().node
+                    && let Some((server, place)) = read_enlistment(cx.me(), &payload)
+                {
+                    self.add_member(cx, place, server);
                 }
             }
             Info::Signal(_) => {}

@@ -14,6 +14,12 @@
 //!   the peer on behalf of all. A live peer broadcasts a heartbeat, and the nodes that suspect it
 //!   answer with theirs.
 //!
+//! When several nodes die together, a node's last heartbeat may have reached only neighbors that are
+//! dead too, and those to which they had gossiped it. It then looks like a refutation to the others.
+//! So only a heartbeat that comes from the suspect itself ends a suspicion. A server also begins an
+//! *indirect* suspicion, of a node that was not its neighbor, in two cases: the node was declared
+//! dead at an older heartbeat than the server has, or a session on demand with it has failed.
+//!
 //! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
 //! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
 //! believe the death of a node to which it is connected.
@@ -24,10 +30,12 @@ use alloc::vec::Vec;
 use super::discovery::SETTLE_TIME;
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
+use super::records::is_no_fresher;
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
-use crate::types::{CloseReason, Duration, NodeId};
+use crate::processes::host::report_death;
+use crate::types::{CloseReason, Duration, Instance, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
@@ -58,6 +66,28 @@ struct Suspicion {
     has_sent_heartbeat: bool,
     /// Whether another server has declared the node dead, perhaps at an older heartbeat.
     is_declared_dead: bool,
+    /// Whether the node itself has sent a higher heartbeat.
+    is_refuted: bool,
+    /// Whether the node was not a neighbor, so that it does not suspect this one in turn.
+    is_indirect: bool,
+}
+
+impl Suspicion {
+    const fn new(state: RecordState, is_indirect: bool) -> Self {
+        Self {
+            state,
+            is_challenged: false,
+            has_sent_heartbeat: false,
+            is_declared_dead: false,
+            is_refuted: false,
+            is_indirect,
+        }
+    }
+
+    /// Whether the node suspects this one, and still needs its heartbeat.
+    const fn is_heartbeat_owed(&self) -> bool {
+        !self.is_indirect && !self.has_sent_heartbeat
+    }
 }
 
 impl Suspicions {
@@ -97,18 +127,41 @@ impl GroupServer {
             return;
         }
         self.probes.on_node_down(state);
-        let suspicion = Suspicion {
-            state,
-            is_challenged: false,
-            has_sent_heartbeat: false,
-            is_declared_dead: false,
-        };
-        self.suspicions.0.insert(node, suspicion);
+        self.suspicions.0.insert(node, Suspicion::new(state, false));
         let stagger = SLOT * time_slot(rank(cx.me().node, node), self.connected.len());
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
         self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
         self.schedule(cx, LAST_CHALLENGE_DELAY + stagger, Task::LastChallenge(state));
         self.schedule(cx, SUSPICION_TIMEOUT + stagger, Task::SuspicionTimeout(state));
+    }
+
+    /// Handles the failure of a session on demand. The node's neighbors get time to declare its death
+    /// first, so this matters only if none of them is left.
+    pub(super) fn on_unreachable(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.records.state(node).is_some() {
+            self.schedule(cx, 2 * SUSPICION_TIMEOUT, Task::Suspect(node));
+        }
+    }
+
+    /// Challenges a node after `delay`, and declares it dead unless it answers.
+    pub(super) fn suspect_indirectly(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        delay: Duration,
+    ) {
+        let Some(state) = self.records.state(node) else { return };
+        let is_covered = self.connected.contains_key(&node)
+            || self.suspicions.0.get(&node).is_some_and(|known| !known.is_refuted);
+        // An isolated node could not send the challenge, and a server before 0.1.3 would not answer.
+        let can_challenge = !self.connected.is_empty() && self.records.can_gossip(node);
+        if node == cx.me().node || is_covered || !can_challenge {
+            return;
+        }
+        self.suspicions.0.insert(node, Suspicion::new(state, true));
+        let stagger = SLOT * time_slot(rank(cx.me().node, node), self.connected.len());
+        self.schedule(cx, delay + stagger, Task::LastChallenge(state));
+        self.schedule(cx, delay + stagger + CONNECTED_TIMEOUT, Task::SuspicionTimeout(state));
     }
 
     /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
@@ -127,7 +180,7 @@ impl GroupServer {
     pub(super) fn refute(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
         let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
-            !suspicion.has_sent_heartbeat && !self.is_settled(cx.now(), *node)
+            suspicion.is_heartbeat_owed() && !self.is_settled(cx.now(), *node)
         };
         if !self.suspicions.0.iter().any(is_open) {
             return;
@@ -135,7 +188,7 @@ impl GroupServer {
         let is_indirect = |node| {
             node != me
                 && !self.connected.contains_key(&node)
-                && !self.suspicions.0.contains_key(&node)
+                && self.suspicions.0.get(&node).is_none_or(|suspicion| suspicion.is_indirect)
         };
         if self.records.states().any(|state| is_indirect(state.node)) {
             return self.broadcast_heartbeat(cx, Spread::Thorough);
@@ -150,7 +203,7 @@ impl GroupServer {
     /// to answer.
     pub(super) fn challenge(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
         let is_due =
-            |suspicion: &Suspicion| !suspicion.is_challenged && !suspicion.has_sent_heartbeat;
+            |suspicion: &Suspicion| !suspicion.is_challenged && suspicion.is_heartbeat_owed();
         if self.suspicions.0.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
             self.broadcast_extension(cx, &MemberMessage::Challenge(state), Spread::Usual);
             self.broadcast_heartbeat(cx, Spread::Usual);
@@ -159,10 +212,11 @@ impl GroupServer {
 
     /// Challenges a suspect that has not reacted to this server's heartbeat.
     pub(super) fn last_challenge(&self, cx: &mut ActorContext<'_>, state: RecordState) {
-        let is_due =
-            self.suspicions.0.get(&state.node).is_some_and(|suspicion| !suspicion.is_challenged);
-        if is_due && self.is_silent(&state) {
-            self.broadcast_extension(cx, &MemberMessage::Challenge(state), Spread::Unannounced);
+        let Some(suspicion) = self.suspicions.0.get(&state.node) else { return };
+        if !suspicion.is_challenged && self.is_silent(&state) {
+            // Only in a direct suspicion has this server's heartbeat repaired the broadcast tree.
+            let spread = if suspicion.is_indirect { Spread::Usual } else { Spread::Unannounced };
+            self.broadcast_extension(cx, &MemberMessage::Challenge(state), spread);
         }
     }
 
@@ -171,16 +225,20 @@ impl GroupServer {
         if state.node == cx.me().node {
             self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
         } else if let Some(suspicion) = self.suspicions.0.get_mut(&state.node) {
-            suspicion.is_challenged = true;
+            // An indirect suspicion may have begun with the answer to an older challenge, which has
+            // overtaken that challenge. No further answer to it will come.
+            suspicion.is_challenged |=
+                !suspicion.is_indirect || is_no_fresher(&suspicion.state, state);
         }
     }
 
-    /// Answers a suspect that has proved alive with a heartbeat, because it suspects this node too.
-    pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        let is_owed = |suspicion: &Suspicion| {
-            !suspicion.has_sent_heartbeat && !self.is_silent(&suspicion.state)
-        };
-        if self.suspicions.0.get(&node).is_some_and(is_owed) && !self.is_settled(cx.now(), node) {
+    /// Handles a heartbeat that a node has sent itself. A former neighbor gets one in return, because
+    /// it suspects this node too.
+    pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+        let is_connected = self.is_settled(cx.now(), state.node);
+        let Some(suspicion) = self.suspicions.0.get_mut(&state.node) else { return };
+        suspicion.is_refuted |= !is_no_fresher(state, &suspicion.state);
+        if suspicion.is_refuted && suspicion.is_heartbeat_owed() && !is_connected {
             self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
         }
     }
@@ -193,7 +251,12 @@ impl GroupServer {
         let is_current =
             self.suspicions.0.get(&state.node).is_some_and(|suspicion| suspicion.state == state);
         let suspicion = is_current.then(|| self.suspicions.0.remove(&state.node)).flatten();
-        if self.is_silent(&state) {
+        if !self.is_silent(&state) {
+            // The higher heartbeat has only come by gossip, so it may be from before the crash.
+            if suspicion.is_some_and(|suspicion| !suspicion.is_refuted) {
+                self.suspect_indirectly(cx, state.node, Duration::ZERO);
+            }
+        } else {
             self.mark_dead(cx, &state);
             // If another server has declared the death, its broadcast has just repaired the tree.
             let is_first = suspicion.is_none_or(|suspicion| !suspicion.is_declared_dead);
@@ -216,6 +279,11 @@ impl GroupServer {
             }
         } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
             self.mark_dead(cx, &lost);
+            // This server has a higher heartbeat than the notice. A live node answers the notice with
+            // a still higher one.
+            if self.records.state(node).is_some_and(|state| state.server == lost.server) {
+                self.suspect_indirectly(cx, node, CONNECTED_TIMEOUT / 2);
+            }
         } else if !self.records.has_fresher(&lost) {
             // The notice may come from a node that was itself isolated. Let the peer refute it
             // first.
@@ -234,6 +302,9 @@ impl GroupServer {
 
     pub(super) fn mark_dead(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
         let left = self.records.mark_dead(cx.now(), lost);
+        if self.is_partial && !left.is_empty() {
+            report_death(cx, Instance { node: lost.node, incarnation: lost.server.birth });
+        }
         self.propagate(cx, left);
     }
 

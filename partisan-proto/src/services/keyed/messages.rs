@@ -6,6 +6,7 @@
 //!         | 02  `Question`                  to a router or a shard
 //!         | 03  `HostRequest`               to a router, since 0.1.3
 //!         | 04  keys                        to a router, since 0.1.4: "restart these"; the answer is a `bool`
+//!         | 05                              to a router, since 0.1.4: "you are in a crash loop"
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -37,6 +38,9 @@ const CALL: u8 = 0;
 const QUESTION: u8 = 2;
 const HOST: u8 = 3;
 const RESTART: u8 = 4;
+const PROBATION: u8 = 5;
+/// The encoding of [`Request::Probation`].
+pub(super) const PROBATION_REQUEST: &[u8] = &[PROBATION];
 /// The most keys in one request to restart them.
 pub(super) const MAX_RESTART_BATCH: usize = 128;
 /// The first byte of an `Ok`.
@@ -86,6 +90,8 @@ pub(super) enum Request {
     Host(HostRequest),
     /// Keys that a leaving router had no time to [restart](super::restarts).
     Restart(Bounded<String, MAX_RESTART_BATCH>),
+    /// The sender has seen this node crash repeatedly: see [`standby`](super::standby).
+    Probation,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +132,26 @@ impl Presence {
     pub(super) const fn is_since_0_1_3(&self) -> bool {
         self.version >= Self::FIRST_VERSION
     }
+
+    /// Whether a host is [ready](super::standby). This struct cannot grow, so a router adds
+    /// [`Presence::FIRST_VERSION`] to its version whenever the answer changes. Routers before 0.1.4
+    /// never do, and so count as ready.
+    pub(super) const fn is_ready(&self) -> bool {
+        let changes = (self.version / Self::FIRST_VERSION).saturating_sub(1);
+        changes.is_multiple_of(2)
+    }
+
+    /// Sets the role, and for a host its readiness. Returns whether either has changed.
+    pub(super) fn update(&mut self, role: Role, is_ready: bool) -> bool {
+        let step = if role == Role::Host && self.is_ready() != is_ready {
+            Self::FIRST_VERSION
+        } else {
+            u64::from(self.role != role)
+        };
+        self.role = role;
+        self.version = self.version.wrapping_add(step);
+        step > 0
+    }
 }
 
 impl<P: Protocol> Protocol for KeyedProtocol<P> {
@@ -163,6 +189,7 @@ impl Request {
             [QUESTION, rest @ ..] => Self::Question(read_whole(rest).ok()?),
             [HOST, rest @ ..] => Self::Host(read_whole(rest).ok()?),
             [RESTART, rest @ ..] => Self::Restart(read_whole(rest).ok()?),
+            [PROBATION] => Self::Probation,
             _ => return None,
         })
     }
@@ -182,7 +209,10 @@ impl Question {
 /// Whether a request of a router is its own, and no call of the application that it passes on.
 #[inline]
 pub(crate) fn is_question(request: &[u8]) -> bool {
-    matches!(super::local::as_nested(request).unwrap_or(request), [] | [QUESTION | RESTART, ..])
+    matches!(
+        super::local::as_nested(request).unwrap_or(request),
+        [] | [QUESTION | RESTART | PROBATION, ..]
+    )
 }
 
 /// Encodes a [`Request::Restart`].

@@ -95,8 +95,8 @@ mod activation;
 mod admission;
 mod agenda;
 mod declaration;
-mod directory;
 mod error;
+mod host_list;
 mod local;
 mod locations;
 mod messages;
@@ -111,14 +111,15 @@ mod shard;
 mod shared;
 mod shares;
 mod slot;
+mod standby;
 mod standing;
 #[cfg(test)]
 mod tests;
 mod work;
 
 pub(super) use declaration::DECLARATION;
-pub(crate) use directory::HOST_HANDLER;
 pub use error::KeyedError;
+pub(crate) use host_list::HOST_HANDLER;
 use local::is_check;
 use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};

@@ -1,46 +1,51 @@
-//! The routers of one kind on the connected nodes, and what each knows of the others.
+//! The other routers of one kind, and their roles.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 
 use super::agenda::Agenda;
-use super::directory::Directory;
-use super::messages::{Presence, QUESTION_TIMEOUT, Question};
+use super::host_list::HostList;
+use super::messages::{PROBATION_REQUEST, Presence, QUESTION_TIMEOUT, Question};
+use super::standby::RecentStarts;
 use crate::interface::{NodeFilter, ReachNews, Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::Role;
 use crate::types::{
-    CallError, CloseReason, CommandError, Duration, Failure, Instant, NodeId, ProcessName,
-    ReachError, read_whole,
+    CallError, CloseReason, CommandError, Duration, Failure, Instant, NodeId, ProcessId,
+    ProcessName, ReachError, read_whole,
 };
 
 /// The delay before a node is asked again whose answer was lost.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keeps the [`Presence`] of the routers of all connected nodes.
+/// Keeps the [`Presence`] of the other routers.
 ///
-/// A router probes each node that connects. It tells its presence to each router that answers, and again after
-/// each change. So a router that starts later is learned of without polling. With sessions on demand, a
-/// [`Directory`] adds the hosts that are not connected. Those are probed only when they are suspected.
+/// A router probes each node that connects. It sends its presence to each router that answers, and
+/// again after each change, so that a router which starts later is found without polling. In a full
+/// mesh that covers all routers. With sessions on demand, a [`HostList`] adds the hosts that are not
+/// neighbors.
 #[derive(Debug)]
 pub(super) struct Peers {
     name: ProcessName,
     pub(super) me: Presence,
-    nodes: BTreeMap<NodeId, Option<Peer>>,
-    directory: Option<Directory>,
-    /// The nodes with a session on demand when this one began to leave. They may have calls on their way.
+    /// The neighbors, each with its router if it has one.
+    neighbors: BTreeMap<NodeId, Option<Peer>>,
+    host_list: Option<HostList>,
+    recent_starts: RecentStarts,
+    /// The nodes that had a session on demand when this one began to leave. Their calls may be in flight.
     callers: Vec<NodeId>,
-    /// The open calls, each with its node and whether it is a probe.
-    calls: BTreeMap<u64, (NodeId, bool)>,
+    /// The calls to other routers that are in flight, by their numbers.
+    calls: BTreeMap<u64, (NodeId, Purpose)>,
     probes: Agenda<NodeId>,
-    /// When the last call ended.
-    settled: Instant,
+    /// When the last of these calls ended.
+    settled_at: Instant,
     /// Whether a role has changed, or a router has come or gone.
     pub(super) has_changed: bool,
-    /// The nodes whose routers have gone or are leaving.
-    pub(super) gone: Vec<NodeId>,
+    /// The nodes to which cached routes must not be used any more.
+    pub(super) stale: Vec<NodeId>,
 }
 
 #[derive(Debug)]
@@ -49,156 +54,189 @@ struct Peer {
     monitor: u64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// Asks whether the node runs a router.
+    Probe,
+    /// Sends this router's presence.
+    Tell,
+}
+
 impl Peers {
     pub(super) fn start(cx: &mut ActorContext<'_>, name: ProcessName, role: Role) -> Self {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         Self {
             name,
             me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
-            nodes: BTreeMap::new(),
-            directory: None,
+            neighbors: BTreeMap::new(),
+            host_list: None,
+            recent_starts: RecentStarts::default(),
             callers: Vec::new(),
             calls: BTreeMap::new(),
             probes: Agenda::new(),
-            settled: Instant::ZERO,
+            settled_at: Instant::ZERO,
             has_changed: false,
-            gone: Vec::new(),
+            stale: Vec::new(),
         }
     }
 
     /// Returns all routers, including this one.
     pub(super) fn all(&self) -> impl Iterator<Item = Presence> {
-        let is_other = |node| node != self.me.router.node && self.connected(node).is_none();
-        let listed = self.directory.iter().flat_map(Directory::all);
-        let connected = self.nodes.values().flatten().map(|peer| peer.presence);
-        connected.chain(listed.filter(move |it| is_other(it.router.node))).chain([self.me])
+        let is_indirect = |presence: &Presence| {
+            presence.router.node != self.me.router.node && !self.is_neighbor(presence.router.node)
+        };
+        let neighbors = self.neighbors.values().flatten().map(|peer| peer.presence);
+        let listed = self.host_list.iter().flat_map(HostList::all);
+        neighbors.chain(listed.filter(is_indirect)).chain([self.me])
     }
 
-    fn connected(&self, node: NodeId) -> Option<Presence> {
-        Some(self.nodes.get(&node)?.as_ref()?.presence)
+    /// Returns the routers of the other nodes that take shards.
+    pub(super) fn other_hosts(&self) -> impl Iterator<Item = Presence> {
+        self.all().filter(|other| other.role == Role::Host && other.router != self.me.router)
     }
 
-    fn listed(&self, node: NodeId) -> Option<Presence> {
-        self.directory.as_ref().filter(|_| node != self.me.router.node)?.get(node)
-    }
-
-    /// Probes the router of a listed node, which may be dead.
-    pub(super) fn suspect(&mut self, now: Instant, node: NodeId) {
-        if self.listed(node).is_some() && !self.calls.values().any(|call| *call == (node, true)) {
-            self.probes.add(now, node);
-        }
-    }
-
-    /// Handles the broadcasts about hosts. Ignores other messages.
-    pub(super) fn on_message(&mut self, now: Instant, payload: &[u8]) {
-        let Some(directory) = &mut self.directory else { return };
-        for node in directory.on_message(now, &mut self.me, payload) {
-            self.has_changed = true;
-            self.gone.extend(
-                directory.get(node).is_none_or(|it| it.role == Role::Leaving).then_some(node),
-            );
-        }
+    /// Whether a node is a neighbor and runs a router.
+    pub(super) fn is_neighbor(&self, node: NodeId) -> bool {
+        matches!(self.neighbors.get(&node), Some(Some(_)))
     }
 
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
-        self.connected(node)
-            .or_else(|| self.listed(node))
-            .is_some_and(|it| it.role == Role::Leaving)
+        self.presence_of(node).is_some_and(|presence| presence.role == Role::Leaving)
+    }
+
+    /// Whether a process belongs to a router that was declared dead, so that a question to it would
+    /// probably wait for a dial that never succeeds.
+    pub(super) fn is_dead(&self, process: ProcessId) -> bool {
+        !self.is_neighbor(process.node)
+            && self.host_list.as_ref().is_some_and(|list| list.is_dead(process))
     }
 
     /// Whether the processes of a node know the mark of [nested](super::local) requests.
     pub(super) fn takes_nested(&self, node: NodeId) -> bool {
-        let presence = self.connected(node).or_else(|| self.listed(node));
-        node == self.me.router.node || presence.is_some_and(|it| it.is_since_0_1_3())
+        node == self.me.router.node
+            || self.presence_of(node).is_some_and(|presence| presence.is_since_0_1_3())
     }
 
-    /// Returns since when all routers know the present role, if they do.
+    /// Returns since when all connected routers know the present role, if they do.
     pub(super) fn settled(&self) -> Option<Instant> {
-        self.calls.is_empty().then_some(self.settled)
+        self.calls.is_empty().then_some(self.settled_at)
     }
 
-    /// Changes the role of this router.
-    pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role) {
-        if self.me.role != role {
-            self.me.role = role;
-            self.me.version += 1;
-            self.has_changed = true;
-            self.directory.iter_mut().for_each(|it| it.on_own_change(cx.now(), self.me));
-            for (node, peer) in &self.nodes {
-                if let Some(peer) = peer {
-                    let call = Question::Tell(self.me).ask(cx, peer.presence.router);
-                    self.calls.insert(call, (*node, false));
+    /// Probes a host that may be dead, unless the directory will report its death.
+    pub(super) fn suspect(&mut self, now: Instant, node: NodeId) {
+        if self.needs_probes(node)
+            && !self.calls.values().any(|call| *call == (node, Purpose::Probe))
+        {
+            self.probes.add(now, node);
+        }
+    }
+
+    /// Handles updates of the directory, and broadcasts about hosts. Ignores other messages.
+    pub(super) fn on_message(&mut self, cx: &ActorContext<'_>, from: NodeId, payload: &[u8]) {
+        let Some(list) = &mut self.host_list else { return };
+        let now = cx.now();
+        let changed = match list.directory.on_message(cx.me(), from, payload) {
+            Some(update) => {
+                // A node has other neighbors after each restart, so all routers count its starts.
+                for router in &update.joined {
+                    self.recent_starts.on_router(now, *router);
                 }
+                list.on_update(now, &update)
             }
-            for node in self.callers.extract_if(.., |_| role == Role::Leaving) {
-                let router = Server::Process((node, self.name.clone()).into());
-                let call = cx.call(router, Question::Tell(self.me).write(), Some(QUESTION_TIMEOUT));
-                self.calls.insert(call, (node, false));
+            None => list.on_message(now, &mut self.me, payload),
+        };
+        changed.into_iter().for_each(|node| self.on_changed(node));
+    }
+
+    /// Announces the role of this router, and whether it is a ready host, if either has changed.
+    pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role, is_ready: bool) {
+        if !self.me.update(role, is_ready) {
+            return;
+        }
+        self.has_changed = true;
+        if let Some(list) = &mut self.host_list {
+            list.on_own_change(cx.now(), self.me);
+        }
+        for peer in self.neighbors.values().flatten() {
+            let call = Question::Tell(self.me).ask(cx, peer.presence.router);
+            self.calls.insert(call, (peer.presence.router.node, Purpose::Tell));
+        }
+        if role == Role::Leaving {
+            for node in mem::take(&mut self.callers) {
+                self.call(cx, node, Purpose::Tell, Question::Tell(self.me).write());
             }
         }
     }
 
-    /// Notes what a router says about itself.
+    /// Records what a router says about itself.
     pub(super) fn on_presence(&mut self, cx: &mut ActorContext<'_>, presence: Presence) {
-        let node = presence.router.node;
+        let router = presence.router;
         // Only a host that lists itself can be reached on demand.
-        if let Some(directory) = self.directory.as_mut().filter(|it| it.get(node).is_some()) {
-            let is_new = directory.note(cx.now(), presence);
-            self.has_changed |= is_new;
-            self.gone.extend((is_new && presence.role == Role::Leaving).then_some(node));
-        }
-        let Some(known) = self.nodes.get_mut(&node) else { return };
-        match known {
-            Some(peer) if peer.presence.router == presence.router => {
-                if presence.version <= peer.presence.version {
-                    return;
+        let list = self.host_list.as_mut().filter(|list| list.get(router.node).is_some());
+        let mut is_new = list.is_some_and(|list| list.note(cx.now(), presence));
+        match self.neighbors.get_mut(&router.node) {
+            Some(Some(peer)) if peer.presence.router == router => {
+                // An answer may arrive after a later announcement.
+                if presence.version > peer.presence.version {
+                    peer.presence = presence;
+                    is_new = true;
                 }
-                peer.presence = presence;
             }
-            _ => {
-                let monitor = cx.monitor(presence.router);
+            Some(known) => {
+                let monitor = cx.monitor(router);
                 if let Some(earlier) = known.replace(Peer { presence, monitor }) {
                     cx.demonitor(earlier.monitor);
                 }
+                if self.recent_starts.on_router(cx.now(), router) {
+                    let request = Bytes::from_static(PROBATION_REQUEST);
+                    cx.call(Server::Process(router.into()), request, Some(QUESTION_TIMEOUT));
+                }
+                is_new = true;
             }
+            None => {}
         }
-        self.has_changed = true;
-        self.gone.extend((presence.role == Role::Leaving).then_some(node));
+        if is_new {
+            self.on_changed(router.node);
+        }
     }
 
     /// Handles the signals that concern nodes and routers. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        let now = cx.now();
         match signal {
             Signal::NodeUp { instance, .. } => {
-                self.nodes.entry(instance.node).or_default();
-                self.probes.add(cx.now(), instance.node);
-                self.directory.iter_mut().for_each(|it| it.on_node_up(cx.now()));
+                self.neighbors.entry(instance.node).or_default();
+                self.probes.add(now, instance.node);
+                self.host_list.iter_mut().for_each(|list| list.on_node_up(now));
             }
             Signal::NodeDown { instance, reason } => {
-                self.forget(cx, instance.node);
-                self.nodes.remove(&instance.node);
+                self.forget_neighbor(cx, instance.node);
+                self.neighbors.remove(&instance.node);
                 if *reason != CloseReason::NotWanted {
-                    self.suspect(cx.now(), instance.node);
+                    self.suspect(now, instance.node);
                 }
             }
             Signal::Reach(ReachNews::OnDemand) => {
-                let directory = self.directory.insert(Directory::start(cx, self.name.clone()));
-                directory.on_own_change(cx.now(), self.me);
+                let list = self.host_list.insert(HostList::start(cx, self.name.clone()));
+                list.on_own_change(now, self.me);
             }
             Signal::Reach(ReachNews::Session(node)) if self.me.role != Role::Leaving => {
                 self.callers.push(*node);
             }
-            Signal::Reach(ReachNews::Lost(node)) => self.suspect(cx.now(), *node),
+            Signal::Reach(ReachNews::Lost(node)) => self.suspect(now, *node),
             Signal::Down { number, target, .. } => {
                 let node = target.node();
-                if matches!(self.nodes.get(&node), Some(Some(peer)) if peer.monitor == *number) {
-                    self.forget(cx, node);
-                    self.probes.add(cx.now() + PROBE_INTERVAL, node);
+                self.host_list.iter_mut().for_each(|list| list.on_down(now, cx.me(), *number));
+                if matches!(self.neighbors.get(&node), Some(Some(peer)) if peer.monitor == *number)
+                {
+                    self.forget_neighbor(cx, node);
+                    self.stale.push(node);
+                    self.probes.add(now + PROBE_INTERVAL, node);
                 }
             }
             Signal::Answer { number, result } => {
-                if let Some(call) = self.calls.remove(number) {
-                    self.on_answer(cx, call, result);
+                if let Some((node, purpose)) = self.calls.remove(number) {
+                    self.on_answer(cx, node, purpose, result);
                 }
             }
             _ => {}
@@ -208,61 +246,91 @@ impl Peers {
     /// Sends the probes that are due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
         while let Some(node) = self.probes.take(cx) {
-            if self.nodes.contains_key(&node) || self.listed(node).is_some() {
-                let router = Server::Process((node, self.name.clone()).into());
-                let call = cx.call(router, Bytes::new(), Some(QUESTION_TIMEOUT));
-                self.calls.insert(call, (node, true));
+            if self.neighbors.contains_key(&node) || self.needs_probes(node) {
+                self.call(cx, node, Purpose::Probe, Bytes::new());
             }
         }
     }
 
     /// Sends the broadcasts that are due.
-    pub(super) fn tell(&mut self, cx: &mut ActorContext<'_>) {
-        self.directory.iter_mut().for_each(|directory| directory.run(cx));
+    pub(super) fn broadcast(&mut self, cx: &mut ActorContext<'_>) {
+        if let Some(list) = &mut self.host_list {
+            list.run(cx, &mut self.me);
+        }
+    }
+
+    fn presence_of(&self, node: NodeId) -> Option<Presence> {
+        match self.neighbors.get(&node) {
+            Some(Some(peer)) => Some(peer.presence),
+            _ if node == self.me.router.node => None,
+            _ => self.host_list.as_ref()?.get(node),
+        }
+    }
+
+    fn needs_probes(&self, node: NodeId) -> bool {
+        node != self.me.router.node
+            && self.host_list.as_ref().is_some_and(|list| list.is_outside_directory(node))
+    }
+
+    /// Calls the router of a node by its name.
+    fn call(&mut self, cx: &mut ActorContext<'_>, node: NodeId, purpose: Purpose, request: Bytes) {
+        let router = Server::Process((node, self.name.clone()).into());
+        let call = cx.call(router, request, Some(QUESTION_TIMEOUT));
+        self.calls.insert(call, (node, purpose));
     }
 
     fn on_answer(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (node, was_probe): (NodeId, bool),
+        node: NodeId,
+        purpose: Purpose,
         result: &Result<Bytes, CallError>,
     ) {
-        self.settled = cx.now();
+        self.settled_at = cx.now();
         match result.as_ref().map(|payload| read_whole::<Presence>(payload)) {
             Ok(Ok(presence)) if presence.router.node == node => {
                 self.on_presence(cx, presence);
-                if was_probe && self.nodes.contains_key(&node) {
+                if purpose == Purpose::Probe && self.neighbors.contains_key(&node) {
                     let call = Question::Tell(self.me).ask(cx, presence.router);
-                    self.calls.insert(call, (node, false));
+                    self.calls.insert(call, (node, Purpose::Tell));
                 }
             }
-            // A router that starts there later probes this one.
+            // No retry is needed: a router that starts there later probes this one.
             Ok(_) | Err(CallError::Failed(Failure::NoProcess | Failure::NotUnderstood)) => {
-                self.on_dead(cx.now(), node);
+                self.on_probe_failed(cx.now(), node);
             }
             Err(CallError::NotSent(CommandError::Unreachable { reason, .. }))
                 if !matches!(reason, ReachError::TooManySessions | ReachError::PeerIsFull) =>
             {
-                self.on_dead(cx.now(), node);
+                self.on_probe_failed(cx.now(), node);
             }
             Err(_) => self.probes.add(cx.now() + PROBE_INTERVAL, node),
         }
     }
 
-    /// A node that is cut off tells no others: the fault is probably its own.
-    fn on_dead(&mut self, now: Instant, node: NodeId) {
-        let is_told = self.me.role != Role::CutOff;
-        if self.directory.as_mut().is_some_and(|it| it.on_dead(now, node, is_told)) {
-            self.has_changed = true;
-            self.gone.push(node);
+    fn on_probe_failed(&mut self, now: Instant, node: NodeId) {
+        if let Some(list) = self.host_list.as_mut().filter(|list| list.is_outside_directory(node)) {
+            // A node that is cut off from the voters tells no others: the fault is probably its own.
+            list.declare_dead(now, node, self.me.role != Role::CutOff);
+            self.on_changed(node);
         }
     }
 
-    fn forget(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if let Some(peer) = self.nodes.get_mut(&node).and_then(Option::take) {
+    fn forget_neighbor(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if let Some(peer) = self.neighbors.get_mut(&node).and_then(Option::take) {
             cx.demonitor(peer.monitor);
-            self.has_changed = true;
-            self.gone.push(node);
+            self.on_changed(node);
+        }
+    }
+
+    /// The router of a node has come, gone or changed its role.
+    fn on_changed(&mut self, node: NodeId) {
+        self.has_changed = true;
+        if self.is_leaving(node) {
+            self.recent_starts.on_graceful_shutdown(node);
+        }
+        if self.is_leaving(node) || self.presence_of(node).is_none() {
+            self.stale.push(node);
         }
     }
 }

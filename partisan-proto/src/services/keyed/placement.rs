@@ -19,6 +19,7 @@ use super::peers::Peers;
 use super::shard::Shard;
 use super::shared::Kind;
 use super::shares::{Shares, score};
+use super::standby::Standby;
 use super::standing::Standing;
 use super::{KeyedError, KeyedOptions, ShardId};
 use crate::interface::{Signal, SpawnOptions};
@@ -37,6 +38,7 @@ pub(super) struct Placement {
     kind: Option<Arc<Kind>>,
     shares: Shares,
     standing: Standing,
+    pub(super) standby: Standby,
     shards: BTreeMap<ShardId, ProcessId>,
     /// For the shards of other hosts: the first and the last time at which this node was asked.
     asked: BTreeMap<ShardId, (Instant, Instant)>,
@@ -52,6 +54,7 @@ impl Placement {
         cx: &mut ActorContext<'_>,
         options: &KeyedOptions,
         kind: Option<Arc<Kind>>,
+        standby: Standby,
     ) -> Self {
         let role = if kind.is_some() { Role::CutOff } else { Role::Client };
         Self {
@@ -59,6 +62,7 @@ impl Placement {
             kind,
             shares: Shares::default(),
             standing: Standing::default(),
+            standby,
             shards: BTreeMap::new(),
             asked: BTreeMap::new(),
             is_drained: false,
@@ -168,6 +172,7 @@ impl Placement {
         self.peers.on_signal(cx, signal);
         self.standing.on_signal(signal);
         match signal {
+            Signal::NodeUp { .. } => self.standby.on_node_up(cx.now()),
             Signal::NotSpawned { error: CommandError::Stopping, .. } => self.leave(cx),
             Signal::Down { target, reason, .. } => {
                 let ended = self.shards.iter().find(|(_, process)| *target == (**process).into());
@@ -191,17 +196,15 @@ impl Placement {
         }
         self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.is_due(cx, *at));
         let before = self.peers.me.role;
-        let role = self.role();
-        self.peers.set_role(cx, role);
-        self.peers.tell(cx);
+        let role = self.role(cx);
+        self.peers.set_role(cx, role, self.standby.is_ready(cx.now()));
+        self.peers.broadcast(cx);
         let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
         if is_new {
             self.asked.clear();
         }
         if let Some(kind) = self.kind.as_ref().filter(|_| is_new || role != before) {
-            let has_other =
-                self.peers.all().any(|it| it.role == Role::Host && it.router != cx.me());
-            kind.counts.set_alone(!has_other);
+            kind.counts.set_alone(self.peers.other_hosts().next().is_none());
         }
         if (is_new || role != before) && !self.is_leaving {
             for (shard, process) in &self.shards {
@@ -212,14 +215,20 @@ impl Placement {
         }
     }
 
-    /// A drained host counts as a client. Unlike a node that leaves, it still gets calls for its servers.
-    const fn role(&self) -> Role {
-        match self.kind {
-            _ if self.serves_until.is_some() => Role::Client,
-            _ if self.is_leaving => Role::Leaving,
-            Some(_) if !self.is_drained && self.standing.is_good() => Role::Host,
-            Some(_) if !self.is_drained => Role::CutOff,
-            _ => Role::Client,
+    /// A host that is drained or on standby counts as a client. Unlike a node that leaves, it still gets
+    /// calls for its servers.
+    fn role(&mut self, cx: &mut ActorContext<'_>) -> Role {
+        let has_ready_host = || self.peers.other_hosts().any(|host| host.is_ready());
+        if self.is_leaving && self.serves_until.is_none() {
+            Role::Leaving
+        } else if self.is_leaving || self.is_drained || self.kind.is_none() {
+            Role::Client
+        } else if !self.standing.is_good() {
+            Role::CutOff
+        } else if self.standby.can_host(cx, has_ready_host) {
+            Role::Host
+        } else {
+            Role::Client
         }
     }
 

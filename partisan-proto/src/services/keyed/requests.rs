@@ -186,9 +186,36 @@ impl Requests {
         restarts.iter().filter_map(|id| Some(self.entries.remove(id)?.key)).collect()
     }
 
-    pub(super) fn forget_node(&mut self, node: NodeId) {
+    /// Drops the routes to a node that is leaving or gone, so that no later call waits for a dial to it.
+    pub(super) fn forget_node(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, node: NodeId) {
         for part in 0..Locations::PARTS {
             self.locations.with(part, &mut |locations| locations.forget_node(node));
+        }
+        // A leaving neighbor needs no dial, and its shards still serve nested calls.
+        if peers.is_neighbor(node) {
+            return;
+        }
+        for route in self.routes.values_mut() {
+            route.process.take_if(|shard| shard.node == node);
+        }
+        let is_hopeless = |open: &Open| match open {
+            Open::Find(_, asked) | Open::Locate(_, asked) => {
+                asked.node == node && peers.is_dead(*asked)
+            }
+            // The call may have run, so it must not be repeated elsewhere.
+            Open::Entry(..) => false,
+        };
+        let hopeless = self.open.iter().filter(|(_, open)| is_hopeless(open));
+        for number in hopeless.map(|(number, _)| *number).collect::<Vec<_>>() {
+            cx.abandon(number);
+            let error = Err(KeyedError::Unreachable(node));
+            match self.open.remove(&number) {
+                Some(Open::Find(shard, asked)) => {
+                    self.on_shard_found(cx, peers, shard, asked, error)
+                }
+                Some(Open::Locate(key, asked)) => self.on_located(cx, peers, &key, asked, error),
+                _ => {}
+            }
         }
     }
 
@@ -376,7 +403,9 @@ impl Requests {
             && is_transient(error)
         {
             let is_of_key = matches!(error, KeyedError::Starting | KeyedError::Stopping);
-            if !is_of_key && route.process.take_if(|process| *process == asked).is_some() {
+            route.process.take_if(|process| !is_of_key && *process == asked);
+            // `forget_node` may also have dropped the route while this question was in flight.
+            if route.process.is_none() && !route.is_searching {
                 route.search_later(cx.now(), &mut self.agenda, shard, error.clone());
             }
             if !waiting.entries.is_empty() {

@@ -15,7 +15,9 @@ use super::placement::Placement;
 use super::requests::Requests;
 use super::restarts::Restarts;
 use super::shared::{Hosted, KeyedCounts, Kind, REPORT_INTERVAL};
+use super::standby::Standby;
 use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations, check_key};
+use crate::config::Config;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
@@ -46,6 +48,8 @@ pub struct KeyRouter {
     counts: KeyedCounts,
     kind: Option<Arc<Kind>>,
     requests: Requests,
+    /// Moves into `placement` at the start.
+    standby: Standby,
     /// `None` before the start.
     placement: Option<Placement>,
     /// When the router was asked to end.
@@ -85,6 +89,7 @@ impl KeyRouter {
             counts,
             kind: None,
             requests,
+            standby: Standby::default(),
             placement: None,
             ending_since: None,
             notice: None,
@@ -110,6 +115,23 @@ impl KeyRouter {
     pub const fn not_counting(mut self, caller: ProcessId) -> Self {
         self.requests.uncounted = Some(caller);
         self
+    }
+
+    /// Leaves the shards to other hosts until `has_started` returns true, provided that one of them is
+    /// ready. The router polls it, so it must return quickly.
+    #[must_use]
+    #[doc(alias = "readiness")]
+    pub fn standby_until(mut self, has_started: impl Fn() -> bool + Send + 'static) -> Self {
+        self.standby = Standby::until(Box::new(has_started));
+        self
+    }
+
+    /// Whether a node with these settings should run a [`GroupServer`](crate::processes::groups::GroupServer)
+    /// before it spawns a router. Outside a full mesh, that server reports which hosts have died. Without it
+    /// a router finds out only by dialing them, so failover takes longer.
+    #[must_use]
+    pub fn needs_groups(config: &Config) -> bool {
+        config.on_demand.enabled && !config.manager.is_full_mesh()
     }
 
     /// Returns the counts of this node, which stay up to date.
@@ -160,6 +182,10 @@ impl KeyRouter {
                 }
                 answer(cx, reply_to, &is_taken);
             }
+            Some(Request::Probation) => {
+                placement.standby.on_probation(cx.now());
+                answer(cx, reply_to, &());
+            }
             _ => cx.reply(reply_to, Err(Failure::NotUnderstood)),
         }
     }
@@ -189,8 +215,8 @@ impl KeyRouter {
     /// Does what follows from the last input.
     fn run(&mut self, cx: &mut ActorContext<'_>) {
         let Some(placement) = &mut self.placement else { return };
-        for node in mem::take(&mut placement.peers.gone) {
-            self.requests.forget_node(node);
+        for node in mem::take(&mut placement.peers.stale) {
+            self.requests.forget_node(cx, &placement.peers, node);
         }
         placement.run(cx);
         self.restarts.run(cx, placement, &mut self.requests);
@@ -265,7 +291,8 @@ impl Actor for KeyRouter {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.trap_exit(true);
         self.counts.begin(cx.now());
-        self.placement = Some(Placement::start(cx, &self.options, self.kind.clone()));
+        let standby = mem::take(&mut self.standby);
+        self.placement = Some(Placement::start(cx, &self.options, self.kind.clone(), standby));
         self.options.kept.iter().for_each(|key| self.requests.keep(cx.now(), key.clone()));
         self.run(cx);
     }
@@ -280,7 +307,7 @@ impl Actor for KeyRouter {
                 } else if let Some(key) = RESTART.read(&payload).filter(|_| from == cx.me().node) {
                     self.restarts.add([key]);
                 } else if let Some(placement) = &mut self.placement {
-                    placement.peers.on_message(cx.now(), &payload);
+                    placement.peers.on_message(cx, from, &payload);
                 }
             }
         }

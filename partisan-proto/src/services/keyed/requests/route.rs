@@ -1,4 +1,4 @@
-//! The way of a router to one shard, and the requests that wait for its keys.
+//! A router's route to one shard, and the requests that wait for its keys.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,52 +13,64 @@ use crate::services::keyed::peers::Peers;
 use crate::services::keyed::{KeyedError, ShardId, nested_request};
 use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
-/// A question that is open for this long is the cause for which a request waits.
-const SILENCE: Duration = Duration::from_secs(2);
+/// When a request times out, a question that has been unanswered for this long counts as the cause.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// The timeout of a question to a host that was declared dead. The voters name such a host until its
+/// lease expires, and it may really be alive behind a partition of the overlay. So a router asks it,
+/// but soon asks the next host again.
+const DEAD_HOST_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The way to one shard.
+/// What a router knows about the location of one shard.
 #[derive(Debug, Default)]
 pub(super) struct Route {
     /// The process of the shard, if it is known to serve.
     pub(super) process: Option<ProcessId>,
-    /// Whether a question about the shard is open or planned.
+    /// Whether a [`Question::Find`] is in flight or scheduled.
     pub(super) is_searching: bool,
+    /// The failed attempts of this search, which determine its backoff.
     pub(super) tries: u32,
-    /// Why the search fails, if it is for more than a move.
+    /// The last error of this search, for callers that time out.
     pub(super) error: Option<KeyedError>,
-    /// When the open question about the shard was asked, and what it means if no answer comes.
+    /// When the `Find` in flight was sent, and the error to report if it stays unanswered.
     pub(super) question: Option<(Instant, KeyedError)>,
     pub(super) keys: BTreeMap<String, Waiting>,
 }
 
-/// The entries that wait for the server of one key.
+/// The requests that wait for the server of one key.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
+    /// The numbers of their [`Entry`]s.
     pub(super) entries: BTreeSet<u64>,
-    /// When the open question was asked, and at which node.
+    /// When the [`Question::Locate`] in flight was sent, and to which node.
     pub(super) question: Option<(Instant, NodeId)>,
-    /// Whether one of the entries was nested.
+    /// Whether any of the requests comes from the handler of a keyed server.
     pub(super) is_nested: bool,
-    /// The context of the first traced entry. If the question starts the server, the start joins that trace.
+    /// The context of the first traced request. If the question starts the server, the start joins that trace.
     pub(super) trace: Option<TraceParent>,
-    /// Why the last question has not found the server, if it is for more than a move.
+    /// `Starting` or `Stopping`, if the shard last gave that as the reason for the wait.
     pub(super) error: Option<KeyedError>,
 }
 
 impl Route {
-    /// Returns why the server of a key is not found yet, if it is for more than a move.
+    /// Returns the error for a request that times out before its server is found. `None` if nothing
+    /// has failed, as during rebalancing.
     pub(super) fn cause_of_wait(&self, now: Instant, key: &str) -> Option<KeyedError> {
+        let is_overdue = |sent_at: Instant| now.since(sent_at) >= MAX_SILENCE;
         let waiting = self.keys.get(key);
-        let of_key = waiting.and_then(|waiting| waiting.question);
-        let of_key = of_key.map(|(asked, node)| (asked, KeyedError::Unreachable(node)));
-        let mut questions = self.question.clone().into_iter().chain(of_key);
-        let silence = questions.find(|(asked, _)| now.since(*asked) >= SILENCE);
-        silence
-            .map(|(_, cause)| cause)
-            .or_else(|| self.error.clone())
-            .or_else(|| waiting?.error.clone())
+        if let Some((sent_at, error)) = &self.question
+            && is_overdue(*sent_at)
+        {
+            return Some(error.clone());
+        }
+        if let Some((sent_at, node)) = waiting.and_then(|waiting| waiting.question)
+            && is_overdue(sent_at)
+        {
+            return Some(KeyedError::Unreachable(node));
+        }
+        self.error.clone().or_else(|| waiting?.error.clone())
     }
 
+    /// Schedules the next attempt to find the shard, after one has failed with `error`.
     pub(super) fn search_later(
         &mut self,
         now: Instant,
@@ -67,7 +79,7 @@ impl Route {
         error: KeyedError,
     ) {
         self.is_searching = true;
-        // An attempt that has just ended does not hide why it failed.
+        // `NotRunning` only says that the shard's process has ended, so keep the error that says why.
         if error != KeyedError::NotRunning {
             self.error = Some(error);
         }
@@ -76,6 +88,7 @@ impl Route {
 }
 
 impl Waiting {
+    /// Removes the nested requests, and returns their numbers.
     pub(super) fn take_nested(&mut self, all: &BTreeMap<u64, Entry>) -> Vec<u64> {
         let is_nested = |id: &u64| all.get(id).is_some_and(|entry| entry.is_nested);
         let nested = self.entries.iter().copied().filter(is_nested).collect();
@@ -111,9 +124,10 @@ pub(super) fn ask(
     question: &Question,
     is_nested: bool,
 ) -> u64 {
-    if !is_nested || !peers.takes_nested(process.node) {
-        return question.ask(cx, process);
+    let mut request = question.write();
+    if is_nested && peers.takes_nested(process.node) {
+        request = nested_request(&request);
     }
-    let request = nested_request(&question.write());
-    cx.call(Server::Process(process.into()), request, Some(QUESTION_TIMEOUT))
+    let timeout = if peers.is_dead(process) { DEAD_HOST_TIMEOUT } else { QUESTION_TIMEOUT };
+    cx.call(Server::Process(process.into()), request, Some(timeout))
 }

@@ -1,0 +1,75 @@
+//! Holds back the reads of a new server until it has fetched the groups of its cluster.
+//!
+//! A node starts its server when it first uses a group, so without this wait its first read would
+//! always be empty. Later reads never wait, not even after a network partition.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use super::exchange::Task;
+use super::{
+    GroupCall, GroupReply, GroupServer, MAX_WAITING, MemberReply, MemberRequest, NAME_PATIENCE,
+};
+use crate::processes::ActorContext;
+use crate::processes::behaviour::Caller;
+
+#[derive(Debug, Default)]
+pub(super) struct FirstReads {
+    /// Whether the server has had a peer. A node that is alone has nothing to wait for.
+    has_had_peer: bool,
+    /// Whether the first synchronization has ended or timed out.
+    is_over: bool,
+    waiting: Vec<Read>,
+}
+
+/// A request that only reads, with its caller.
+#[derive(Debug)]
+pub(super) enum Read {
+    Group(GroupCall, Caller<GroupReply>),
+    Member(MemberRequest, Caller<MemberReply>),
+}
+
+impl FirstReads {
+    pub(super) const fn on_timeout(&mut self) {
+        self.is_over = true;
+    }
+}
+
+impl GroupServer {
+    /// Whether reads have to wait for the first synchronization.
+    pub(in crate::services) fn is_fetching(&self) -> bool {
+        let awaits_records =
+            || self.catch_up.as_ref().is_some_and(|it| it.may_learn(self.is_partial));
+        !self.first_reads.is_over && (awaits_records() || self.lacks_values())
+    }
+
+    /// Starts the timeout of the first synchronization, when the first session begins.
+    pub(super) fn begin_fetching(&mut self, cx: &mut ActorContext<'_>) {
+        if !mem::replace(&mut self.first_reads.has_had_peer, true) {
+            self.schedule(cx, NAME_PATIENCE, Task::EndFetching);
+        }
+    }
+
+    /// Defers a read. If too many wait, all are answered from the records that have arrived.
+    pub(super) fn defer_read(&mut self, cx: &mut ActorContext<'_>, read: Read) {
+        self.first_reads.waiting.push(read);
+        self.first_reads.is_over |= self.first_reads.waiting.len() > MAX_WAITING;
+        self.resume_reads(cx);
+    }
+
+    pub(super) fn resume_reads(&mut self, cx: &mut ActorContext<'_>) {
+        if self.is_fetching() {
+            return;
+        }
+        self.first_reads.is_over |= self.first_reads.has_had_peer && self.catch_up.is_none();
+        for read in mem::take(&mut self.first_reads.waiting) {
+            match read {
+                Read::Group(call, caller) => {
+                    let reply = self.serve(cx, call);
+                    caller.reply(cx, &reply);
+                }
+                Read::Member(request, caller) => self.on_member_request(cx, request, caller),
+            }
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Keyed servers and groups follow one directory of live nodes, also under a partial view.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
+use partisan_tokio::{
+    Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, NodeName, Process, Settings,
+    SpawnOptions,
+};
+
+use crate::{MINUTE, pass};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MESH: &str = "";
+const HYPARVIEW: &str = "config.manager.hyparview.active_size = 4
+    config.on_demand = { enabled = true, idle = '2s' }";
+const KEYS: usize = 40;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// Answers with its host.
+#[derive(Debug)]
+struct Room(NodeId);
+
+impl Protocol for Room {
+    type Call = ();
+    type Reply = NodeId;
+    type Cast = Never;
+}
+
+impl AsyncServer for Room {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> NodeId {
+        self.0
+    }
+}
+
+fn name(number: usize) -> NodeName {
+    format!("n{number}@h{number}").parse().unwrap()
+}
+
+/// Starts a node, which joins node 0.
+async fn start(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
+    let toml = format!("name = '{}'\nlisten = ['0.0.0.0:9000']\n{overlay}", name(number));
+    let node = Node::start(Settings::from_toml(&toml)?.driver(simulation.driver())).await?;
+    if number > 0 {
+        node.join(Contact::at("h0:9000".parse()?)).await?;
+    }
+    Ok(node)
+}
+
+async fn start_all(simulation: &Simulation, overlay: &str, count: usize) -> Outcome<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for number in 0..count {
+        nodes.push(start(simulation, overlay, number).await?);
+        pass(SECOND / 5).await;
+    }
+    pass(2 * SECOND).await;
+    Ok(nodes)
+}
+
+/// Hosts rooms, with node 0 as the only voter.
+async fn host(node: &Node) -> Outcome<Keyed<Room>> {
+    let leases = node.leases(LeaseOptions::new(&[name(0)]).length(6 * SECOND)).await?;
+    let id = node.id();
+    Ok(Keyed::start(&leases, KeyedOptions::new("rooms")?.idle(60 * MINUTE), move |_| Room(id))
+        .await?)
+}
+
+async fn host_all(nodes: &[Node]) -> Outcome<Vec<Keyed<Room>>> {
+    let hosts = try_join_all(nodes.iter().map(host)).await?;
+    pass(9 * SECOND).await;
+    Ok(hosts)
+}
+
+/// The host of each key. Fails unless each answers within `timeout`.
+async fn locate(rooms: &Keyed<Room>, timeout: Duration) -> Outcome<Vec<NodeId>> {
+    let call = async |key: usize| rooms.call_with(&key.to_string(), &(), timeout).await;
+    Ok(try_join_all((0..KEYS).map(call)).await?)
+}
+
+/// Adds one member with a value on each node.
+async fn join_users(nodes: &[Node]) -> Outcome<Vec<Process>> {
+    let mut members = Vec::new();
+    for node in nodes {
+        let member = node.attach(SpawnOptions::default()).await?;
+        node.group("users").await?.join_with(member.id(), &node.id()).await?;
+        members.push(member);
+        pass(SECOND / 5).await;
+    }
+    Ok(members)
+}
+
+#[test]
+fn no_call_waits_for_a_host_that_is_gone() {
+    Sweep::new(tier::pick(0..1, 0..2)).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_all(&simulation, HYPARVIEW, tier::pick(10, 16)).await?;
+        let hosts = host_all(&nodes).await?;
+        let callers = &hosts[..nodes.len() - 3];
+        let locate_all =
+            async || try_join_all(callers.iter().map(|rooms| locate(rooms, SECOND))).await;
+        for (step, victim) in nodes.iter().rev().take(3).enumerate() {
+            assert!(locate_all().await?[0].contains(&victim.id()));
+            // The callers keep their routes, but their sessions close.
+            pass(5 * SECOND).await;
+            match step {
+                0 => victim.shutdown().await,
+                1 => simulation.network().kill(victim.id()),
+                _ => simulation.network().crash(victim.id()),
+            }
+            pass([1, 7, 12][step] * SECOND).await;
+        }
+        locate_all().await.map(drop)
+    });
+}
+
+#[test]
+fn a_call_that_dials_a_crashed_host_fails_over() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let overlay = HYPARVIEW.replace("idle", "timeout = '60s', idle");
+        let nodes = start_all(&simulation, &overlay, 10).await?;
+        let hosts = host_all(&nodes).await?;
+        let before = locate(&hosts[1], SECOND).await?;
+        pass(5 * SECOND).await;
+        let is_indirect =
+            |node: &&Node| !nodes[1].is_connected(node.id()) && before.contains(&node.id());
+        simulation.network().crash(nodes[2..].iter().find(is_indirect).unwrap().id());
+        locate(&hosts[1], 14 * SECOND).await.map(drop)
+    });
+}
+
+#[test]
+fn a_client_with_cut_links_moves_no_shard() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_all(&simulation, HYPARVIEW, 10).await?;
+        let (outsider, others) = nodes.split_last().unwrap();
+        let client = Keyed::client(outsider, KeyedOptions::new("rooms")?).await?;
+        let hosts = host_all(others).await?;
+        let before = locate(&client, SECOND).await?;
+        for is_neighbor in [false, true] {
+            let host = before.iter().find(|host| outsider.is_connected(**host) == is_neighbor);
+            simulation.network().cut(outsider.id(), *host.unwrap());
+        }
+        for _ in 0..10 {
+            let (located, ()) = tokio::join!(locate(&client, 2 * SECOND), pass(3 * SECOND));
+            assert!(located.is_err());
+            assert_eq!(locate(&hosts[0], SECOND).await?, before);
+        }
+        assert!(hosts.iter().all(|rooms| rooms.counts().moves() == 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_host_that_is_not_ready_takes_shards_only_if_no_host_is() {
+    for overlay in [MESH, HYPARVIEW] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let nodes = start_all(&simulation, overlay, 3).await?;
+            let mut guards: Vec<_> = nodes.iter().map(Node::delay_ready).collect();
+            let hosts = host_all(&nodes).await?;
+            let count_hosts = async || -> Outcome<usize> {
+                pass(2 * SECOND).await;
+                Ok(BTreeSet::from_iter(locate(&hosts[0], SECOND).await?).len())
+            };
+            assert_eq!(count_hosts().await?, 3, "a cold start uses all hosts");
+            guards.pop();
+            assert_eq!(count_hosts().await?, 3, "the first ready host does not take everything");
+
+            let late = start(&simulation, overlay, 3).await?;
+            let starting = late.delay_ready();
+            host(&late).await?;
+            assert_eq!(count_hosts().await?, 3);
+            drop(starting);
+            assert_eq!(count_hosts().await?, 4);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_host_in_a_crash_loop_takes_no_shards_until_it_is_stable() {
+    for (overlay, size) in [(MESH, 3), (HYPARVIEW, 8)] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let nodes = start_all(&simulation, overlay, size).await?;
+            let hosts = host_all(&nodes).await?;
+            let mut has_keys = Vec::new();
+            for seconds in [2, 2, 2, 2, 32] {
+                let node = start(&simulation, overlay, size).await?;
+                host(&node).await?;
+                pass(seconds * SECOND).await;
+                has_keys.push(locate(&hosts[0], 10 * SECOND).await?.contains(&node.id()));
+                simulation.network().kill(node.id());
+                pass(SECOND).await;
+            }
+            assert_eq!(has_keys, [true, true, false, false, true]);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn nodes_that_die_together_leave_their_groups_within_seconds() {
+    Sweep::new(tier::pick(0..1, 0..4)).once().run(async |simulation: Simulation| -> Outcome {
+        let overlay = "[config.manager.hyparview]";
+        let nodes = start_all(&simulation, overlay, tier::pick(20, 40)).await?;
+        let _members = join_users(&nodes).await?;
+        pass(25 * SECOND).await;
+        let (alive, dead) = nodes.split_at(nodes.len() * 4 / 5);
+        dead.iter().for_each(|node| simulation.network().kill(node.id()));
+        // The second count would notice a dead node that gossip has revived.
+        for seconds in [5, 20] {
+            pass(seconds * SECOND).await;
+            for node in alive {
+                assert_eq!(node.group("users").await?.count().await?, alive.len());
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_first_read_of_presence_is_complete() {
+    for (overlay, millis) in [(MESH, 1), (HYPARVIEW, 1), (HYPARVIEW, 100)] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let latency = Duration::from_millis(millis);
+            _ = simulation.network().clone().latency(latency, latency);
+            let nodes = start_all(&simulation, overlay, 10).await?;
+            let _members = join_users(&nodes[..7]).await?;
+            pass(5 * SECOND).await;
+            let read = async |node: &Node| node.group("users").await?.values::<NodeId>().await;
+            for values in join_all(nodes[7..].iter().map(read)).await {
+                assert_eq!(values?.len(), 7);
+            }
+            Ok(())
+        });
+    }
+}
