@@ -1,9 +1,12 @@
 //! Requests about what the application does: overviews, shards and drains.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use partisan_proto::processes::keyed::shard_of;
+use tokio::time::Instant;
 
 use super::overlay::name;
 use super::requests::{OverviewRow, ShardRow, ShardsRow};
@@ -11,9 +14,9 @@ use crate::overview::{MAX_KINDS, Overview};
 use crate::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
 
 /// How long another node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `drain` waits for the shards to move.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(4);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// How many nodes `shards` asks.
 const MAX_NODES: usize = 500;
 
@@ -22,16 +25,13 @@ pub(super) async fn overview(node: &Node, of: NodeId) -> Result<OverviewRow, Str
     Ok(OverviewRow { node: name(node, of), concerns: overview.concerns(), overview })
 }
 
-/// The shards of this node and of the connected ones. With a key, only the nodes that have its shard.
+/// The shards of all hosts that this node or its peers know. With a key, only the nodes that have its shard.
 pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
-    let view = node.view();
-    let peers = view.routes().peers().map(|peer| peer.instance.node);
-    let mut nodes: Vec<NodeId> = std::iter::once(node.id()).chain(peers).collect();
-    let more = nodes.len().saturating_sub(MAX_NODES);
-    nodes.truncate(MAX_NODES);
-    let answers = join_all(nodes.iter().map(|id| ask(node, *id))).await;
-    let (shard, mut rows, mut missing) = (key.map(shard_of), Vec::new(), Vec::new());
-    for (id, answer) in nodes.into_iter().zip(answers) {
+    let (answers, more) = ask_hosts(node).await;
+    let shard = key.map(shard_of);
+    let mut rows = Vec::new();
+    let mut missing = Vec::new();
+    for (id, answer) in answers {
         let kinds = answer.map_err(|error| missing.push(error)).unwrap_or_default().keyed;
         let kinds = kinds.into_iter().filter(|it| shard.is_none_or(|one| it.shards.contains(&one)));
         rows.extend(kinds.map(|keyed| ShardRow {
@@ -51,6 +51,32 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
     ShardsRow { shard, nodes: rows, missing }
 }
 
+/// Asks this node and its peers, and each node whose router an answer names. Returns the answers, and the
+/// number of nodes that were skipped at the limit.
+async fn ask_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usize) {
+    let mut known = BTreeSet::new();
+    let mut asking = FuturesUnordered::new();
+    let mut answers = Vec::new();
+    let mut found = vec![node.id()];
+    found.extend(node.view().routes().peers().map(|peer| peer.instance.node));
+    // One deadline covers all steps, because the client of the control socket has one too.
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        for id in found {
+            if known.insert(id) && known.len() <= MAX_NODES {
+                let timeout = deadline.duration_since(Instant::now());
+                asking.push(async move { (id, ask_within(node, id, timeout).await) });
+            }
+        }
+        let Some((id, answer)) = asking.next().await else { break };
+        let kinds = answer.iter().flat_map(|overview| &overview.keyed);
+        found = kinds.flat_map(|keyed| &keyed.routers).map(|router| router.node).collect();
+        answers.push((id, answer));
+    }
+    answers.sort_by_key(|(id, _)| *id);
+    (answers, known.len().saturating_sub(MAX_NODES))
+}
+
 /// Drains a node of all its kinds of keyed servers, or undoes that.
 pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String, String> {
     let (kinds, name) = (ask(node, of).await?.keyed, name(node, of));
@@ -63,8 +89,8 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
     let ask = async |kind: &str| {
         let options = KeyedOptions::new(kind).map_err(|error| error.to_string())?;
         let is_done = match undo {
-            true => node.undrain(of, &options, DRAIN_PATIENCE).await.map(|()| true),
-            false => node.drain(of, &options, DRAIN_PATIENCE).await,
+            true => node.undrain(of, &options, DRAIN_TIMEOUT).await.map(|()| true),
+            false => node.drain(of, &options, DRAIN_TIMEOUT).await,
         };
         match is_done {
             Ok(true) => Ok(()),
@@ -84,10 +110,14 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
 }
 
 async fn ask(node: &Node, of: NodeId) -> Result<Overview, String> {
+    ask_within(node, of, TIMEOUT).await
+}
+
+async fn ask_within(node: &Node, of: NodeId, timeout: Duration) -> Result<Overview, String> {
     if of == node.id() {
         return Ok(node.overview().await);
     }
-    node.overview_on(of, PATIENCE).await.map_err(|error| refusal(&name(node, of), &error))
+    node.overview_on(of, timeout).await.map_err(|error| refusal(&name(node, of), &error))
 }
 
 fn refusal(name: &str, error: &RequestError) -> String {
@@ -101,7 +131,47 @@ fn refusal(name: &str, error: &RequestError) -> String {
 
 #[cfg(test)]
 mod tests {
+    use partisan_proto::config::{OnDemandConfig, StaticConfig};
+
     use super::*;
+    use crate::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
+    use crate::{Config, Keyed, LeaseOptions, LocalCluster};
+
+    #[derive(Debug)]
+    struct Room;
+
+    impl Protocol for Room {
+        type Call = ();
+        type Reply = ();
+        type Cast = Never;
+    }
+
+    impl AsyncServer for Room {
+        async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+    }
+
+    #[tokio::test]
+    async fn the_shard_of_a_key_is_found_on_a_host_that_is_not_a_neighbor() {
+        let manager = StaticConfig::default().into();
+        let config = Config { manager, on_demand: OnDemandConfig::enabled(), ..Config::default() };
+        let cluster = LocalCluster::builder(3).config(config).start().await.unwrap();
+        let [host, client, asker] = cluster.nodes() else { unreachable!() };
+        let deadline = Duration::from_secs(60);
+        for end in [0, 2] {
+            client.join(cluster.contact(end)).await.unwrap();
+            cluster.node(end).sync_join(cluster.contact(1), deadline).await.unwrap();
+        }
+        let options = KeyedOptions::new("rooms").unwrap();
+        let leases = host.leases(LeaseOptions::single_node(host.name())).await.unwrap();
+        Keyed::start(&leases, options.clone(), |_| Room).await.unwrap();
+        let rooms = Keyed::<Room>::client(client, options).await.unwrap();
+        rooms.call_with("lobby", &(), deadline).await.unwrap();
+
+        let found = shards(asker, Some("lobby")).await;
+        let hosts: Vec<_> = found.nodes.iter().map(|row| row.node.as_str()).collect();
+        assert_eq!(hosts, [host.name().as_str()], "{:?}", found.missing);
+        assert!(!asker.is_connected(host.id()));
+    }
 
     #[test]
     fn a_node_without_the_function_is_said_to_be_of_an_earlier_release() {

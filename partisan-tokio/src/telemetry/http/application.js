@@ -36,27 +36,30 @@ function showFigures(list, figures) {
 // The sum of a value over all nodes, as text. It is only a lower bound if a node has not told its value.
 function total(values, seesAll) {
   const told = values.filter((value) => value !== undefined);
-  const sum = count(told.reduce((sum, value) => sum + value, 0));
-  return seesAll && told.length === values.length ? sum : `at least ${sum}`;
+  const sum = told.reduce((sum, value) => sum + value, 0);
+  if (seesAll && told.length === values.length) return count(sum);
+  return sum ? `at least ${count(sum)}` : "none seen";
 }
 
-// `seesAll` says whether this node is connected to all others.
-function showKind(card, keyed, me, seesAll) {
+// `sees` says whether this node knows all hosts, and whether it knows all callers.
+function showKind(card, keyed, me, sees) {
   const told = holders.filter((row) => row.kind === keyed.kind && row.node !== me);
   const byNode = new Map([...told.map((row) => [row.node, row]), [me, keyed]]);
   const routers = [...keyed.routers].sort((a, b) => byName(a.node, b.node));
   const nodes = routers.map((router, at) => ({ ...router, color: `color-${at % COLORS}`, has: byNode.get(router.node) }));
-  const sum = (value) => total(nodes.map(({ has }) => has && value(has)), seesAll);
+  const values = (value) => nodes.map(({ has }) => has && value(has));
+  const sum = (value) => total(values(value), sees.hosts);
+  const calls = (value) => total(values(value), sees.callers);
   const isAny = (value) => nodes.some(({ has }) => has && value(has) > 0);
   const waiting = (has) => has.waiting, hosts = nodes.filter((node) => node.role === "host").length;
   const answered = nodes.filter(({ has }) => has).length;
   setText(card.querySelector("h2 bdi"), keyed.kind);
   showFigures(card.querySelector("dl"), [
-    ["servers", sum((has) => has.servers)], ["nodes take shards", total([hosts], seesAll), !hosts],
+    ["servers", sum((has) => has.servers)], ["nodes take shards", total([hosts], sees.hosts), !hosts],
     ["shards in use", `${sum((has) => has.shards.length)} of ${SHARDS}`],
-    ["calls waiting", sum(waiting), isAny(waiting)], ["calls succeeded", sum((has) => has.calls?.succeeded)],
-    ["calls failed", sum((has) => has.failed), isAny((has) => has.calls?.failing.length)],
-    ["calls canceled", sum((has) => has.calls?.canceled)],
+    ["calls waiting", calls(waiting), isAny(waiting)], ["calls succeeded", calls((has) => has.calls?.succeeded)],
+    ["calls failed", calls((has) => has.failed), isAny((has) => has.calls?.failing.length)],
+    ["calls canceled", calls((has) => has.calls?.canceled)],
     ...DETAILS.map(([name, key]) => [name, sum((has) => has.details?.[key])]),
     ["nodes answered", `${count(answered)} of ${count(nodes.length)}`, answered < nodes.length],
   ]);
@@ -124,13 +127,14 @@ function showLeases({ voters, is_starting, held, waiting }, hasMajority, me) {
     .map((voter) => [[voter.node, state(voter)], !voter.is_connected && "warn"]));
 }
 
-function showApplication({ name, overview, verdicts, members, connected, partial_view }) {
+function showApplication({ name, overview, verdicts, members, connected, partial_view, knows_all_hosts }) {
   const seesAll = !partial_view && connected + 1 >= members;
+  const sees = { hosts: seesAll || knows_all_hosts, callers: seesAll };
   const { mailboxes, topics, groups, leases, keyed } = overview;
   // Without any of these, the overlay comes first.
   byId("application").classList.toggle("unused", !(topics || groups || leases || keyed.length));
   each(byId("kinds"), keyed, () => byId("kind").content.firstElementChild.cloneNode(true),
-    (card, kind) => showKind(card, { ...kind, behind: mailboxes.fullest[verdicts.behind.indexOf(true)] }, name, seesAll));
+    (card, kind) => showKind(card, { ...kind, behind: mailboxes.fullest[verdicts.behind.indexOf(true)] }, name, sees));
   showFullest(mailboxes, verdicts.behind);
   for (const [id, part] of [["topics-card", topics], ["groups-card", groups], ["leases-card", leases]]) byId(id).hidden = !part;
   if (topics) showTopics(topics, verdicts.recent);

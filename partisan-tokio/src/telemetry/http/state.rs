@@ -5,6 +5,7 @@ mod concerns;
 use std::time::{Duration, UNIX_EPOCH};
 
 use partisan_proto::NodeId;
+use partisan_proto::processes::keyed::KeyRouter;
 use partisan_proto::processes::overview::{Leases, Loss, Mailbox, Overview, Total};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -37,6 +38,8 @@ struct State<'a> {
     certificate_expires: Option<u64>,
     /// Set if the members are only a part of the cluster.
     partial_view: Option<PartialView>,
+    /// Whether the routers of keyed servers also know the hosts that are not connected.
+    knows_all_hosts: bool,
     members: usize,
     connected: usize,
     /// The sessions on demand. `None` if they are off.
@@ -141,6 +144,7 @@ pub(super) async fn state(
         has_keys: has_keys(sample),
         certificate_expires: expires.map(|since| since.unwrap_or_default().as_secs()),
         partial_view,
+        knows_all_hosts: KeyRouter::needs_groups(node.config()),
         members: sample.view.members.len(),
         connected: sample.connected(),
         on_demand: sample
