@@ -51,9 +51,12 @@ impl Downs {
                 let node = instance.node;
                 let birth = instance.incarnation;
                 let later = self.until.range_mut(ProcessId { node, birth, serial: Serial(0) }..);
-                let of_run = later.take_while(|(it, _)| (it.node, it.birth) == (node, birth));
+                let of_incarnation =
+                    later.take_while(|(process, _)| (process.node, process.birth) == (node, birth));
                 // Unreachable processes count as alive again. Those that have exited stay down.
-                of_run.for_each(|(_, until)| *until = until.and(Some(now)));
+                for down_until in of_incarnation.filter_map(|(_, until)| until.as_mut()) {
+                    *down_until = now;
+                }
             }
             _ => {}
         }
@@ -67,7 +70,9 @@ impl Downs {
     fn add(&mut self, process: ProcessId, until: Option<Instant>) {
         if let Some(known) = self.until.get_mut(&process) {
             // An exit is final, in whichever order it and a lost connection are reported.
-            *known = known.and(until);
+            if known.is_some() {
+                *known = until;
+            }
             return;
         }
         if self.order.len() == MAX_DOWNS

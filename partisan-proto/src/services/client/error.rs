@@ -1,4 +1,4 @@
-//! Why a request to a server of the library failed.
+//! The errors of requests to groups, topics, leases and keyed servers.
 
 use crate::services::groups::{MAX_VALUE_BYTES, ValueError};
 use crate::services::keyed::KeyedError;
@@ -21,7 +21,7 @@ pub enum ServiceError {
     /// The message does not serialize.
     #[error("the message is not written: {}", NotWritten(.0))]
     Encode(postcard::Error),
-    /// A reply, a message or the value of a member has another type.
+    /// A reply, a message or a member's value does not decode as the expected type.
     #[error("the value is of another type: {0}")]
     Decode(postcard::Error),
     /// The process runs on another node.

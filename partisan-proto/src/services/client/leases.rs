@@ -71,7 +71,8 @@ impl Leases {
 
     /// Releases the lease of a local process.
     pub fn release(&self, name: &str, process: ProcessId) -> Request<()> {
-        let call = ProcessName::new(name).map(|it| Call::Lease(LeaseCall::Release(it, process)));
+        let call =
+            ProcessName::new(name).map(|name| Call::Lease(LeaseCall::Release(name, process)));
         Request::new(call.map_err(Into::into), self.times.timeout(), done)
     }
 
@@ -147,10 +148,12 @@ impl Times {
         self.working.saturating_add(TIMEOUT)
     }
 
+    /// Builds the request that acquires or refreshes a lease.
     fn hold(self, bid: Result<Bid, ServiceError>) -> Request<Lease> {
         let call = bid.map(|bid| Call::Hold(Lease { bid, times: self, renewed: Instant::ZERO }));
         Request::new(call, self.timeout(), |call, reply| match (call, reply) {
             (Call::Hold(Lease { bid, times, .. }), Reply::Lease(LeaseReply::Held(until))) => {
+                // The server replies with the end of the working time, which began at the renewal.
                 let renewed = earlier(until, times.working);
                 Some(Ok(Lease { bid: bid.clone(), times: *times, renewed }))
             }
@@ -165,6 +168,7 @@ impl Times {
     }
 }
 
+/// Subtracts a duration from a time, saturating at zero.
 fn earlier(time: Instant, by: Duration) -> Instant {
     Instant::ZERO + time.since(Instant::ZERO).saturating_sub(by)
 }

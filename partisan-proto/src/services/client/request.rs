@@ -1,4 +1,4 @@
-//! One request, from its call to its outcome.
+//! A sans-IO request to a local service: it encodes the calls to make, and decodes their answers.
 
 use core::fmt;
 
@@ -38,7 +38,7 @@ pub struct Request<T> {
 /// fit the call.
 pub(super) type Read<T> = fn(&Call, Reply) -> Option<Result<T, ServiceError>>;
 
-/// The node that makes a request, and whether a process is known there to be [down](super::Downs).
+/// The requesting node, and a predicate for the processes that it knows to be [down](super::Downs).
 type Asker<'a> = (NodeId, &'a dyn Fn(ProcessId) -> bool);
 
 #[derive(Debug)]
@@ -47,9 +47,8 @@ pub(super) enum Call {
     Member(MemberRequest),
     /// Gets all members, because the one that the server has picked is down.
     PickAmong(ProcessName, Option<ProcessId>),
-    /// Looks up a name before registering it. A server that is still catching up defers this
-    /// harmless call instead of the registration, so a request that is canceled meanwhile registers
-    /// nothing later.
+    /// Looks up a name before registering it, for cancel safety. A server that is still syncing with its
+    /// peers defers calls. If the request is canceled meanwhile, only this harmless lookup runs later.
     BeforeRegister(ProcessName, ProcessId),
     Topic(TopicCall, ChannelId),
     Lease(LeaseCall),
@@ -103,7 +102,10 @@ impl<T> Request<T> {
             Ok(call) => call.read(answer),
             Err(error) => Err(error.clone()),
         };
-        reply.map_or_else(|error| Some(Err(error)), |reply| self.on_reply(reply, asker))
+        match reply {
+            Ok(reply) => self.on_reply(reply, asker),
+            Err(error) => Some(Err(error)),
+        }
     }
 
     /// Whether the request is for the group server, so that [`Request::read_from`] is worth trying.
@@ -112,8 +114,8 @@ impl<T> Request<T> {
         matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
     }
 
-    /// Returns the outcome of a request that only reads the group server. `None` if it needs a
-    /// call.
+    /// Answers a read-only request directly from the group server's state. Returns `None` if the request
+    /// needs a call.
     pub fn read_from(
         &mut self,
         server: &GroupServer,
@@ -166,6 +168,7 @@ impl<T> Request<T> {
         if let Ok(Call::Topic(_, channel)) = self.call { Some(channel) } else { None }
     }
 
+    /// Returns the outcome, or replaces `self.call` with a follow-up call and returns `None`.
     fn on_reply(
         &mut self,
         reply: Reply,
@@ -186,6 +189,7 @@ impl<T> Request<T> {
                 members.retain(|member| !is_down(*member));
                 Reply::Member(MemberReply::Picked(pick_among(&members, me, *last)))
             }
+            // The lookup was answered, so the server is ready and will not defer the registration.
             (
                 Call::BeforeRegister(name, process),
                 Reply::Group(GroupReply::Free | GroupReply::Taken(_)),
@@ -214,8 +218,8 @@ impl Call {
         let groups = |call| to(&GroupServer::on(me), call);
         match self {
             Self::Group(call) => groups(call),
-            Self::Member(it) => {
-                to::<MemberProtocol>(&GroupServer::members_on(me), &it.clone().into())
+            Self::Member(request) => {
+                to::<MemberProtocol>(&GroupServer::members_on(me), &request.clone().into())
             }
             Self::PickAmong(group, _) => groups(&GroupCall::Processes(group.clone())),
             Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
@@ -259,7 +263,7 @@ impl Call {
             // `Taken` is an error only for a call on behalf of a process. For a lookup it is the
             // answer.
             Reply::Group(G::Taken(other)) | Reply::Lease(L::Taken(other)) => {
-                self.process().map(|_| ServiceError::Taken(*other))?
+                return self.process().is_some().then_some(ServiceError::Taken(*other));
             }
             Reply::Member(M::ValuesFull) => ServiceError::ValuesFull,
             Reply::Lease(L::OtherOptions(node)) => ServiceError::OtherOptions(*node),
@@ -278,11 +282,17 @@ impl Call {
         use GroupCall::{Join, Leave, Register, Unregister, Watch};
         match self {
             Self::Group(
-                Join(_, it) | Leave(_, it) | Watch(_, it) | Register(_, it) | Unregister(_, it),
+                Join(_, process)
+                | Leave(_, process)
+                | Watch(_, process)
+                | Register(_, process)
+                | Unregister(_, process),
             )
-            | Self::Member(MemberRequest::Join(_, it, _) | MemberRequest::Follow(_, it))
-            | Self::Lease(LeaseCall::Release(_, it))
-            | Self::Fence(_, it) => Some(*it),
+            | Self::Member(
+                MemberRequest::Join(_, process, _) | MemberRequest::Follow(_, process),
+            )
+            | Self::Lease(LeaseCall::Release(_, process))
+            | Self::Fence(_, process) => Some(*process),
             Self::Hold(lease) => Some(lease.holder()),
             _ => None,
         }
@@ -309,8 +319,8 @@ pub(super) fn done(_: &Call, reply: Reply) -> Option<Result<(), ServiceError>> {
 /// Reads the reply that names the process that has a cluster name or a lease.
 pub(super) fn holder(_: &Call, reply: Reply) -> Option<Result<Option<ProcessId>, ServiceError>> {
     match reply {
-        Reply::Group(GroupReply::Taken(it)) | Reply::Lease(LeaseReply::Taken(it)) => {
-            Some(Ok(Some(it)))
+        Reply::Group(GroupReply::Taken(holder)) | Reply::Lease(LeaseReply::Taken(holder)) => {
+            Some(Ok(Some(holder)))
         }
         Reply::Group(GroupReply::Free) | Reply::Lease(LeaseReply::Free) => Some(Ok(None)),
         _ => None,

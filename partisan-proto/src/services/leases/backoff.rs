@@ -2,7 +2,7 @@
 
 use crate::types::{Duration, Instant};
 
-/// The delays between tries grow from a sixteenth of a lease to a whole one.
+/// A retry schedule. Each delay is a quarter of the time spent so far, between 1/16 and one lease length.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// The time of the next try.
@@ -21,7 +21,9 @@ impl Backoff {
     /// Brings a scheduled retry forward, because it may succeed now.
     pub(super) fn expedite(&mut self, now: Instant) {
         self.from = self.from.max(now);
-        self.at = self.at.and(Some(self.from));
+        if self.at.is_some() {
+            self.at = Some(self.from);
+        }
     }
 
     /// Consumes the scheduled try if it is due.
@@ -29,7 +31,7 @@ impl Backoff {
         self.at.take_if(|at| *at <= now).is_some()
     }
 
-    /// Plans the next try, unless one is planned.
+    /// Schedules a retry, unless one is scheduled. `length` is the lease length.
     pub(super) fn on_failure(&mut self, now: Instant, length: Duration) {
         let next = now + (now.since(self.from) / 4).clamp(length / 16, length);
         self.at.get_or_insert(next);

@@ -16,10 +16,10 @@ use crate::types::{NodeId, ProcessId, ProcessName, Target, read_whole};
 /// The first byte of a [`HolderCall`]. No other call to a lease server begins with it.
 const CALL_MARK: u8 = 0x42;
 const WITHDRAWAL: Mark = Mark::new(*b"lw");
-/// The most bids that are tracked for a holder. Beyond that, no withdrawal ends its lease.
+/// The maximum number of bids that are tracked for a holder. Beyond that, no withdrawal ends its lease.
 pub(super) const MAX_BIDS: usize = 64;
 
-/// Tells the bids of one node apart.
+/// Identifies a bid within a node: the number of the client handle, and a counter of that handle.
 pub(super) type BidNumber = (u64, usize);
 
 /// One request for a lease.
@@ -30,6 +30,7 @@ pub(crate) struct Bid {
     pub(crate) number: (u64, usize),
 }
 
+/// A call that a local client makes on behalf of a candidate or a holder.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum HolderCall {
     /// As [`LeaseCall::Acquire`](super::LeaseCall::Acquire).
@@ -75,7 +76,8 @@ impl Bids {
         Self(first.map(|first| [first].into_iter().collect()))
     }
 
-    /// Adds a request. The bids of a candidate are bounded by the callers that may wait.
+    /// Adds a request. Tracking ends if it cannot be withdrawn, or if a holder exceeds [`MAX_BIDS`]. A candidate
+    /// needs no such limit, because the server bounds its waiting callers.
     pub(super) fn add(&mut self, bid: Option<BidNumber>, is_holder: bool) {
         match self.0.as_mut().zip(bid) {
             Some((bids, bid)) if !is_holder || bids.len() < MAX_BIDS => _ = bids.insert(bid),

@@ -1,33 +1,33 @@
-//! Notices that a machine was suspended.
+//! Detects that a machine was suspended.
 
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant};
 
-/// The time of day may move this many milliseconds against the steady clock before that counts as a suspend.
+/// How far the wall clock may drift from the monotonic clock before that counts as a suspend.
 const TOLERANCE_MILLIS: usize = 20;
 /// How long the reading of both clocks may take.
 const MAX_READING_TIME: Duration = Duration::from_millis(5);
 
-/// Notices suspends of a machine: its steady clock stands still, and the time of day does not. Votes from
-/// before a suspend may have expired, so the holder of a lease must wait for the next renewal. If the
-/// suspend has outlasted the lease, the lease server kills the holder instead of renewing.
+/// Detects a suspend of the machine, in which the monotonic clock stops and the wall clock keeps running.
 ///
-/// A time of day that is set looks the same, and causes the same wait.
+/// Votes from before a suspend may have expired, so the holder of a lease must wait for the next renewal. If the
+/// suspend has outlasted the lease, the lease server kills the holder instead of renewing. An adjustment of the
+/// wall clock looks like a suspend, and causes the same wait.
 ///
-/// A *reading* is the steady clock and the time of day, read together. Each may count from any fixed origin.
+/// A *reading* is the monotonic clock and the wall clock, read together. Each may count from any fixed origin.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
     offset: Offset,
-    /// When the clocks were last found apart, by the clock of the node.
+    /// When the offset last jumped, on the node's clock.
     trusted_from: Instant,
 }
 
-/// How far the time of day is ahead of the steady clock, in milliseconds. It wraps, so that it fits into an
-/// atomic number on each target.
+/// How far the wall clock is ahead of the monotonic clock, in milliseconds. It wraps, so that it fits into an
+/// `AtomicUsize` on every target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Offset(pub(crate) usize);
 
-/// The time of day without its backward jumps. Unlike the steady clock it goes on during a suspend, so it
+/// The time of day without its backward jumps. Unlike the monotonic clock it goes on during a suspend, so it
 /// tells the lease server how old its votes may be.
 #[derive(Debug, Default)]
 pub(super) struct WallClock {
@@ -38,7 +38,7 @@ pub(super) struct WallClock {
 /// One moment on both clocks of the lease server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timestamp {
-    pub(super) steady: Instant,
+    pub(super) monotonic: Instant,
     /// The reading of the [`WallClock`].
     pub(super) wall: Duration,
 }
@@ -49,19 +49,19 @@ impl WallClock {
         self.elapsed =
             self.elapsed.saturating_add(time_of_day.saturating_sub(self.last_time_of_day));
         self.last_time_of_day = time_of_day;
-        Timestamp { steady: cx.now(), wall: self.elapsed }
+        Timestamp { monotonic: cx.now(), wall: self.elapsed }
     }
 }
 
 impl Timestamp {
     /// The time since an earlier moment, by the clock that has advanced more.
     pub(super) fn since(self, earlier: Self) -> Duration {
-        self.steady.since(earlier.steady).max(self.wall.saturating_sub(earlier.wall))
+        self.monotonic.since(earlier.monotonic).max(self.wall.saturating_sub(earlier.wall))
     }
 
-    /// Whether the steady clock has missed some of the time since an earlier moment.
+    /// Whether the monotonic clock has missed some of the time since an earlier moment.
     pub(super) fn has_jumped_since(self, earlier: Self) -> bool {
-        let missed = self.since(earlier).saturating_sub(self.steady.since(earlier.steady));
+        let missed = self.since(earlier).saturating_sub(self.monotonic.since(earlier.monotonic));
         missed > Duration::from_millis(TOLERANCE_MILLIS as u64)
     }
 }
@@ -75,11 +75,11 @@ impl Clocks {
 
     /// Reads both clocks together. It reads them again if the thread was interrupted between the two.
     pub fn read(
-        steady: impl Fn() -> Duration,
-        of_day: impl Fn() -> Duration,
+        monotonic: impl Fn() -> Duration,
+        wall: impl Fn() -> Duration,
     ) -> (Duration, Duration) {
-        let read = || (steady(), of_day());
-        let is_close = |(began, _): &(Duration, _)| steady() < *began + MAX_READING_TIME;
+        let read = || (monotonic(), wall());
+        let is_close = |(began, _): &(Duration, _)| monotonic() < *began + MAX_READING_TIME;
         core::iter::repeat_with(read).take(3).find(is_close).unwrap_or_else(read)
     }
 
@@ -98,11 +98,11 @@ impl Clocks {
 
 impl Offset {
     #[inline]
-    pub(crate) fn of((steady, of_day): (Duration, Duration)) -> Self {
+    pub(crate) fn of((monotonic, wall): (Duration, Duration)) -> Self {
         let millis = |span: Duration| span.as_millis() as usize;
-        Self(match of_day.checked_sub(steady) {
+        Self(match wall.checked_sub(monotonic) {
             Some(ahead) => millis(ahead),
-            None => millis(steady.saturating_sub(of_day)).wrapping_neg(),
+            None => millis(monotonic.saturating_sub(wall)).wrapping_neg(),
         })
     }
 
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn votes_are_trusted_from_the_last_time_that_the_clocks_were_apart() {
         let reading =
-            |steady, of_day| (Duration::from_millis(steady), Duration::from_millis(of_day));
+            |monotonic, wall| (Duration::from_millis(monotonic), Duration::from_millis(wall));
         let at = Instant::from_secs;
         let mut clocks = Clocks::new(reading(1_000, 990), at(1));
         assert_eq!(clocks.compare(reading(2_000, 2_010), at(2)), at(1));

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;
 use super::highest::{HighestToken, TokenReport};
-use super::peers::{Peers, send};
+use super::peers::{Peers, send_answer, send_request};
 use super::quorum::is_majority;
 use super::rounds::Rounds;
 use super::{LeaseOptions, MAX_FENCE, MAX_LEASES};
@@ -34,8 +34,10 @@ const QUESTION: u8 = 4;
 const MARK: &[u8] = b"\xFFfence";
 /// Rounds about fencing tokens count from here, and rounds about votes stay below.
 const FIRST_ROUND: u64 = 1 << 63;
-/// The most holders in one question. With the longest names they fit into one message.
+/// The maximum number of holders in one question. With the longest names they fit into one message.
 const MAX_HOLDERS: usize = 96;
+/// Raising the highest token to this value changes nothing, and so only reads it.
+const READ_ONLY: u64 = 0;
 /// The shortest delay between two attempts.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 
@@ -78,7 +80,7 @@ pub(super) enum Question {
 /// What a voter answers. The encoding is a part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// The node is no voter, or cannot confirm the token yet.
+    /// The node is not a voter, or cannot confirm the token yet.
     Unavailable,
     Recovered(TokenReport),
     /// The highest token, and for each holder whether it has the vote.
@@ -93,16 +95,17 @@ pub(super) struct Fences {
     /// When this voter next asks for its highest token, if it lacks it.
     next_recovery: Backoff,
     recovery: Option<Round>,
-    /// Since when a sync is needed.
+    /// Since when the highest token has needed a sync, which propagates it to a quorum.
     sync_since: Option<Instant>,
     next_sync: Backoff,
     sync: Option<Ballot>,
+    /// The requests for the next ballot. Only one ballot is in flight at a time.
     waiting: VecDeque<Pending>,
     backoff_until: Instant,
     ballot: Option<Ballot>,
     /// The requests that have ended, each with its token if it got one.
     pub(super) results: Vec<(TokenRequest, Option<u64>)>,
-    /// The leases whose requests are tried again. A renewal gets the votes that their holders lack.
+    /// The leases to renew early, because their holders lacked the votes to confirm a token.
     pub(super) to_renew: Vec<ProcessName>,
 }
 
@@ -126,7 +129,7 @@ struct Round {
 #[derive(Debug)]
 struct Ballot {
     round: Round,
-    /// Zero while the ballot reads.
+    /// The token to confirm, or [`READ_ONLY`] in the first of the two rounds.
     fence: u64,
     requests: Vec<Pending>,
 }
@@ -168,8 +171,9 @@ impl Fences {
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>, options: &LeaseOptions) {
         self.last_round = FIRST_ROUND | cx.now().as_nanos();
         self.highest.start(cx.now(), cx.me());
-        if options.is_voter(cx.me().node) && !self.highest.raise(cx, 0) {
-            // By then all rounds have ended in which this voter confirmed a token before its restart.
+        if options.is_voter(cx.me().node) && !self.highest.raise(cx, READ_ONLY) {
+            // This voter has no token. Delay the recovery until all rounds that it answered before its restart
+            // have ended, or the other voters' reports could miss a token that it has confirmed.
             self.next_recovery.begin(cx.now() + options.start_wait() / 2);
         }
         if options.previous.is_some() {
@@ -190,15 +194,18 @@ impl Fences {
     }
 
     pub(super) fn request(&mut self, now: Instant, request: TokenRequest) {
-        match self.waiting.len() < MAX_LEASES {
-            true => self.waiting.push_back(Pending { request, since: now }),
-            false => self.results.push((request, None)),
+        if self.waiting.len() < MAX_LEASES {
+            self.waiting.push_back(Pending { request, since: now });
+        } else {
+            self.results.push((request, None));
         }
     }
 
-    /// Handles the mail that concerns fencing tokens, and leaves the rest.
+    /// Consumes the requests and answers in `mail` that concern fencing tokens.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds, mail: &mut Mail) {
-        for (from, message) in mail.messages.extract_if(.., |(_, it)| it.round >= FIRST_ROUND) {
+        for (from, message) in
+            mail.messages.extract_if(.., |(_, message)| message.round >= FIRST_ROUND)
+        {
             let LeaseMessage { round, is_answer, content } = message;
             if is_answer {
                 let answer = read_whole(&content).unwrap_or(Answer::Unavailable);
@@ -207,10 +214,10 @@ impl Fences {
                 }
                 continue;
             }
-            let question = content.strip_prefix(&[QUESTION]).and_then(|it| read_whole(it).ok());
+            let question = content.strip_prefix(&[QUESTION]).and_then(|body| read_whole(body).ok());
             let answer = question.map(|question| self.answer(cx, rounds, &question));
             let content = write_whole(&answer.unwrap_or(Answer::Unavailable)).unwrap_or_default();
-            send(cx, from, (round, true), content);
+            send_answer(cx, from, round, content);
         }
         let peers = &rounds.peers;
         if mail.routes.iter().any(|(node, _)| peers.quorum.nodes().contains(node)) {
@@ -227,14 +234,15 @@ impl Fences {
         let now = cx.now();
         let peers = &rounds.peers;
         self.run_recovery(cx, peers);
-        self.highest.raise(cx, 0);
+        // Starts a write to the store if one is due, such as a retry.
+        self.highest.raise(cx, READ_ONLY);
         loop {
             if let Some(ballot) = self.ballot.take_if(|ballot| ballot.is_decided(now, peers)) {
                 self.on_ballot_decided(cx, rounds, ballot);
             } else if self.ballot.is_none() && !self.waiting.is_empty() && now >= self.backoff_until
             {
                 let requests = self.waiting.drain(..self.waiting.len().min(MAX_HOLDERS)).collect();
-                self.ballot = Some(self.begin_ballot(cx, rounds, 0, requests));
+                self.ballot = Some(self.begin_ballot(cx, rounds, READ_ONLY, requests));
             } else {
                 break;
             }
@@ -247,6 +255,7 @@ impl Fences {
         self.rounds().map(|round| round.until).chain(due.into_iter().flatten()).min()
     }
 
+    /// Asks the other voters for their highest tokens, until this voter has recovered its own.
     fn run_recovery(&mut self, cx: &mut ActorContext<'_>, peers: &Peers) {
         let now = cx.now();
         if self.next_recovery.take(now) {
@@ -259,21 +268,22 @@ impl Fences {
         });
         self.highest.recover(cx.me(), peers, &reports.collect::<Vec<_>>());
         if self.highest.get().is_none() {
-            // Too few voters may be connected for a long time. A new one is asked at once.
+            // The outage may be long, so back off. `on_mail` retries at once when a voter connects.
             self.next_recovery.on_failure(now, peers.options.min_length());
         }
     }
 
+    /// Advances a sync: reads the highest token from a quorum, then raises a quorum above it.
     fn run_sync(&mut self, cx: &mut ActorContext<'_>, rounds: &Rounds) {
         let now = cx.now();
         let peers = &rounds.peers;
         if self.next_sync.take(now) {
-            self.sync = Some(self.begin_ballot(cx, rounds, 0, Vec::new()));
+            self.sync = Some(self.begin_ballot(cx, rounds, READ_ONLY, Vec::new()));
         }
         while let Some(ballot) = self.sync.take_if(|ballot| ballot.is_decided(now, peers)) {
             if !ballot.is_confirmed(peers, None) {
                 self.next_sync.on_failure(now, peers.options.min_length());
-            } else if ballot.fence == 0 {
+            } else if ballot.fence == READ_ONLY {
                 self.sync = Some(self.begin_ballot(cx, rounds, ballot.next_fence(), Vec::new()));
             } else {
                 self.sync_since = None;
@@ -296,7 +306,8 @@ impl Fences {
         Ballot { round, fence, requests }
     }
 
-    /// Goes on with the holders that a majority has confirmed. The others try again for half a lease.
+    /// Advances the requests that a quorum has confirmed: from the read round to the raise round, or from there
+    /// to their result. The other requests are retried for half a lease length.
     fn on_ballot_decided(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -322,20 +333,24 @@ impl Fences {
                 self.results.push((pending.request, None));
             }
         }
-        if ballot.fence > 0 {
-            self.results.extend(confirmed.into_iter().map(|it| (it.request, Some(ballot.fence))));
+        if ballot.fence != READ_ONLY {
+            self.results
+                .extend(confirmed.into_iter().map(|pending| (pending.request, Some(ballot.fence))));
         } else if !confirmed.is_empty() {
             self.ballot = Some(self.begin_ballot(cx, rounds, ballot.next_fence(), confirmed));
         }
     }
 
+    /// Sends a request to all connected voters that support fencing tokens.
     fn ask(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, question: &Question) -> Round {
         self.last_round += 1;
         let number = self.last_round;
         let content = write_question(question);
         let mut awaited = peers.quorum.nodes().to_vec();
         awaited.retain(|voter| peers.route(*voter) >= VoterRoute::Fences);
-        awaited.iter().for_each(|voter| send(cx, *voter, (number, false), content.clone()));
+        for &voter in &awaited {
+            send_request(cx, voter, number, content.clone());
+        }
         let until = cx.now() + peers.options.min_length() / 4;
         Round { number, until, awaited, answers: Vec::new() }
     }
@@ -352,12 +367,14 @@ impl Fences {
             Question::Recover(asking) => Answer::Recovered(self.highest.report(cx.me(), *asking)),
             Question::Raise(fence, holders) => {
                 let has_vote = |(name, holder): &(ProcessName, ProcessId)| {
-                    rounds.votes.owner(cx.now(), name).is_some_and(|it| it.process == *holder)
+                    rounds.votes.owner(cx.now(), name).is_some_and(|owner| owner.process == *holder)
                 };
                 let votes = holders.iter().take(MAX_HOLDERS).map(has_vote).collect();
                 let is_raised = *fence <= MAX_FENCE && self.highest.raise(cx, *fence);
-                let highest = self.highest.get().filter(|_| is_raised);
-                highest.map_or(Answer::Unavailable, |highest| Answer::Raised(highest, votes))
+                match self.highest.get() {
+                    Some(highest) if is_raised => Answer::Raised(highest, votes),
+                    _ => Answer::Unavailable,
+                }
             }
         }
     }
@@ -382,6 +399,7 @@ impl Round {
 }
 
 impl Ballot {
+    /// The positive answers: each voter, its highest token, and which holders have its vote.
     fn raised(&self) -> impl Iterator<Item = (NodeId, u64, &[bool])> {
         self.round.answers.iter().filter_map(|(voter, answer)| match answer {
             Answer::Raised(highest, votes) => Some((*voter, *highest, &votes[..])),
@@ -395,22 +413,23 @@ impl Ballot {
 
     /// Whether enough voters have confirmed the ballot, for the holder at this index if there is one.
     ///
-    /// During a change, one set of voters may include nodes that keep no token. They count as if they had
-    /// confirmed: no holder relies on that set alone before they restart, and each restart begins a sync.
+    /// During a reconfiguration, a new voter that still runs with the old options keeps no token. It counts as
+    /// having confirmed, provided that a real majority of one voter set has. That is safe because no holder relies
+    /// on the new set alone until those voters have restarted, and each restart syncs the token.
     fn is_confirmed(&self, peers: &Peers, index: Option<usize>) -> bool {
         let has_vote = |votes: &[bool]| index.is_none_or(|index| votes.get(index) == Some(&true));
         let confirms = |voter| {
             !peers.differs(voter)
-                && self.raised().any(|(it, _, votes)| it == voter && has_vote(votes))
+                && self.raised().any(|(from, _, votes)| from == voter && has_vote(votes))
         };
-        peers.quorum.is_met(|voter| confirms(voter) || peers.is_guest_voter(voter))
+        peers.quorum.is_met(|voter| confirms(voter) || peers.is_tokenless_voter(voter))
             && peers.options.voter_sets().any(|set| is_majority(&set.voters, confirms))
     }
 
     fn is_decided(&self, now: Instant, peers: &Peers) -> bool {
-        let is_confirmed = |index| self.is_confirmed(peers, index);
-        self.round.is_over(now)
-            || is_confirmed(None) && (0..self.requests.len()).map(Some).all(is_confirmed)
+        let are_all_confirmed =
+            || (0..self.requests.len()).all(|index| self.is_confirmed(peers, Some(index)));
+        self.round.is_over(now) || (self.is_confirmed(peers, None) && are_all_confirmed())
     }
 }
 

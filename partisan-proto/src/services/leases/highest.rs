@@ -1,4 +1,4 @@
-//! The highest fencing token of one voter, and how it outlasts a restart.
+//! The highest fencing token of one voter, and how it survives a restart.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,14 +9,14 @@ use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant, NodeId, ProcessId, write_whole};
 
-/// A voter stores a token this far above its highest, so that few questions wait for its disk.
+/// A voter persists a token this far above its highest, so that few requests have to wait for the disk.
 const RESERVE: u64 = 256;
-/// The delay after a store that failed.
+/// The delay before a failed write is retried.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The greatest incarnation that counts as a time of day. It leaves half of all tokens.
+/// Caps the token that is derived from the clock, so that half of the token range always remains.
 const MAX_INITIAL_TOKEN: u64 = super::MAX_FENCE / 2;
-/// How far ahead of its clock a voter without a store holds tokens back. Tokens grow one by one, so a token
-/// beyond that comes from a voter whose clock is ahead, and waiting for it could take hours.
+/// A voter without a store delays a token that is up to this many milliseconds ahead of its clock. Tokens grow
+/// one by one, so a larger lead comes from a voter whose clock is ahead, and waiting for it could take hours.
 const MAX_LEAD: u64 = 16;
 
 /// A token that is at least as high as all that this voter has ever confirmed.
@@ -35,7 +35,7 @@ pub(super) struct HighestToken {
 struct Store {
     server: Server,
     stored: u64,
-    /// The call that is open, and the token that it stores.
+    /// The write in flight: its call number, and the token that it stores.
     call: Option<(u64, u64)>,
     /// Why the last call has failed, and when the next one may begin.
     failure: Option<(String, Instant)>,
@@ -63,8 +63,8 @@ impl HighestToken {
         self.token
     }
 
-    /// Goes on above the time of day at which the node started. The stored token may be out of date: its
-    /// directory was restored, or other voters have served the same database meanwhile.
+    /// Raises a stored token to the node's start time. The stored token may be stale, because it was restored
+    /// from a backup, or because other voters have issued tokens for the same database meanwhile.
     pub(super) fn start(&mut self, now: Instant, me: ProcessId) {
         self.started = now;
         self.token = self.token.map(|stored| stored.max(initial_token(me)));
@@ -72,15 +72,18 @@ impl HighestToken {
 
     /// Why the token cannot be stored at present.
     pub(super) fn store_error(&self) -> Option<&str> {
-        Some(&self.store.as_ref()?.failure.as_ref()?.0)
+        let (error, _) = self.store.as_ref()?.failure.as_ref()?;
+        Some(error)
     }
 
     /// When to call [`HighestToken::raise`], so that a store that has failed is tried again.
     pub(super) fn retry_at(&self) -> Option<Instant> {
-        Some(self.store.as_ref().filter(|store| store.call.is_none())?.failure.as_ref()?.1)
+        let store = self.store.as_ref()?;
+        let (_, retry_at) = store.failure.as_ref()?;
+        store.call.is_none().then_some(*retry_at)
     }
 
-    /// What the lease server `me` says to `asking`.
+    /// Answers the recovery request of the lease server `asking`.
     pub(super) fn report(&self, me: ProcessId, asking: ProcessId) -> TokenReport {
         match self.token {
             None => TokenReport::Lost(me),
@@ -89,8 +92,8 @@ impl HighestToken {
         }
     }
 
-    /// Recovers the token from the reports of one round, if they are enough. During a change,
-    /// both sets of voters must be enough.
+    /// Recovers the token from the other voters' reports, if enough of them have answered. During a
+    /// reconfiguration, that must hold for both voter sets.
     pub(super) fn recover(
         &mut self,
         me: ProcessId,
@@ -111,9 +114,13 @@ impl HighestToken {
                 }
             }
         }
-        // Each majority that has confirmed a token includes one of the voters that have kept theirs.
-        let is_covered = |voters| is_founder || !is_majority(voters, |it| !kept.contains(&it));
-        let is_lost = |voter| lost.iter().any(|it| it.node == voter) || peers.is_guest_voter(voter);
+        // If the voters that reported no token are not a majority, every past quorum overlaps `kept`. Then
+        // `highest` covers every token that was ever confirmed.
+        let is_covered =
+            |voters| is_founder || !is_majority(voters, |voter| !kept.contains(&voter));
+        let is_lost = |voter| {
+            lost.iter().any(|server| server.node == voter) || peers.is_tokenless_voter(voter)
+        };
         let sets = || peers.options.voter_sets().map(|set| &set.voters[..]);
         if sets().all(is_covered) {
             self.token = Some(highest);
@@ -124,8 +131,8 @@ impl HighestToken {
         }
     }
 
-    /// Raises the token. Returns whether the voter may confirm `token`: a restart cannot make it
-    /// forget that one unnoticed.
+    /// Raises the highest token to `token`, and refills the persisted reserve if it runs low. Returns whether
+    /// the voter may confirm `token`: with a store once it is durable, and otherwise once the clock has reached it.
     pub(super) fn raise(&mut self, cx: &mut ActorContext<'_>, token: u64) -> bool {
         let Some(highest) = &mut self.token else { return false };
         if self.store.is_none() && token > *highest && is_ahead_of_clock(cx, self.started, token) {
@@ -133,9 +140,9 @@ impl HighestToken {
         }
         *highest = token.max(*highest);
         let Some(store) = &mut self.store else { return true };
-        let is_due = store.stored < highest.saturating_add(RESERVE / 2);
+        let is_reserve_low = store.stored < highest.saturating_add(RESERVE / 2);
         let is_backing_off = store.failure.as_ref().is_some_and(|(_, until)| cx.now() < *until);
-        if is_due && store.call.is_none() && !is_backing_off {
+        if is_reserve_low && store.call.is_none() && !is_backing_off {
             let next = highest.saturating_add(RESERVE);
             let payload = write_whole(&next).unwrap_or_default();
             store.call = Some((cx.call(store.server.clone(), payload, None), next));
@@ -163,9 +170,10 @@ impl HighestToken {
 /// milliseconds, so they would hand out a higher token a second time.
 fn is_ahead_of_clock(cx: &ActorContext<'_>, started: Instant, token: u64) -> bool {
     // The time of day may have been set back, or the driver may have none.
-    let counted =
+    let start_plus_uptime =
         Duration::from_millis(initial_token(cx.me())).saturating_add(cx.now().since(started));
-    let clock = u64::try_from(cx.time_of_day().max(counted).as_millis()).unwrap_or(u64::MAX);
+    let clock =
+        u64::try_from(cx.time_of_day().max(start_plus_uptime).as_millis()).unwrap_or(u64::MAX);
     (1..=MAX_LEAD).contains(&token.saturating_sub(clock))
 }
 

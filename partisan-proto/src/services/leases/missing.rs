@@ -69,8 +69,9 @@ pub(super) fn missing_voters(peers: &Peers) -> Option<String> {
 /// Whether two names differ only in case, or in a host or a domain that one of them lacks.
 fn is_similar(one: &str, other: &str) -> bool {
     let shorter = one.len().min(other.len());
-    let is_whole = |name: &str| matches!(name.as_bytes().get(shorter), None | Some(b'@' | b'.'));
+    let ends_at_boundary =
+        |name: &str| matches!(name.as_bytes().get(shorter), None | Some(b'@' | b'.'));
     one.as_bytes()[..shorter].eq_ignore_ascii_case(&other.as_bytes()[..shorter])
-        && is_whole(one)
-        && is_whole(other)
+        && ends_at_boundary(one)
+        && ends_at_boundary(other)
 }

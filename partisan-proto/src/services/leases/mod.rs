@@ -50,8 +50,9 @@
 //! # Why it is safe
 //!
 //! - Any two quorums share a voter, and a voter votes for one process at a time.
-//! - A holder counts from before it asked, and a voter from when it answered. The holder renews after 1/4 of the
-//!   length, is killed after 3/4, and may finish a step until 7/8. The last eighth allows for clock drift.
+//! - A holder measures its lease from the time it sent the request, and a voter from the later time at which it
+//!   answered. The holder renews after 1/4 of the length and is killed after 3/4. A handler that is already running
+//!   may finish until 7/8. The last eighth allows for clock drift.
 //! - The node kills the holder, not the lease server, because a kill that waits in a mailbox comes too late.
 //! - A renewal counts only if it succeeds before the holder's deadline, so the votes never have a gap. The
 //!   monotonic clock may stop while a machine is suspended, so the deadline also applies by the time of day.
@@ -114,25 +115,25 @@
 //! | first | B, [previous](LeaseOptions::previous) A | A, B, or both | a majority of A and one of B |
 //! | second | B | B, or both | a majority of B |
 //!
-//! - Every lease server votes when it is asked, also if its own options do not name it. So the voters of B count
-//!   before their first restart, and those of A after their second.
-//! - The voters decide when A ends: a voter that still has A counts only together with a majority of A. So a node
-//!   that the first rollout has missed is no second holder until most voters of B have dropped A. From then on
-//!   it is contradicted, if it or the voters of A are connected to them.
-//! - A node with both counts with the shorter length as a holder, and with the longer one as a voter.
-//! - A node with both propagates the highest fencing token to all voters when it starts, and again whenever a
-//!   node of another rollout disconnects.
+//! - Every lease server votes when it is asked, even if its own options do not list it as a voter. So the voters
+//!   of B can vote before their first restart, and those of A after their second.
+//! - The vote of a voter that still has A counts only together with a majority of A. This covers a node that the
+//!   first rollout has missed: its quorums overlap all others until most voters of B have dropped A. After that,
+//!   the node is contradicted (see below), provided that it or the voters of A are connected to those of B.
+//! - A node with both options uses the shorter length as a holder, and the longer one as a voter.
+//! - A node with both options propagates the highest fencing token to all voters when it starts, and again
+//!   whenever a node at another stage of the change disconnects.
 //!
-//! Connected lease servers compare their options. A node is *contradicted* if nodes that it does not vote
-//! for include a majority of their own voters. One node alone contradicts no cluster. A contradicted node
-//! kills its holders, and gives no votes until the others have been gone for the length of a lease.
-//! [`LeaseStatus`] reports it. Nodes that are not connected cannot notice each other.
+//! Connected lease servers compare their options. A node is *contradicted* if peers with incompatible options
+//! have a quorum of their own, and so could elect a second holder. A single misconfigured node never contradicts a
+//! cluster. A contradicted node kills its holders, and does not vote until those peers have been gone for one
+//! lease length. [`LeaseStatus`] reports it. Nodes that are not connected cannot detect a conflict.
 
 mod backoff;
 mod bids;
 mod clocks;
+mod conflicts;
 mod declaration;
-mod dissent;
 mod fences;
 mod highest;
 mod missing;
@@ -202,7 +203,7 @@ pub struct VoteRequest {
     pub name: ProcessName,
     /// The process that wants the lease.
     pub holder: ProcessId,
-    /// The number of the attempt, which grows.
+    /// The attempt number, which increases with each request of the sender.
     pub attempt: u64,
     /// The options of the asking server.
     pub options: LeaseOptions,
@@ -211,8 +212,8 @@ pub struct VoteRequest {
 /// The reply of a lease server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseReply {
-    /// The process holds the lease. Without another reply, it may work until this time of its node's
-    /// clock.
+    /// The process holds the lease, and may work until this time on its node's clock. It can ask again to
+    /// learn of a renewal.
     Held(Instant),
     /// The request was carried out.
     Done,
@@ -224,7 +225,7 @@ pub enum LeaseReply {
     Unavailable,
     /// The process runs on another node: ask the server there.
     NotHere,
-    /// The node that asks and this node have different [`LeaseOptions`], and one of them must not go on.
+    /// The [`LeaseOptions`] of the requesting node conflict with those of the given node.
     OtherOptions(NodeId),
     /// The processes of this node hold [`MAX_LEASES`] leases, or as many requests wait.
     Full,
@@ -233,6 +234,6 @@ pub enum LeaseReply {
 /// What lease servers tell each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseCast {
-    /// A process does not need the votes of this attempt and of earlier ones.
+    /// Releases the votes that a process got in this attempt or an earlier one.
     GiveBack(ProcessName, ProcessId, u64),
 }

@@ -1,17 +1,17 @@
 //! The voters and the length of leases, and how two nodes compare them.
 
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use alloc::{format, vec};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Duration, Instant, NodeId, NodeName};
 
-/// Ends the list of voters in the encoding, if more follows. No name has this identifier.
+/// Separates the voters from the extension in [`Encoded`]. No node name hashes to this identifier.
 const END: NodeId = NodeId::from_u64(0);
-/// The most voters that a description names.
+/// The maximum number of voters that a diagnostic lists.
 pub(super) const MAX_NAMED: usize = 16;
 
 /// The nodes that vote, and how long a vote counts. All nodes must have the same, except during a change
@@ -23,20 +23,23 @@ pub struct LeaseOptions {
     pub(super) current: VoterSet,
     pub(super) previous: Option<VoterSet>,
     pub(super) is_single_node: bool,
-    /// The names of the voters, as far as they are known. They serve only descriptions.
+    /// The known names of the voters, used only in diagnostics.
     pub(super) names: Vec<NodeName>,
 }
 
-/// One set of voters, with its length. Two holders under the same set need a common voter.
+/// A set of voters and its lease length. Any two majorities of one set overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct VoterSet {
     pub(super) voters: Vec<NodeId>,
     pub(super) length: Duration,
 }
 
-/// The encoding of 0.1.1, which has no room for more fields. So the list of voters may go on behind [`END`]:
-/// with nothing for a single node, or with the previous length in nanoseconds and the previous voters. A
-/// node before 0.1.3 finds such options different from its own.
+/// The wire format, which has no room for more fields. Extensions are therefore appended to `voters`:
+///
+/// - `[voters.., END]` for a single node.
+/// - `[voters.., END, previous length in nanoseconds, previous voters..]` during a reconfiguration.
+///
+/// A node before 0.1.3 reads these as a different list of voters, and so refuses to vote.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "LeaseOptions")]
 struct Encoded {
@@ -60,17 +63,18 @@ impl LeaseOptions {
     /// outstanding when such a node starts, so it votes at once. Use this for development, and for a service
     /// on one machine.
     ///
-    /// These options agree with no other node, so they are no step of a [change](Self::previous). To grow, first
-    /// restart the node with [`LeaseOptions::new`] and the same voter. To go the other way, first stop all other
-    /// nodes: their holders would go on beside those of this one.
+    /// These options conflict with those of every other node, so they cannot be part of a
+    /// [reconfiguration](Self::previous). To grow into a cluster, first restart the node with
+    /// [`LeaseOptions::new`] and the same voter. To shrink to a single node, first stop all other nodes, or a
+    /// lease could have two holders.
     #[must_use]
     pub fn single_node(node: &NodeName) -> Self {
         Self { is_single_node: true, ..Self::new(core::slice::from_ref(node)) }
     }
 
-    /// Sets how long a lease lasts without being renewed, at least a second. After the end of its
-    /// node, a name is free after this time. Holders renew their leases from a quarter of it on, and
-    /// are killed a quarter before its end.
+    /// Sets how long a lease lasts without renewal, at least a second. This is the failover time after the
+    /// holder's node dies. Renewal begins after a quarter of the length, and a holder that cannot renew is
+    /// killed after three quarters.
     #[must_use]
     #[doc(alias = "ttl")]
     pub fn length(mut self, length: Duration) -> Self {
@@ -78,8 +82,8 @@ impl LeaseOptions {
         self
     }
 
-    /// Names the voters and the length that the cluster has had so far, in order to change them. Restart all
-    /// nodes in turn with the result, and then once more without `previous`. The
+    /// Sets the cluster's old voters and length, for a reconfiguration. Do one rolling restart with the
+    /// result, and then another without `previous`. The
     /// [module](super#changing-the-options) has the rules.
     ///
     /// ```
@@ -114,8 +118,8 @@ impl LeaseOptions {
         self.voter_sets().any(|set| set.voters.contains(&node))
     }
 
-    /// Returns how long a holder may work after it asked for the votes that it got. The rest of the length
-    /// makes up for clocks of other speeds.
+    /// Returns how long a holder may work, measured from its last successful request for votes. The rest of
+    /// the lease length allows for clock drift.
     #[must_use]
     pub fn working_time(&self) -> Duration {
         self.min_length() * 7 / 8
@@ -129,13 +133,13 @@ impl LeaseOptions {
         [&self.current].into_iter().chain(&self.previous)
     }
 
-    /// The voter set that a node had before the change began, if it takes part in one.
+    /// The previous voter set during a reconfiguration, and otherwise the current one.
     pub(super) fn oldest(&self) -> &VoterSet {
         self.previous.as_ref().unwrap_or(&self.current)
     }
 
-    /// Whether two different nodes with these options vote for each other. Two changes at once do not agree:
-    /// each could let go of the voters that the other one relies on.
+    /// Whether two different nodes with these options vote for each other. Two different reconfigurations
+    /// conflict, because each could drop the voters that the other relies on.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         let is_shared = |set| other.voter_sets().any(|theirs| theirs == set);
         match (&self.previous, &other.previous) {
@@ -170,7 +174,7 @@ impl LeaseOptions {
     }
 
     /// Rounds a time down, so that renewals that are due at about the same time share a message.
-    pub(super) fn slot(&self, at: Instant) -> Instant {
+    pub(super) fn batch_time(&self, at: Instant) -> Instant {
         let width = nanoseconds(self.min_length() / 32).max(1);
         Instant::from_nanos(at.as_nanos() / width * width)
     }
@@ -181,15 +185,18 @@ impl LeaseOptions {
         name.map_or_else(|| format!("node {node}"), NodeName::to_string)
     }
 
-    /// The options in words. It leaves out the voters or the length if `other` has the same.
+    /// Formats the options for a diagnostic. Omits the voters or the length if `other` has the same.
     pub(super) fn describe(&self, other: Option<&Self>) -> String {
         let is_plain = |options: &Self| options.previous.is_none() && !options.is_single_node;
-        let theirs = other.filter(|other| is_plain(self) && is_plain(other)).map(|it| &it.current);
+        let theirs =
+            other.filter(|other| is_plain(self) && is_plain(other)).map(|other| &other.current);
         let describe = |VoterSet { voters, length }: &VoterSet| {
             let mut names: Vec<_> =
                 voters.iter().take(MAX_NAMED).map(|voter| self.name_of(*voter)).collect();
             names.sort_unstable();
-            names.extend((voters.len() > MAX_NAMED).then(|| "and more".into()));
+            if voters.len() > MAX_NAMED {
+                names.push("and more".into());
+            }
             let names = names.join(", ");
             match theirs {
                 Some(theirs) if theirs.voters == *voters => format!("the length {length:?}"),
@@ -226,12 +233,13 @@ impl Eq for LeaseOptions {}
 impl From<LeaseOptions> for Encoded {
     fn from(options: LeaseOptions) -> Self {
         let VoterSet { mut voters, length } = options.current;
-        voters.extend(match options.previous {
-            Some(VoterSet { voters, length }) => {
-                [vec![END, NodeId::from_u64(nanoseconds(length))], voters].concat()
-            }
-            None => Vec::from_iter(options.is_single_node.then_some(END)),
-        });
+        if let Some(previous) = options.previous {
+            voters.push(END);
+            voters.push(NodeId::from_u64(nanoseconds(previous.length)));
+            voters.extend(previous.voters);
+        } else if options.is_single_node {
+            voters.push(END);
+        }
         Self { voters, length }
     }
 }

@@ -17,7 +17,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Incarnation, NodeId, NodeName, write_whole};
 use crate::wire::LeaseMessage;
 
-/// The round of an [`Introduction`]. Rounds about votes count from one.
+/// The round number that marks an [`Introduction`]. Voting rounds have higher numbers.
 const INTRODUCTION: u64 = 0;
 
 /// What one lease server knows of the others.
@@ -26,21 +26,23 @@ pub(super) struct Peers {
     pub(super) options: LeaseOptions,
     pub(super) me: NodeId,
     pub(super) incarnation: Incarnation,
-    /// `None` until the node has sent mail. A second lease server of a node never gets any.
+    /// This node's name, known from the first [`Mail`]. Only the first lease server of a node receives mail.
     pub(super) name: Option<NodeName>,
     pub(super) quorum: Quorum,
     routes: OrderedMap<NodeId, VoterRoute>,
     /// The connected nodes that run a lease server.
     pub(super) servers: OrderedMap<NodeId, Server>,
-    /// Whether another node counts the votes of this one. `None` until a voter has told.
+    /// Whether any peer treats this node as a voter. `None` until a peer says so, or a voter denies it.
     pub(super) is_counted: Option<bool>,
+    /// The [`LeaseCall::Compare`] calls in flight to legacy peers.
     comparisons: PendingCalls<LeaseReply, NodeId>,
+    /// When to retry those calls.
     pub(super) compare: Backoff,
     /// Whether `servers` has changed.
     pub(super) has_changed: bool,
-    /// Whether a compatible server at another step of a reconfiguration has gone. It may have issued tokens
-    /// that the new voters lack.
-    pub(super) has_step_ended: bool,
+    /// Set when a compatible peer at another stage of a reconfiguration disconnects. It may have issued fencing
+    /// tokens that the new voters lack.
+    pub(super) needs_token_sync: bool,
 }
 
 /// The lease server of a connected node.
@@ -52,8 +54,8 @@ pub(super) struct Server {
     pub(super) incarnation: Incarnation,
 }
 
-/// What a lease server tells of itself, as a question and as the answer. The encoding is a part of the wire
-/// format. A reader ignores bytes behind it.
+/// The handshake that lease servers send in both directions. The encoding is a part of the wire format.
+/// Readers ignore trailing bytes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub(super) options: LeaseOptions,
@@ -78,11 +80,12 @@ impl Peers {
             comparisons: PendingCalls::new(),
             compare: Backoff::default(),
             has_changed: false,
-            has_step_ended: false,
+            needs_token_sync: false,
         }
     }
 
-    /// How another node is asked. Every node takes calls.
+    /// Returns the protocol to use with a peer. A server that has had no [`Mail`] knows no sessions, and falls
+    /// back to calls, which every node supports.
     pub(super) fn route(&self, node: NodeId) -> VoterRoute {
         let otherwise =
             if self.name.is_some() { VoterRoute::Unreachable } else { VoterRoute::Calls };
@@ -100,7 +103,8 @@ impl Peers {
 
     /// Whether a node is known to vote for this one.
     pub(super) fn agrees(&self, node: NodeId) -> bool {
-        node == self.me || self.options_of(node).is_some_and(|it| it.agrees_with(&self.options))
+        node == self.me
+            || self.options_of(node).is_some_and(|theirs| theirs.agrees_with(&self.options))
     }
 
     /// Whether a node is known to refuse this one.
@@ -109,11 +113,11 @@ impl Peers {
     }
 
     /// Whether a node gives votes, but keeps no fencing token because its own options do not name it.
-    pub(super) fn is_guest_voter(&self, node: NodeId) -> bool {
+    pub(super) fn is_tokenless_voter(&self, node: NodeId) -> bool {
         self.agrees(node) && self.options_of(node).is_some_and(|options| !options.is_voter(node))
     }
 
-    /// Handles the mail that concerns sessions and introductions, and leaves the rest.
+    /// Applies the session changes in `mail`, and consumes its introductions.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: &mut Mail) {
         self.name = mail.name.take().or_else(|| self.name.take());
         for &(node, route) in &mail.routes {
@@ -129,7 +133,9 @@ impl Peers {
                 _ => self.compare.begin(cx.now()),
             }
         }
-        for (from, message) in mail.messages.extract_if(.., |(_, it)| it.round == INTRODUCTION) {
+        for (from, message) in
+            mail.messages.extract_if(.., |(_, message)| message.round == INTRODUCTION)
+        {
             if self.route(from) == VoterRoute::Introductions {
                 self.on_introduction(from, postcard::from_bytes(&message.content).ok());
                 if !message.is_answer {
@@ -143,8 +149,9 @@ impl Peers {
     pub(super) fn on_signal(&mut self, cx: &ActorContext<'_>, signal: &Signal) {
         let Some((node, reply)) = self.comparisons.take(signal) else { return };
         let options = match reply {
-            _ if !self.takes_comparisons(node) => return,
-            Ok(LeaseReply::Done) => Some(self.for_older_nodes()),
+            // The peer has disconnected or was upgraded while the call was in flight.
+            _ if !self.is_legacy(node) => return,
+            Ok(LeaseReply::Done) => Some(self.legacy_options()),
             Ok(LeaseReply::OtherOptions(_)) => None,
             // Its lease server may start later, and will not say so.
             _ => return self.compare.on_failure(cx.now(), self.options.min_length()),
@@ -153,15 +160,15 @@ impl Peers {
         self.set(node, Some(Server { options, name: None, incarnation: Incarnation(0) }));
     }
 
-    /// Asks the nodes before 0.1.3 whose options are not known, when that is due.
+    /// Sends [`LeaseCall::Compare`] to the legacy peers whose options are unknown, if a retry is due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
         if !self.compare.take(cx.now()) {
             return;
         }
         self.comparisons.retain(cx, |_| false);
-        let call = LeaseCall::Compare(self.for_older_nodes());
+        let call = LeaseCall::Compare(self.legacy_options());
         for &node in self.routes.keys() {
-            if self.takes_comparisons(node)
+            if self.is_legacy(node)
                 && !self.servers.contains_key(&node)
                 && let Ok(pending) = LeaseServer::on(node).call(cx, &call, None)
             {
@@ -170,57 +177,67 @@ impl Peers {
         }
     }
 
-    /// The options that a node before 0.1.3 has, if it agrees with this one.
-    pub(super) fn for_older_nodes(&self) -> LeaseOptions {
+    /// The options to present to a node before 0.1.3. It knows no reconfiguration, so it gets the old voter set.
+    pub(super) fn legacy_options(&self) -> LeaseOptions {
         let is_single_node = self.options.is_single_node;
         LeaseOptions { is_single_node, ..LeaseOptions::of(self.options.oldest().clone()) }
     }
 
-    fn takes_comparisons(&self, node: NodeId) -> bool {
+    fn is_legacy(&self, node: NodeId) -> bool {
         !matches!(self.route(node), VoterRoute::Unreachable | VoterRoute::Introductions)
     }
 
     fn introduce(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let Some(name) = self.name.clone() else { return };
-        let counts = |node: &NodeId| {
-            self.agrees(*node) && self.options_of(*node).is_some_and(|it| it.is_voter(to))
+        let treats_as_voter = |node: &NodeId| {
+            self.agrees(*node) && self.options_of(*node).is_some_and(|options| options.is_voter(to))
         };
         let introduction = Introduction {
             options: self.options.clone(),
             name,
             incarnation: self.incarnation,
             voter_names: Bounded::from_first(self.options.names.iter().cloned()),
-            counts_receiver: self.servers.keys().chain([&self.me]).any(counts),
+            counts_receiver: self.servers.keys().chain([&self.me]).any(treats_as_voter),
         };
-        send(cx, to, (INTRODUCTION, is_answer), write_whole(&introduction).unwrap_or_default());
+        send(cx, to, INTRODUCTION, is_answer, write_whole(&introduction).unwrap_or_default());
     }
 
-    /// A node without a lease server answers with nothing.
+    /// Records a peer's introduction. `None` means that the peer runs no lease server.
     fn on_introduction(&mut self, from: NodeId, introduction: Option<Introduction>) {
-        let server = introduction.map(|it| {
-            self.on_counted(from, it.counts_receiver && it.options.agrees_with(&self.options));
-            let options = LeaseOptions { names: it.voter_names.to_vec(), ..it.options };
-            let name = Some(it.name).filter(|name| name.id() == from);
-            Server { options: Some(options), name, incarnation: it.incarnation }
-        });
-        self.set(from, server);
+        let Some(Introduction { options, name, incarnation, voter_names, counts_receiver }) =
+            introduction
+        else {
+            return self.set(from, None);
+        };
+        self.on_counted(from, counts_receiver && options.agrees_with(&self.options));
+        let options = LeaseOptions { names: voter_names.to_vec(), ..options };
+        let name = (name.id() == from).then_some(name);
+        self.set(from, Some(Server { options: Some(options), name, incarnation }));
     }
 
-    /// Notes whether a peer counts the votes of this node. Only a voter can tell that nobody does.
+    /// Records whether a peer treats this node as a voter. A yes is final. A no counts only from a voter,
+    /// because only voters hear from all nodes that use leases.
     fn on_counted(&mut self, from: NodeId, is_counted: bool) {
-        if is_counted || self.options.is_voter(from) {
-            self.is_counted = Some(is_counted || self.is_counted == Some(true));
+        if is_counted {
+            self.is_counted = Some(true);
+        } else if self.options.is_voter(from) {
+            self.is_counted.get_or_insert(false);
         }
     }
 
     /// Records the lease server of a node, or with `None` that it has gone.
     pub(super) fn set(&mut self, node: NodeId, server: Option<Server>) {
         let options = server.as_ref().and_then(|server| server.options.as_ref());
-        if let Some(options) = options.filter(|it| it.agrees_with(&self.options)) {
+        if let Some(options) = options
+            && options.agrees_with(&self.options)
+        {
             self.quorum.learn(node, options);
         }
-        let before = self.options_of(node).filter(|before| Some(*before) != options);
-        self.has_step_ended |= before.is_some_and(|it| *it != self.options) && self.agrees(node);
+        let old_options = self.options_of(node);
+        let was_at_other_stage = self.agrees(node) && old_options != Some(&self.options);
+        if was_at_other_stage && old_options != options {
+            self.needs_token_sync = true;
+        }
         self.has_changed = true;
         match server {
             Some(server) => self.servers.insert(node, server),
@@ -229,13 +246,17 @@ impl Peers {
     }
 }
 
-/// Sends a question of a round, or its answer, to the lease server of a peer.
-pub(super) fn send(
-    cx: &mut ActorContext<'_>,
-    to: NodeId,
-    (round, is_answer): (u64, bool),
-    content: Bytes,
-) {
+/// Sends the request of a round to the lease server of a peer.
+pub(super) fn send_request(cx: &mut ActorContext<'_>, to: NodeId, round: u64, content: Bytes) {
+    send(cx, to, round, false, content);
+}
+
+/// Answers the request of a peer's round.
+pub(super) fn send_answer(cx: &mut ActorContext<'_>, to: NodeId, round: u64, content: Bytes) {
+    send(cx, to, round, true, content);
+}
+
+fn send(cx: &mut ActorContext<'_>, to: NodeId, round: u64, is_answer: bool, content: Bytes) {
     let content = Bounded::from_first(content);
     Order::Send(to, LeaseMessage { round, is_answer, content }).give(cx);
 }

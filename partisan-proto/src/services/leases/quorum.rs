@@ -11,7 +11,7 @@ use crate::types::NodeId;
 /// The voters that one node needs.
 #[derive(Debug)]
 pub(super) struct Quorum {
-    /// Each of the node's own voters, with the voters of the oldest voter set that it serves.
+    /// Each current voter, paired with the oldest voter set in that voter's own options.
     voters: Vec<(NodeId, Vec<NodeId>)>,
     /// The previous voters of the node's own options.
     previous: Vec<NodeId>,
@@ -30,7 +30,7 @@ impl Quorum {
         quorum
     }
 
-    /// Notes the options of a node. They stay when its session ends, for the votes that it has given.
+    /// Records the options of a voter. They are kept after it disconnects, because its votes may still count.
     pub(super) fn learn(&mut self, node: NodeId, options: &LeaseOptions) {
         if let Some((_, oldest)) = self.voters.iter_mut().find(|(voter, _)| *voter == node) {
             oldest.clone_from(&options.oldest().voters);
@@ -43,10 +43,13 @@ impl Quorum {
         &self.nodes
     }
 
-    /// Whether the nodes for which `has` holds are a quorum.
-    pub(super) fn is_met(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        let counts = |(voter, oldest): &&(_, Vec<_>)| has(*voter) && is_majority(oldest, &has);
-        2 * self.voters.iter().filter(counts).count() > self.voters.len()
+    /// Whether the nodes that satisfy `agrees` form a quorum.
+    pub(super) fn is_met(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        let counted = self
+            .voters
+            .iter()
+            .filter(|(voter, oldest_set)| agrees(*voter) && is_majority(oldest_set, &agrees));
+        2 * counted.count() > self.voters.len()
     }
 
     fn list_nodes(&mut self) {
@@ -57,7 +60,7 @@ impl Quorum {
     }
 }
 
-/// Whether `has` holds for more than half of these voters.
-pub(super) fn is_majority(voters: &[NodeId], has: impl Fn(NodeId) -> bool) -> bool {
-    2 * voters.iter().filter(|voter| has(**voter)).count() > voters.len()
+/// Whether more than half of these voters satisfy `agrees`.
+pub(super) fn is_majority(voters: &[NodeId], agrees: impl Fn(NodeId) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| agrees(**voter)).count() > voters.len()
 }

@@ -1,4 +1,8 @@
-//! Asks the voters. A *round* is one question to all of them, about many leases.
+//! Voting rounds, on both the requesting and the voting side.
+//!
+//! A *round* sends one request (a [`Question`]) to all voters. It batches many leases (its [`Subject`]s), and each
+//! voter answers with one [`Verdict`] per lease. Each lease is decided as soon as its [`Tally`] is conclusive.
+//! Legacy voters cannot read batches, and get one call per lease instead.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -6,8 +10,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::clocks::{Timestamp, WallClock};
-use super::dissent::Dissent;
-use super::peers::{Peers, send};
+use super::conflicts::Conflicts;
+use super::peers::{Peers, send_answer, send_request};
 use super::tally::{Outcome, Tally};
 use super::unconfirmed::Unconfirmed;
 use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
@@ -21,11 +25,12 @@ use crate::types::{
 };
 use crate::wire::LeaseMessage;
 
-/// The most leases in one round, and the bytes of their names at which a round is full.
+/// The maximum number of leases in one round.
 const MAX_SUBJECTS: usize = 256;
+/// A round is also full when its lease names reach this many bytes.
 const MAX_NAME_BYTES: usize = 16 << 10;
-/// The most leases in one round while there is no majority without voters that are asked with calls.
-const MAX_SUBJECTS_OF_CALLS: usize = 8;
+/// The maximum number of leases in a round whose quorum depends on legacy voters, which need one call per lease.
+const MAX_LEGACY_SUBJECTS: usize = 8;
 /// How many rounds of one kind may be undecided. Further leases wait, and then share a round.
 const MAX_UNDECIDED: usize = 16;
 /// A voter that owes this many answers is not asked, so that its queues do not overflow.
@@ -40,7 +45,7 @@ pub(super) enum Kind {
     Find,
 }
 
-/// The content of a [`LeaseMessage`] that asks. The answer is a list with one [`Verdict`] for each subject.
+/// The request of a round, sent in a [`LeaseMessage`]. The answer is a list with one [`Verdict`] for each subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Question {
     pub(super) kind: Kind,
@@ -56,8 +61,8 @@ pub(super) struct Subject {
     pub(super) name: ProcessName,
     /// The process of the sender. It has no meaning for [`Kind::Find`].
     pub(super) process: Serial,
-    /// For [`Kind::Release`], the last attempt whose votes are released. Votes are asked for with the
-    /// number of the round as their attempt.
+    /// For [`Kind::Release`], the last attempt whose votes are released. Unused for other kinds, whose attempt
+    /// is the round number.
     pub(super) attempt: u64,
 }
 
@@ -69,17 +74,17 @@ pub(super) type Item = (Subject, Option<Caller<LeaseReply>>);
 pub(super) struct Decision {
     pub(super) kind: Kind,
     pub(super) round: u64,
-    /// Votes are given after this time, so they count for at least the length of a lease from here on.
+    /// When the round began. All its votes were given later, so they last at least one lease length from here.
     pub(super) began: Timestamp,
     pub(super) item: Item,
     pub(super) outcome: Outcome,
 }
 
-/// This node as a voter, and its questions to all voters.
+/// The rounds that this node has in flight, and the votes that it has given.
 #[derive(Debug)]
 pub(super) struct Rounds {
     pub(super) peers: Peers,
-    pub(super) dissent: Dissent,
+    pub(super) conflicts: Conflicts,
     pub(super) votes: Votes,
     pub(super) clock: WallClock,
     /// How many answers each voter owes, if any.
@@ -88,10 +93,11 @@ pub(super) struct Rounds {
     unconfirmed: Unconfirmed,
     /// The number of undecided rounds of each kind.
     undecided: [usize; 4],
+    /// The number of the latest round.
     last: u64,
     /// The calls to voters, each with its round, its voter and the index of its subject.
     calls: PendingCalls<LeaseReply, (u64, NodeId, usize)>,
-    /// The number of the [`Order::Receive`].
+    /// Identifies the pending [`Order::Receive`], which the node answers with the next [`Mail`].
     receiving: u64,
     pub(super) decisions: Vec<Decision>,
 }
@@ -105,7 +111,7 @@ struct Round {
     undecided: usize,
     /// The voters from which a verdict may come.
     asked: Vec<NodeId>,
-    /// Those of them that were asked with a message, and have not answered it.
+    /// The voters that owe an answer to the batched request. Legacy voters are tracked in [`Rounds::calls`].
     awaited: Vec<NodeId>,
 }
 
@@ -114,7 +120,7 @@ impl Rounds {
         Self {
             votes: Votes::new(Instant::ZERO, options.max_length(), 0),
             peers: Peers::new(options),
-            dissent: Dissent::default(),
+            conflicts: Conflicts::default(),
             clock: WallClock::default(),
             unanswered: OrderedMap::new(),
             open: OrderedMap::new(),
@@ -177,46 +183,48 @@ impl Rounds {
         let options = self.options().clone();
         let question = Question { kind, options, incarnation: me.birth, subjects };
         let items: Vec<_> = items.into_iter().map(|item| Some((item, Tally::default()))).collect();
-        let asked = Vec::new();
-        let awaited = Vec::new();
         let mut round = Round {
             kind,
             began: self.clock.now(cx),
             undecided: items.len(),
             items,
-            asked,
-            awaited,
+            asked: Vec::new(),
+            awaited: Vec::new(),
         };
         let voters = self.peers.quorum.nodes().to_vec();
-        voters.iter().for_each(|voter| self.ask(cx, *voter, (number, &mut round), &question));
+        for &voter in &voters {
+            self.ask(cx, voter, number, &mut round, &question);
+        }
         self.open.insert(number, round);
         self.undecided[kind as usize] += 1;
-        let own = match voters.contains(&me.node) {
-            true => self.answer(cx.now(), me.node, number, &question),
-            false => Vec::new(),
+        let own_verdicts = if voters.contains(&me.node) {
+            self.answer(cx.now(), me.node, number, &question)
+        } else {
+            Vec::new()
         };
         if kind == Kind::Release {
             let others = voters.iter().copied().filter(|voter| *voter != me.node).collect();
             let until = cx.now() + self.options().max_length();
-            self.unconfirmed.add((number, until), others, question.subjects);
+            self.unconfirmed.add(number, until, others, question.subjects);
         }
         for voter in voters {
-            // A voter before 0.1.3 compares no options for a `Find`.
+            // Count a known conflict here, because a voter before 0.1.3 does not check the options of a `Find`.
             if self.peers.differs(voter) {
                 self.count_all(number, voter, &[], Verdict::OtherOptions);
             }
         }
-        self.count_all(number, me.node, &own, Verdict::Unavailable);
+        self.count_all(number, me.node, &own_verdicts, Verdict::Unavailable);
         true
     }
 
+    /// Returns the batch size, which is small if a quorum needs legacy voters.
     fn max_subjects(&self) -> usize {
-        let Self { peers, .. } = self;
-        let is_called = |voter| voter != peers.me && peers.route(voter) == VoterRoute::Calls;
-        let takes_many = |voter| voter == peers.me || peers.route(voter) >= VoterRoute::Messages;
-        let needs_calls = peers.quorum.nodes().iter().any(|voter| is_called(*voter))
-            && !peers.quorum.is_met(takes_many);
-        if needs_calls { MAX_SUBJECTS_OF_CALLS } else { MAX_SUBJECTS }
+        let peers = &self.peers;
+        let is_legacy = |voter| voter != peers.me && peers.route(voter) == VoterRoute::Calls;
+        let can_batch = |voter| voter == peers.me || peers.route(voter) >= VoterRoute::Messages;
+        let needs_calls = peers.quorum.nodes().iter().any(|voter| is_legacy(*voter))
+            && !peers.quorum.is_met(can_batch);
+        if needs_calls { MAX_LEGACY_SUBJECTS } else { MAX_SUBJECTS }
     }
 
     /// Sends the question to a voter, unless it is unreachable or lags. [`Rounds::begin`] adds this node's own verdicts.
@@ -224,15 +232,17 @@ impl Rounds {
         &mut self,
         cx: &mut ActorContext<'_>,
         voter: NodeId,
-        (number, round): (u64, &mut Round),
+        number: u64,
+        round: &mut Round,
         question: &Question,
     ) {
         if voter == self.peers.me {
             return round.asked.push(voter);
         }
         let owed = self.unanswered.get(&voter).copied().unwrap_or(0);
-        let for_older = || Question { options: self.peers.for_older_nodes(), ..question.clone() };
-        let sent = match self.peers.route(voter) {
+        let legacy_question =
+            || Question { options: self.peers.legacy_options(), ..question.clone() };
+        let expected_answers = match self.peers.route(voter) {
             VoterRoute::Unreachable => 0,
             VoterRoute::Calls if question.kind == Kind::Release => {
                 for Subject { name, process, attempt } in &question.subjects {
@@ -244,8 +254,9 @@ impl Rounds {
                 0
             }
             _ if owed >= MAX_UNANSWERED => 0,
+            // A legacy voter needs one call per lease.
             VoterRoute::Calls => {
-                let question = for_older();
+                let question = legacy_question();
                 let before = self.calls.len();
                 let timeout = Some(self.peers.options.min_length() / 4);
                 for (index, subject) in question.subjects.iter().enumerate() {
@@ -259,24 +270,25 @@ impl Rounds {
             route => {
                 let content = match route {
                     VoterRoute::Introductions => write_whole(question),
-                    _ => write_whole(&for_older()),
+                    _ => write_whole(&legacy_question()),
                 };
-                send(cx, voter, (number, false), content.unwrap_or_default());
+                send_request(cx, voter, number, content.unwrap_or_default());
                 round.awaited.push(voter);
                 1
             }
         };
-        if sent > 0 {
-            self.unanswered.insert(voter, owed + sent);
+        if expected_answers > 0 {
+            self.unanswered.insert(voter, owed + expected_answers);
             round.asked.push(voter);
         }
     }
 
     /// Whether this node votes for a node with these options.
     fn allows(&self, node: NodeId, options: &LeaseOptions) -> bool {
-        match node == self.peers.me {
-            true => self.dissent.contradiction.is_none(),
-            false => self.dissent.allows(&self.peers, options),
+        if node == self.peers.me {
+            self.conflicts.contradiction.is_none()
+        } else {
+            self.conflicts.allows(&self.peers, options)
         }
     }
 
@@ -293,8 +305,9 @@ impl Rounds {
         if *kind != Kind::Release && !self.allows(from, options) {
             return vec![Verdict::OtherOptions; subjects.len().min(MAX_SUBJECTS)];
         }
-        // A node that begins a change must not take shards from the others before its new voters vote.
-        let is_early = options.previous.is_some() && now < self.votes.begin();
+        // During a reconfiguration, a voter in its startup wait must not report a lease as free. The requester
+        // would take shards from other hosts before it can get the votes for them.
+        let is_early = options.previous.is_some() && now < self.votes.starts_at();
         let verdict = |Subject { name, process, attempt }: &Subject| {
             let process = ProcessId { node: from, birth: *incarnation, serial: *process };
             match kind {
@@ -313,10 +326,10 @@ impl Rounds {
         subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
     }
 
-    /// The answer of this node as a voter that is asked with a call.
+    /// Votes on a legacy request, which is one call for one lease.
     pub(super) fn answer_call(&mut self, now: Instant, request: &VoteRequest) -> LeaseReply {
         let VoteRequest { name, holder, attempt, options } = request;
-        if !self.dissent.allows(&self.peers, options) {
+        if !self.conflicts.allows(&self.peers, options) {
             return LeaseReply::OtherOptions(self.peers.me);
         }
         let owner = Owner { process: *holder, attempt: *attempt, is_holder: false };
@@ -327,22 +340,24 @@ impl Rounds {
         }
     }
 
-    /// Returns the mail from the node if this signal brings it, and asks for more.
+    /// Decodes a signal as [`Mail`]: the peers' messages and session changes, which the node delivers in
+    /// batches. Requests the next batch.
     pub(super) fn take_mail(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) -> Option<Mail> {
         let Signal::Timer { number, payload } = signal else { return None };
-        (*number == self.receiving).then(|| {
-            self.receiving = Order::Receive.give(cx);
-            read_whole(payload).unwrap_or_default()
-        })
+        if *number != self.receiving {
+            return None;
+        }
+        self.receiving = Order::Receive.give(cx);
+        Some(read_whole(payload).unwrap_or_default())
     }
 
-    /// Handles the answers to calls. Ignores other signals.
+    /// Handles the answers of legacy voters. Ignores other signals.
     pub(super) fn on_signal(&mut self, signal: &Signal) {
         if let Some(((round, voter, index), reply)) = self.calls.take(signal) {
-            self.on_answered(voter);
+            self.decrement_unanswered(voter);
             let verdict = match reply {
                 Ok(LeaseReply::Done | LeaseReply::Free) => Verdict::Yes,
-                // The reply does not tell the attempt, so any majority of such replies counts as one.
+                // A legacy reply has no attempt number, so all of them count as the same attempt.
                 Ok(LeaseReply::Taken(process)) => {
                     Verdict::Taken(Owner { process, attempt: 0, is_holder: false })
                 }
@@ -353,7 +368,7 @@ impl Rounds {
         }
     }
 
-    /// Returns the votes to release again, because a voter that has returned may still keep them.
+    /// Handles the requests and answers of peers. Returns the releases to resend to voters that have reconnected.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) -> Vec<Subject> {
         let Mail { routes, messages, .. } = mail;
         for (from, LeaseMessage { round, is_answer, content }) in messages {
@@ -367,32 +382,33 @@ impl Rounds {
                 let verdicts = read_whole(&content)
                     .map(|question| self.answer(cx.now(), from, round, &question));
                 let content = write_whole(&verdicts.unwrap_or_default()).unwrap_or_default();
-                send(cx, from, (round, true), content);
+                send_answer(cx, from, round, content);
             }
         }
         // A voter that has reconnected may have missed releases. One that has disconnected will never answer.
-        let mut again = Vec::new();
+        let mut to_resend = Vec::new();
         for (voter, route) in routes {
             if route > VoterRoute::Unreachable {
-                again.extend(self.unconfirmed.take(voter));
+                to_resend.extend(self.unconfirmed.take(voter));
             }
             if route < VoterRoute::Messages && self.unanswered.contains_key(&voter) {
                 let rounds: Vec<u64> = self.open.keys().copied().collect();
                 rounds.into_iter().for_each(|round| self.on_answer(round, voter, &[]));
             }
         }
-        again
+        to_resend
     }
 
     fn on_answer(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
+        // The answer may arrive after the round has timed out, or after a disconnect was counted in its place.
         let Some(round) = self.open.get_mut(&number) else { return };
         let Some(index) = round.awaited.iter().position(|other| *other == voter) else { return };
         round.awaited.remove(index);
-        self.on_answered(voter);
+        self.decrement_unanswered(voter);
         self.count_all(number, voter, verdicts, Verdict::Unavailable);
     }
 
-    fn on_answered(&mut self, voter: NodeId) {
+    fn decrement_unanswered(&mut self, voter: NodeId) {
         match self.unanswered.get_mut(&voter) {
             Some(owed @ 2..) => *owed -= 1,
             _ => _ = self.unanswered.remove(&voter),
@@ -422,7 +438,9 @@ impl Rounds {
         }
         if round.undecided == 0 {
             round.items = Vec::new();
-            self.undecided[round.kind as usize] -= usize::from(was_undecided);
+            if was_undecided {
+                self.undecided[round.kind as usize] -= 1;
+            }
             // A decided round stays open for its slow voters, so that `unanswered` stays exact.
             if round.awaited.is_empty() {
                 self.open.remove(&number);
@@ -434,10 +452,10 @@ impl Rounds {
     pub(super) fn timeout(&self) -> Option<Instant> {
         self.open
             .first_key_value()
-            .map(|(_, round)| round.began.steady + self.options().min_length() / 4)
+            .map(|(_, round)| round.began.monotonic + self.options().min_length() / 4)
     }
 
-    /// Ends the rounds whose time is over.
+    /// Ends the rounds that have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         self.unconfirmed.expire(now);
         while self.timeout().is_some_and(|timeout| timeout <= now)
@@ -449,26 +467,31 @@ impl Rounds {
 
     fn end(&mut self, number: u64) {
         let Some(mut round) = self.open.remove(&number) else { return };
-        self.undecided[round.kind as usize] -= usize::from(round.undecided > 0);
+        if round.undecided > 0 {
+            self.undecided[round.kind as usize] -= 1;
+        }
+        // With no verdict left to wait for, every tally is conclusive.
         round.asked.clear();
         for index in 0..round.items.len() {
             self.decisions.extend(round.decide(number, index, &self.peers));
         }
-        round.awaited.into_iter().for_each(|voter| self.on_answered(voter));
+        round.awaited.into_iter().for_each(|voter| self.decrement_unanswered(voter));
     }
 }
 
 impl Round {
+    /// Takes the lease at `index` out of the round if its tally is conclusive.
     fn decide(&mut self, round: u64, index: usize, peers: &Peers) -> Option<Decision> {
         let slot = self.items.get_mut(index)?;
-        let outcome = slot.as_ref()?.1.outcome(peers, &self.asked)?;
+        let (_, tally) = slot.as_ref()?;
+        let outcome = tally.outcome(peers, &self.asked)?;
         let (item, _) = slot.take()?;
         self.undecided -= 1;
         Some(Decision { kind: self.kind, round, began: self.began, item, outcome })
     }
 }
 
-/// The call that asks about one subject.
+/// Builds the call that asks a legacy voter about one lease.
 fn call(me: ProcessId, attempt: u64, question: &Question, subject: &Subject) -> LeaseCall {
     let name = subject.name.clone();
     let holder = ProcessId { serial: subject.process, ..me };

@@ -40,8 +40,8 @@ use crate::types::{
 pub struct LeaseServer {
     rounds: Rounds,
     fences: Fences,
-    /// At most one process of this node asks for the votes of a name. So the end of one request never
-    /// releases the votes of another.
+    /// The leases that local processes hold or want. Each name has at most one local candidate, so a failed
+    /// request never releases votes that another request relies on.
     claims: OrderedMap<ProcessName, Claim>,
     /// The lease of each monitor on a candidate or a holder.
     monitors: OrderedMap<u64, ProcessName>,
@@ -52,15 +52,15 @@ pub struct LeaseServer {
     to_find: VecDeque<Item>,
     /// The held leases, by the wall-clock time of their last renewal.
     by_wall_time: OrderedSet<(Duration, ProcessName)>,
-    /// The number of callers in all claims.
+    /// The number of waiting callers, summed over all claims.
     callers: usize,
     /// The times of the timers that are set.
     timers: OrderedSet<Instant>,
     /// The condition that was last reported to the node.
     reported: Option<Condition>,
-    /// Whether no voter was missing at some time. A later outage does not make the node unready.
+    /// Whether the node has ever reached all the voters it waits for. A later outage does not make it unready.
     has_met_voters: bool,
-    /// Whether the node hands over before it leaves. A new lease would stay blocked for its length.
+    /// Whether the node is about to leave. It refuses new leases, which would stay blocked until they expire.
     is_leaving: bool,
 }
 
@@ -156,7 +156,9 @@ impl LeaseServer {
                 Some(LeaseReply::Done)
             }
             LeaseCall::Holder(name) => self.find(cx.now(), name, caller),
-            LeaseCall::Compare(it) if it == *self.rounds.options() => Some(LeaseReply::Done),
+            LeaseCall::Compare(options) if options == *self.rounds.options() => {
+                Some(LeaseReply::Done)
+            }
             LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
             LeaseCall::Vote(request) => Some(self.rounds.answer_call(cx.now(), &request)),
             LeaseCall::Voted(name) => {
@@ -181,7 +183,7 @@ impl LeaseServer {
             HolderCall::Fence(name, holder) => {
                 let name = Namespace::LEASES.to_wire(&name);
                 let by = Requester::Call(Caller::new(from));
-                self.ask_fence(cx, TokenRequest { name, holder, by });
+                self.request_token(cx, TokenRequest { name, holder, by });
             }
         }
         self.run(cx);
@@ -191,20 +193,25 @@ impl LeaseServer {
         if let Some(notice) = Notice::read(cx, from, payload) {
             self.is_leaving = notice != Notice::Left;
         } else if let Some(mut request) = TokenRequest::read(payload) {
-            // Shards and applications ask in the same way, and only the holder tells their names apart.
+            // The request does not say whether its name is a library's or an application's. Try it as it is,
+            // as for a shard, and otherwise escape it as an application's name.
             if !self.is_from_holder(cx.now(), &request) {
                 request.name = Namespace::LEASES.to_wire(&request.name);
             }
-            self.ask_fence(cx, request);
-        } else if let Some(bid) = Bid::read_withdrawal(payload).filter(|_| from == cx.me().node) {
+            self.request_token(cx, request);
+        } else if from == cx.me().node
+            && let Some(bid) = Bid::read_withdrawal(payload)
+        {
             self.on_withdrawal(cx, &bid);
         }
     }
 
-    fn ask_fence(&mut self, cx: &mut ActorContext<'_>, request: TokenRequest) {
-        match self.is_from_holder(cx.now(), &request) {
-            true => self.fences.request(cx.now(), request),
-            false => request.reply(cx, None),
+    /// Queues a request for a fencing token, or refuses it if the process does not hold the lease.
+    fn request_token(&mut self, cx: &mut ActorContext<'_>, request: TokenRequest) {
+        if self.is_from_holder(cx.now(), &request) {
+            self.fences.request(cx.now(), request);
+        } else {
+            request.reply(cx, None);
         }
     }
 
@@ -213,7 +220,7 @@ impl LeaseServer {
         let name = Namespace::LEASES.to_wire(&bid.name);
         let Some(claim) = self.claims.get_mut(&name) else { return };
         if let State::Candidate { callers, .. } = &mut claim.state {
-            for waiter in callers.extract_if(.., |it| it.bid == Some(bid.number)) {
+            for waiter in callers.extract_if(.., |waiter| waiter.bid == Some(bid.number)) {
                 self.callers -= 1;
                 waiter.caller.reply(cx, &LeaseReply::Unavailable);
             }
@@ -224,7 +231,7 @@ impl LeaseServer {
         }
     }
 
-    /// Returns the reply, unless the caller has to wait for it.
+    /// Handles a request for a lease. Returns `None` if the reply has to wait for the votes.
     fn acquire(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -241,6 +248,7 @@ impl LeaseServer {
         let now = cx.now();
         let is_full = self.claims.len() >= MAX_LEASES;
         match self.claims.get_mut(&name) {
+            // A local process has the lease, so the voters need not be asked.
             Some(claim @ Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
                 if claim.process == process {
                     claim.bids.add(bid, true);
@@ -248,6 +256,7 @@ impl LeaseServer {
                 return self.local_reply(now, &name, Some(process));
             }
             _ if self.callers >= MAX_LEASES => return Some(LeaseReply::Full),
+            // A local candidate is already collecting votes. Wait for its result.
             Some(Claim {
                 state: State::Candidate { callers, .. }, process: owner, bids, ..
             }) => {
@@ -273,7 +282,7 @@ impl LeaseServer {
         None
     }
 
-    /// What a process is told about a lease that is held on this node. `None` if it is not.
+    /// Answers a request about a lease that a local process holds. Returns `None` for any other lease.
     fn local_reply(
         &self,
         now: Instant,
@@ -284,10 +293,11 @@ impl LeaseServer {
         let options = self.rounds.options();
         Some(match claim.state {
             State::Candidate { .. } => return None,
-            State::Holder { renewed } if now < options.kill_at(renewed.steady) => {
-                match asking == Some(claim.process) {
-                    true => LeaseReply::Held(renewed.steady + options.working_time()),
-                    false => LeaseReply::Taken(claim.process),
+            State::Holder { renewed } if now < options.kill_at(renewed.monotonic) => {
+                if asking == Some(claim.process) {
+                    LeaseReply::Held(renewed.monotonic + options.working_time())
+                } else {
+                    LeaseReply::Taken(claim.process)
                 }
             }
             // The holder is being killed, and its `Down` has not arrived yet.
@@ -295,6 +305,7 @@ impl LeaseServer {
         })
     }
 
+    /// Looks up the holder of a lease. Returns `None` if the reply has to wait for the voters.
     fn find(
         &mut self,
         now: Instant,
@@ -327,9 +338,10 @@ impl LeaseServer {
     fn withdraw(&mut self, cx: &mut ActorContext<'_>, name: &ProcessName) {
         let owner = self.claims.get(name).map(|claim| claim.process);
         for waiter in self.remove(cx.now(), name) {
-            let reply = match Some(waiter.process) == owner {
-                true => Some(LeaseReply::Unavailable),
-                false => self.acquire(cx, name.clone(), waiter),
+            let reply = if Some(waiter.process) == owner {
+                Some(LeaseReply::Unavailable)
+            } else {
+                self.acquire(cx, name.clone(), waiter)
             };
             if let Some(reply) = reply {
                 waiter.caller.reply(cx, &reply);
@@ -347,21 +359,22 @@ impl LeaseServer {
             self.by_wall_time.remove(&(renewed.wall, name.clone()));
         }
         let options = self.rounds.options();
-        let (at, callers) = match claim.state {
+        let (release_at, callers) = match claim.state {
             State::Candidate { callers, .. } => (now, callers),
-            // A killed task may finish its step, and was told that it may work until then.
-            State::Holder { renewed } if now >= options.kill_at(renewed.steady) => {
-                (renewed.steady + options.working_time(), Vec::new())
+            // The holder was killed, but its current handler may still run. Keep the votes until the time
+            // that it was promised.
+            State::Holder { renewed } if now >= options.kill_at(renewed.monotonic) => {
+                (renewed.monotonic + options.working_time(), Vec::new())
             }
             State::Holder { .. } => (now, Vec::new()),
             State::Lost { until } => (until.max(now), Vec::new()),
         };
-        self.release_votes(at, name, claim.process);
+        self.release_votes(release_at, name, claim.process);
         self.callers -= callers.len();
         callers
     }
 
-    /// Releases the votes of all rounds so far. If too many wait for that, these votes expire instead.
+    /// Schedules the release of all votes that a process has collected. If the queue is full, they expire instead.
     fn release_votes(&mut self, at: Instant, name: &ProcessName, process: ProcessId) {
         if self.to_release.len() < MAX_LEASES {
             let name = name.clone();
@@ -381,8 +394,8 @@ impl LeaseServer {
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
             self.apply_decisions(cx);
         }
-        let others = [self.run_fences(cx), self.report_condition(cx), self.rounds.timeout()];
-        self.set_timer(cx, others.into_iter().flatten().min());
+        let deadlines = [self.run_fences(cx), self.report_condition(cx), self.rounds.timeout()];
+        self.set_timer(cx, deadlines.into_iter().flatten().min());
     }
 
     /// Sets a timer for the next round that can begin, or for `other_deadline` if that is earlier.
@@ -392,8 +405,10 @@ impl LeaseServer {
             (Kind::Renew, self.to_renew.first().map(|(at, _)| *at)),
             (Kind::Acquire, self.to_acquire.first().map(|(at, _)| *at)),
         ];
-        let due =
-            due.into_iter().filter_map(|(kind, at)| at.filter(|_| self.rounds.can_begin(kind)));
+        let due = due
+            .into_iter()
+            .filter(|(kind, _)| self.rounds.can_begin(*kind))
+            .filter_map(|(_, at)| at);
         // Timers are never canceled. Forget those that have fired, and add one only if it is the earliest.
         self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
         if let Some(at) = due.chain(other_deadline).min()
@@ -404,7 +419,7 @@ impl LeaseServer {
         }
     }
 
-    /// Gives out the fencing tokens that the voters have confirmed. Returns when more is to do.
+    /// Gives out the fencing tokens that the voters have confirmed. Returns the next deadline.
     fn run_fences(&mut self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         let due = self.fences.run(cx, &self.rounds);
         for (request, fence) in mem::take(&mut self.fences.results) {
@@ -447,12 +462,12 @@ impl LeaseServer {
         }
     }
 
-    /// Begins a round with what is due. Returns `false` if nothing is.
+    /// Begins a round for the leases that are due in the queue of `kind`. Returns `false` if there are none.
     fn begin(&mut self, cx: &mut ActorContext<'_>, kind: Kind) -> bool {
         let now = cx.now();
         let options = self.rounds.options();
-        // The next try of a renewal does not wait for the end of this one.
-        let retry = options.slot(now + options.min_length() / 8);
+        // The retry of a renewal is scheduled up front, so that a slow round cannot delay it.
+        let retry_at = options.batch_time(now + options.min_length() / 8);
         let kill_after = options.kill_after();
         let Self { rounds, claims, to_release, to_renew, to_acquire, to_find, .. } = self;
         let item = |name, process: ProcessId| {
@@ -469,10 +484,12 @@ impl LeaseServer {
             Kind::Renew => loop {
                 let name = pop_due(to_renew, now)?;
                 let claim = claims.get_mut(&name)?;
-// Renewing for a holder that is being killed would only delay the failover.
-                if matches!(claim.state, State::Holder { renewed } if now < renewed.steady + kill_after) {
-                    claim.due = retry;
-                    to_renew.insert((retry, name.clone()));
+                // Renewing for a holder that is being killed would only delay the failover.
+                if let State::Holder { renewed } = claim.state
+                    && now < renewed.monotonic + kill_after
+                {
+                    claim.due = retry_at;
+                    to_renew.insert((retry_at, name.clone()));
                     break Some(item(name, claim.process));
                 }
             },
@@ -514,13 +531,15 @@ impl GenServer for LeaseServer {
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
-        if let Some(call) = HolderCall::read(call).filter(|_| from.node == cx.me().node) {
+        if from.node == cx.me().node
+            && let Some(call) = HolderCall::read(call)
+        {
             self.serve_holder(cx, call, from);
             return true;
         }
-        read_library_call::<Self>(call)
-            .map(|call| self.serve(cx, call, Caller::new(from)))
-            .is_some()
+        let Some(call) = read_library_call::<Self>(call) else { return false };
+        self.serve(cx, call, Caller::new(from));
+        true
     }
 
     fn handle_cast(&mut self, cast: LeaseCast, _: &mut ActorContext<'_>) -> Next<Self> {
@@ -547,8 +566,8 @@ impl GenServer for LeaseServer {
         self.add_to(now, overview);
     }
 
-    /// The node kills the holders that are left. Their votes expire, because a killed task may finish its
-    /// step. All other votes are released.
+    /// Releases the votes of candidates. The node kills the remaining holders, and their votes are left to
+    /// expire, because a killed task may still finish its current handler.
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         for (name, claim) in mem::take(&mut self.claims) {
             if matches!(claim.state, State::Candidate { .. }) {
@@ -561,6 +580,9 @@ impl GenServer for LeaseServer {
 
 /// Removes the first entry of a queue if it is due.
 fn pop_due<T: Ord>(queue: &mut OrderedSet<(Instant, T)>, now: Instant) -> Option<T> {
-    queue.first().filter(|(at, _)| *at <= now)?;
+    let (due, _) = queue.first()?;
+    if now < *due {
+        return None;
+    }
     queue.pop_first().map(|(_, entry)| entry)
 }

@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 
-use super::options::VoterSet;
 use super::peers::Peers;
 use super::quorum::is_majority;
 use super::votes::{Owner, Verdict};
@@ -19,8 +18,8 @@ pub(super) enum Outcome {
     Won,
     /// Another process holds the lease.
     Taken(ProcessId),
-    /// No process has won, because several have votes. This one has the best claim: it is a holder, or has
-    /// the smallest identifier.
+    /// A split vote: several processes have votes, and none has a quorum. Names the rival with priority, which
+    /// is a holder if there is one, and otherwise the process with the smallest identifier.
     Split(Owner),
     /// Too few voters can vote.
     Unavailable,
@@ -35,51 +34,76 @@ impl Tally {
 
     /// The result, once it is certain. Of the voters without a verdict, only those in `asked` may still answer.
     pub(super) fn outcome(&self, peers: &Peers, asked: &[NodeId]) -> Option<Outcome> {
-        let verdict = |voter| self.0.iter().find(|(it, _)| *it == voter).map(|(_, it)| *it);
-        let is_yes = |voter| verdict(voter) == Some(Verdict::Yes);
+        let is_yes = |voter| self.verdict(voter) == Some(Verdict::Yes);
         if peers.quorum.is_met(is_yes) {
             return Some(Outcome::Won);
         }
-        let owner = |voter| match verdict(voter) {
-            Some(Verdict::Taken(owner)) => Some(owner),
-            _ => None,
-        };
-        let rivals = || self.0.iter().filter_map(|(voter, _)| owner(*voter));
-        let has_vote = |rival: Owner, voter| owner(voter).filter(|it| it.process == rival.process);
-        // Votes of different attempts prove nothing: the candidate may have released one before it got
-        // the other.
-        let has_won = |rival: &Owner| {
-            let is_same = |it: Owner| rival.is_holder || it.attempt == rival.attempt;
-            elects(peers, *rival, |voter| has_vote(*rival, voter).is_some_and(is_same))
-        };
-        if let Some(holder) = rivals().find(has_won) {
+        if let Some(holder) = self.rivals().find(|rival| self.is_elected(peers, *rival)) {
             return Some(Outcome::Taken(holder.process));
         }
-        let is_open = |voter| asked.contains(&voter) && verdict(voter).is_none();
+
         // Wait while an outstanding verdict can still elect this candidate or a rival.
-        let leads = |rival| elects(peers, rival, |it| has_vote(rival, it).is_some());
-        let may_win =
-            |rival| elects(peers, rival, |it| has_vote(rival, it).is_some() || is_open(it));
-        let can_win = peers.quorum.is_met(|voter| is_yes(voter) || is_open(voter));
-        if !rivals().any(leads) && (can_win || rivals().any(may_win)) {
+        let is_pending = |voter| asked.contains(&voter) && self.verdict(voter).is_none();
+        let votes_for = |rival: Owner, voter| {
+            self.owner(voter).is_some_and(|owner| owner.process == rival.process)
+        };
+        let has_quorum = |rival| is_quorum_for(peers, rival, |voter| votes_for(rival, voter));
+        let may_get_quorum = |rival| {
+            is_quorum_for(peers, rival, |voter| votes_for(rival, voter) || is_pending(voter))
+        };
+        let can_win = peers.quorum.is_met(|voter| is_yes(voter) || is_pending(voter));
+        if !self.rivals().any(has_quorum) && (can_win || self.rivals().any(may_get_quorum)) {
             return None;
         }
+
         // Nobody wins this round. It is a split vote if a quorum is able to vote at all.
-        let can_vote = |voter| is_yes(voter) || owner(voter).is_some() || is_open(voter);
-        let best = rivals().min_by_key(|rival| (!rival.is_holder, rival.process));
-        let differs = self.0.iter().rfind(|(_, verdict)| *verdict == Verdict::OtherOptions);
-        Some(match (best.filter(|_| peers.quorum.is_met(can_vote)), differs) {
-            (Some(best), _) => Outcome::Split(best),
-            (None, Some((voter, _))) => Outcome::OtherOptions(*voter),
-            (None, None) => Outcome::Unavailable,
-        })
+        let can_vote = |voter| is_yes(voter) || self.owner(voter).is_some() || is_pending(voter);
+        let best_rival = self.rivals().min_by_key(|rival| (!rival.is_holder, rival.process));
+        if let Some(rival) = best_rival
+            && peers.quorum.is_met(can_vote)
+        {
+            return Some(Outcome::Split(rival));
+        }
+        let conflict = self.0.iter().rfind(|(_, verdict)| *verdict == Verdict::OtherOptions);
+        Some(conflict.map_or(Outcome::Unavailable, |(voter, _)| Outcome::OtherOptions(*voter)))
+    }
+
+    fn verdict(&self, voter: NodeId) -> Option<Verdict> {
+        self.0.iter().find(|(other, _)| *other == voter).map(|(_, verdict)| *verdict)
+    }
+
+    /// The rival that has this voter's vote, if any.
+    fn owner(&self, voter: NodeId) -> Option<Owner> {
+        match self.verdict(voter)? {
+            Verdict::Taken(owner) => Some(owner),
+            _ => None,
+        }
+    }
+
+    /// The other processes that have votes, once per vote.
+    fn rivals(&self) -> impl Iterator<Item = Owner> {
+        self.0.iter().filter_map(|(voter, _)| self.owner(*voter))
+    }
+
+    /// Whether the verdicts prove that a rival holds the lease.
+    fn is_elected(&self, peers: &Peers, rival: Owner) -> bool {
+        // A candidate's votes from different attempts prove nothing, because it may have released one before
+        // it got the other.
+        let counts = |vote: Owner| {
+            vote.process == rival.process && (rival.is_holder || vote.attempt == rival.attempt)
+        };
+        is_quorum_for(peers, rival, |voter| self.owner(voter).is_some_and(counts))
     }
 }
 
-/// Whether these votes are enough for a process. A node that has not begun a change needs only the previous voters.
-fn elects(peers: &Peers, rival: Owner, has: impl Fn(NodeId) -> bool) -> bool {
-    let theirs = peers.options_of(rival.process.node);
-    let is_behind = |set: &&VoterSet| theirs.is_none_or(|options| options.current == **set);
-    let previous = peers.options.previous.as_ref().filter(is_behind);
-    peers.quorum.is_met(&has) || previous.is_some_and(|set| is_majority(&set.voters, &has))
+/// Whether the voters that satisfy `has_voted` can elect `rival`. During a reconfiguration, the rival's node may
+/// still have the old options. A majority of the old voters is then enough.
+fn is_quorum_for(peers: &Peers, rival: Owner, has_voted: impl Fn(NodeId) -> bool) -> bool {
+    if peers.quorum.is_met(&has_voted) {
+        return true;
+    }
+    let Some(old_set) = &peers.options.previous else { return false };
+    let rival_options = peers.options_of(rival.process.node);
+    let may_use_old_set = rival_options.is_none_or(|options| options.current == *old_set);
+    may_use_old_set && is_majority(&old_set.voters, has_voted)
 }

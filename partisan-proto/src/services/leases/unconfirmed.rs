@@ -1,7 +1,7 @@
-//! Votes that were released while a voter may have been away.
+//! Releases of votes that some voter has not acknowledged.
 //!
-//! Such a voter keeps its vote for the length of a lease. If another voter restarts meanwhile, the name
-//! has no majority. So the server releases the votes again when the voter returns.
+//! A voter that misses a release keeps its vote until it expires. If another voter restarts meanwhile, no
+//! candidate can get a quorum for that lease. So the server resends the release when the voter reconnects.
 
 use alloc::vec::Vec;
 
@@ -22,6 +22,7 @@ pub(super) struct Unconfirmed {
 struct Round {
     /// When the votes have expired anyway.
     until: Instant,
+    /// The voters that have not acknowledged the release.
     silent: Vec<NodeId>,
     subjects: Vec<Subject>,
 }
@@ -29,7 +30,8 @@ struct Round {
 impl Unconfirmed {
     pub(super) fn add(
         &mut self,
-        (number, until): (u64, Instant),
+        number: u64,
+        until: Instant,
         silent: Vec<NodeId>,
         subjects: Vec<Subject>,
     ) {
@@ -47,7 +49,7 @@ impl Unconfirmed {
         }
     }
 
-    /// Removes and returns what a voter has not confirmed.
+    /// Removes and returns the releases that a voter has not acknowledged.
     pub(super) fn take(&mut self, voter: NodeId) -> Vec<Subject> {
         let missed = self.rounds.iter().filter(|(_, round)| round.silent.contains(&voter));
         let numbers: Vec<u64> = missed.map(|(number, _)| *number).collect();
@@ -84,14 +86,14 @@ mod tests {
         let at = Instant::from_secs;
         let mut unconfirmed = Unconfirmed::default();
         for number in 1..=3 {
-            unconfirmed.add((number, at(number)), vec![a, b], vec![subject.clone()]);
+            unconfirmed.add(number, at(number), vec![a, b], vec![subject.clone()]);
             unconfirmed.on_answer(number, a);
         }
         unconfirmed.on_answer(2, b);
         unconfirmed.expire(at(1));
         assert_eq!((unconfirmed.take(a).len(), unconfirmed.take(b).len()), (0, 1));
-        unconfirmed.add((4, at(9)), vec![a], vec![subject.clone()]);
-        unconfirmed.add((5, at(9)), vec![b], vec![subject; MAX_LEASES]);
+        unconfirmed.add(4, at(9), vec![a], vec![subject.clone()]);
+        unconfirmed.add(5, at(9), vec![b], vec![subject; MAX_LEASES]);
         unconfirmed.expire(at(1));
         assert_eq!((unconfirmed.take(a).len(), unconfirmed.take(b).len()), (0, MAX_LEASES));
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId, ProcessName};
 
-/// The most votes that a node has given at one time: the leases of 64 full nodes.
+/// The maximum number of outstanding votes of a voter: enough for 64 nodes at their limit of leases.
 pub const MAX_VOTES: usize = 1 << 22;
 
 /// The votes of one node. They are kept in memory only. A restarted node may have voted before its
@@ -14,12 +14,12 @@ pub const MAX_VOTES: usize = 1 << 22;
 pub(super) struct Votes {
     length: Duration,
     /// When this voter begins to vote.
-    begin: Instant,
+    starts_at: Instant,
     /// The time at which expired votes are removed next.
-    sweep: Instant,
+    next_sweep: Instant,
     given: OrderedMap<ProcessName, Vote>,
-    /// Holders that were refused because a candidate had the vote. Each gets it next. Otherwise candidates
-    /// that take turns could keep a holder from this vote until it is killed.
+    /// Holders whose renewal was refused because a candidate had the vote. The holder gets the vote when the
+    /// candidate releases it. Otherwise a series of candidates could starve the holder until it is killed.
     next: OrderedMap<ProcessName, Vote>,
     max: usize,
 }
@@ -49,29 +49,35 @@ pub(super) enum Verdict {
     Taken(Owner),
     /// The voter has just started, has given [`MAX_VOTES`], or did not answer.
     Unavailable,
+    /// The voter's options conflict with those of the requester.
     OtherOptions,
 }
 
 impl Votes {
-    /// Creates the votes of a node that gives them from `begin` on.
-    pub(super) fn new(begin: Instant, length: Duration, max: usize) -> Self {
-        let given = OrderedMap::new();
-        let next = OrderedMap::new();
-        Self { length, begin, sweep: begin, given, next, max }
+    /// Creates a voter that refuses all requests before `starts_at`.
+    pub(super) fn new(starts_at: Instant, length: Duration, max: usize) -> Self {
+        Self {
+            length,
+            starts_at,
+            next_sweep: starts_at,
+            given: OrderedMap::new(),
+            next: OrderedMap::new(),
+            max,
+        }
     }
 
     /// When this voter begins to vote.
-    pub(super) const fn begin(&self) -> Instant {
-        self.begin
+    pub(super) const fn starts_at(&self) -> Instant {
+        self.starts_at
     }
 
     /// Gives a vote for the length of a lease, or renews it.
     pub(super) fn ask(&mut self, now: Instant, name: &ProcessName, mut owner: Owner) -> Verdict {
-        if now < self.begin {
+        if now < self.starts_at {
             return Verdict::Unavailable;
         }
-        if now >= self.sweep {
-            self.sweep = now + self.length;
+        if now >= self.next_sweep {
+            self.next_sweep = now + self.length;
             self.given.retain(|_, vote| now < vote.until);
             self.next.retain(|_, vote| now < vote.until);
         }
@@ -102,11 +108,12 @@ impl Votes {
 
     /// Frees a vote, unless it was given for a later attempt.
     pub(super) fn release(&mut self, name: &ProcessName, process: ProcessId, attempt: u64) {
-        let same = |vote: &Vote| vote.owner.process == process && vote.owner.attempt <= attempt;
-        if self.next.get(name).is_some_and(same) {
+        let is_released =
+            |vote: &Vote| vote.owner.process == process && vote.owner.attempt <= attempt;
+        if self.next.get(name).is_some_and(is_released) {
             self.next.remove(name);
         }
-        if self.given.get(name).is_some_and(same) {
+        if self.given.get(name).is_some_and(is_released) {
             match self.next.remove(name) {
                 Some(next) => self.given.insert(name.clone(), next),
                 None => self.given.remove(name),

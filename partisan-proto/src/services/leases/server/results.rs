@@ -26,6 +26,7 @@ impl LeaseServer {
         for Decision { kind, round, began, item, outcome } in mem::take(&mut self.rounds.decisions)
         {
             let (Subject { name, process, .. }, caller) = item;
+            // A conflict of options may have appeared while the round was in flight. It voids the votes.
             let outcome = self.contradicted_by().map_or(outcome, Outcome::OtherOptions);
             let is_current =
                 |claim: &Claim| claim.process.serial == process && round > claim.stale_round;
@@ -36,7 +37,7 @@ impl LeaseServer {
                 (Kind::Acquire, _) => self.on_acquire_result(cx, &name, began, outcome),
                 (Kind::Renew, _) => {
                     if self.on_renew_result(cx, &name, began, outcome) {
-                        renewed.entry(began.steady).or_default().push((process, name));
+                        renewed.entry(began.monotonic).or_default().push((process, name));
                     }
                 }
                 (Kind::Release | Kind::Find, _) => {}
@@ -47,7 +48,7 @@ impl LeaseServer {
         }
     }
 
-    /// Returns whether the lease lasts longer now.
+    /// Applies the outcome of a renewal. Returns whether the lease was extended.
     fn on_renew_result(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -62,11 +63,11 @@ impl LeaseServer {
             self.rounds.clock.now(cx).since(renewed) < self.rounds.options().kill_after();
         match outcome {
             // Renewals overlap, so an older round may be decided after a newer one.
-            Outcome::Won if is_in_time && began.steady > renewed.steady => {
+            Outcome::Won if is_in_time && began.monotonic > renewed.monotonic => {
                 self.hold(name, began);
                 return true;
             }
-            // Both clocks of this node have stood still, as they may in a paused virtual machine.
+            // The lease expired unnoticed, because both clocks stopped, as they may in a paused virtual machine.
             Outcome::Taken(other) => {
                 self.by_wall_time.remove(&(renewed.wall, name.clone()));
                 claim.state = State::Lost { until: cx.now() };
@@ -82,7 +83,7 @@ impl LeaseServer {
         let claim = self.claims.get_mut(name)?;
         let options = self.rounds.options();
         self.to_renew.remove(&(claim.due, name.clone()));
-        claim.due = options.slot(began.steady + options.min_length() / 4);
+        claim.due = options.batch_time(began.monotonic + options.min_length() / 4);
         self.to_renew.insert((claim.due, name.clone()));
         if let State::Holder { renewed } = claim.state {
             self.by_wall_time.remove(&(renewed.wall, name.clone()));
@@ -102,11 +103,12 @@ impl LeaseServer {
         let now = cx.now();
         let process = claim.process;
         let monitor = claim.monitor;
-        let kill_at = self.rounds.options().kill_at(began.steady);
+        let kill_at = self.rounds.options().kill_at(began.monotonic);
         // The machine may have been suspended while the votes were in flight.
         let is_in_time =
             self.rounds.clock.now(cx).since(began) < self.rounds.options().kill_after();
-        let is_here = |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
+        let is_local =
+            |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
         // `Some` if a retry may succeed. It says whether the candidate first releases its votes for a rival.
         let yields = match outcome {
             Outcome::Won if is_in_time => {
@@ -121,17 +123,18 @@ impl LeaseServer {
                 return;
             }
             Outcome::Split(rival) => Some(rival.is_holder || rival.process < process),
-            // That process has no claim any more, so its votes are about to be free.
-            Outcome::Taken(other) if is_here(other) => Some(false),
+            // An earlier local claim has ended, and this round overtook the release of its votes.
+            Outcome::Taken(other) if is_local(other) => Some(false),
             _ => None,
         };
-        if yields
-            .is_some_and(|yields| self.schedule_retry(now, name, now.since(began.steady), yields))
+        let round_trip = now.since(began.monotonic);
+        if let Some(yields) = yields
+            && self.schedule_retry(now, name, round_trip, yields)
         {
             return;
         }
         let reply = match outcome {
-            Outcome::Taken(other) if !is_here(other) => LeaseReply::Taken(other),
+            Outcome::Taken(other) if !is_local(other) => LeaseReply::Taken(other),
             Outcome::OtherOptions(voter) => LeaseReply::OtherOptions(voter),
             _ => LeaseReply::Unavailable,
         };
@@ -139,13 +142,14 @@ impl LeaseServer {
         self.remove(now, name).into_iter().for_each(|waiter| waiter.caller.reply(cx, &reply));
     }
 
-    /// Lets a candidate try again after a split, unless it has tried for too long. The best candidate keeps
-    /// its votes and asks again first. The others release theirs, so it wins.
+    /// Schedules a retry after a split vote. Returns `false` if the candidate has tried for too long.
+    ///
+    /// A candidate that `yields` releases its votes and backs off longer, so that the one with priority wins.
     fn schedule_retry(
         &mut self,
         now: Instant,
         name: &ProcessName,
-        took: Duration,
+        round_trip: Duration,
         yields: bool,
     ) -> bool {
         let length = self.rounds.options().min_length();
@@ -155,7 +159,7 @@ impl LeaseServer {
         if *tries > 2 && now.since(*since) >= SPLIT_VOTE_TIMEOUT.min(length / 2) {
             return false;
         }
-        let delay = took.max(MIN_BACKOFF * *tries).min(length / 32);
+        let delay = round_trip.max(MIN_BACKOFF * *tries).min(length / 32);
         claim.due = now + delay * if yields { 4 } else { 1 };
         claim.stale_round = self.rounds.last();
         self.to_acquire.insert((claim.due, name.clone()));

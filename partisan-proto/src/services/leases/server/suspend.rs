@@ -1,4 +1,4 @@
-//! Ends the holders whose leases have expired while the steady clock stood still.
+//! Kills the holders whose leases expired during a suspend, in which the monotonic clock stops.
 //!
 //! A renewal cannot repair such a lease. Its votes prove that the lease is free now, not that no other process
 //! has held it meanwhile. The old holder would go on with stale state and a lower fencing token.
@@ -21,8 +21,8 @@ impl LeaseServer {
                 && let State::Holder { renewed } = claim.state
                 && now.has_jumped_since(renewed)
             {
-                // The clock may only have been set. Then the votes still protect a step that has begun.
-                claim.state = State::Lost { until: renewed.steady + options.working_time() };
+                // The jump may be a clock adjustment instead. Keep the votes, in case a handler is still running.
+                claim.state = State::Lost { until: renewed.monotonic + options.working_time() };
                 Order::Kill(claim.process.serial, name, LeaseLoss::Suspended).give(cx);
             }
         }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{LENGTH, at, candidate, options, process};
 use crate::processes::testing::hex;
-use crate::services::leases::dissent::Dissent;
+use crate::services::leases::conflicts::Conflicts;
 use crate::services::leases::peers::{Introduction, Peers, Server};
 use crate::services::leases::tally::{Outcome, Tally};
 use crate::services::leases::votes::Verdict;
@@ -33,7 +33,7 @@ fn is_enough(peers: &Peers, voters: &[u64]) -> bool {
 }
 
 fn is_contradicted(mut peers: Peers) -> bool {
-    Dissent::default().update(at(0), &mut peers)
+    Conflicts::default().update(at(0), &mut peers)
 }
 
 #[test]
@@ -99,8 +99,8 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
             view
         };
         let votes_for = |voter: u64, candidate| {
-            let (mut view, mut dissent) = (view(voter), Dissent::default());
-            !dissent.update(at(0), &mut view) && dissent.allows(&view, own(candidate))
+            let (mut view, mut conflicts) = (view(voter), Conflicts::default());
+            !conflicts.update(at(0), &mut view) && conflicts.allows(&view, own(candidate))
         };
         let candidates = [4, 5].map(|node| (node, view(node)));
         for split in 1..7 {
@@ -157,18 +157,18 @@ fn of_two_single_nodes_the_older_one_goes_on() {
         is_contradicted(peers(me, &single(me), &[(&[other], Some(&single(other)))]))
     });
     assert_eq!(verdicts, [false, true]);
-    assert!(!Dissent::default().allows(&peers(1, &single(1), &[]), &single(1)));
+    assert!(!Conflicts::default().allows(&peers(1, &single(1), &[]), &single(1)));
 }
 
 #[test]
 fn a_contradiction_outlasts_its_nodes_by_a_lease() {
     let (ours, theirs) = (options(&[1]), options(&[4, 5]));
-    let (mut peers, mut dissent) =
-        (peers(1, &ours, &[(&[4, 5], Some(&theirs))]), Dissent::default());
-    assert!(dissent.update(at(0), &mut peers));
+    let (mut peers, mut conflicts) =
+        (peers(1, &ours, &[(&[4, 5], Some(&theirs))]), Conflicts::default());
+    assert!(conflicts.update(at(0), &mut peers));
     peers.set(NodeId::from_u64(4), None);
     let allows =
-        |seconds| !dissent.update(at(seconds), &mut peers) && dissent.allows(&peers, &ours);
+        |seconds| !conflicts.update(at(seconds), &mut peers) && conflicts.allows(&peers, &ours);
     assert_eq!(Vec::from_iter([1, 8, 9].map(allows)), [false, false, true]);
 }
 
@@ -177,6 +177,6 @@ fn a_voter_with_both_options_refuses_a_node_that_the_new_voters_contradict() {
     let (old, new) = (options(&[1]), options(&[4, 5]));
     let both = new.clone().previous(old.clone());
     let allows =
-        |voters| Dissent::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);
+        |voters| Conflicts::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);
     assert_eq!([allows(&[4]), allows(&[4, 5])], [true, false]);
 }

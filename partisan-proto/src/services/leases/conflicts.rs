@@ -13,14 +13,14 @@ use super::peers::Peers;
 use super::quorum::is_majority;
 use crate::types::{Instant, NodeId};
 
-/// The differences between this node and its peers.
+/// The conflicts between this node's options and those of its peers.
 #[derive(Debug, Default)]
-pub(super) struct Dissent {
+pub(super) struct Conflicts {
     /// A node that has other options, if there is one.
     pub(super) difference: Option<Difference>,
     /// While this is set, the node holds no lease and gives no vote.
     pub(super) contradiction: Option<Difference>,
-    /// When the contradiction ends, once its nodes have gone or changed. Their holders end meanwhile.
+    /// When the contradiction ends: one lease length after its cause has gone, so that rival leases have expired.
     pub(super) ends_at: Option<Instant>,
 }
 
@@ -31,14 +31,16 @@ pub(super) struct Difference {
     pub(super) text: String,
 }
 
-impl Dissent {
+impl Conflicts {
     /// Compares options with the peers. Returns whether this node has just become contradicted.
     pub(super) fn update(&mut self, now: Instant, peers: &mut Peers) -> bool {
         let was_contradicted = self.contradiction.is_some();
         if core::mem::take(&mut peers.has_changed) {
             let differing = peers.servers.keys().find(|node| peers.differs(**node));
             self.difference = differing.map(|node| Difference::to(peers, *node));
-            if let Some(rival) = differing.and_then(|_| own_rival(peers)) {
+            if differing.is_some()
+                && let Some(rival) = contradicting_peer(peers)
+            {
                 self.contradiction = Some(Difference::to(peers, rival));
                 self.ends_at = None;
             } else if was_contradicted {
@@ -56,11 +58,12 @@ impl Dissent {
     pub(super) fn allows(&self, peers: &Peers, asking: &LeaseOptions) -> bool {
         self.contradiction.is_none()
             && asking.agrees_with(&peers.options)
-            && (*asking == peers.options || rival(peers, asking).is_none())
+            && (*asking == peers.options || rival_cluster(peers, asking).is_none())
     }
 }
 
 impl Difference {
+    /// Describes how the options of `node` differ from this node's.
     fn to(peers: &Peers, node: NodeId) -> Self {
         let ours = &peers.options;
         let theirs = peers.options_of(node);
@@ -77,47 +80,58 @@ impl Difference {
             ours.describe(theirs),
             theirs.map_or_else(|| "other options".into(), |theirs| theirs.describe(Some(ours))),
         );
-        let is_single = ours.is_single_node || theirs.is_some_and(|it| it.is_single_node);
+        let is_single = ours.is_single_node || theirs.is_some_and(|theirs| theirs.is_single_node);
         let hint = " (`single_node` agrees with no other node; use `new` for a cluster)";
         Self { node, text: text + if is_single { hint } else { "" } }
     }
 }
 
-/// A node that contradicts this one.
-fn own_rival(peers: &Peers) -> Option<NodeId> {
-    // Nodes before 0.1.3 do not report their options and never stop, so two of them count as a majority.
-    let mut older = peers.servers.iter().filter(|(_, server)| server.options.is_none());
-    let older = older.nth(1).map(|(node, _)| *node);
+/// Finds a peer whose conflicting options force this node to stop using leases.
+fn contradicting_peer(peers: &Peers) -> Option<NodeId> {
+    if let Some(rival) = rival_cluster(peers, &peers.options) {
+        return Some(rival);
+    }
+    // A node before 0.1.3 only says that its options differ, and never yields. Assume that two have a quorum.
+    let mut legacy_peers = peers.servers.iter().filter(|(_, server)| server.options.is_none());
+    if let Some((second, _)) = legacy_peers.nth(1) {
+        return Some(*second);
+    }
     let is_alone = peers.quorum.is_met(|node| node == peers.me)
         && !peers.servers.keys().any(|node| peers.agrees(*node));
-    let is_older = |node: &NodeId| {
+    if !is_alone {
+        return None;
+    }
+    // Of two lone nodes that are each their own quorum, the one that started later yields.
+    let started_earlier = |node: &NodeId| {
         let incarnation = peers.servers.get(node).map(|server| server.incarnation);
         (incarnation, *node) < (Some(peers.incarnation), peers.me)
     };
-    let senior = || electing(peers, &peers.options).map(|(node, _)| node).find(is_older);
-    rival(peers, &peers.options).or(older).or_else(|| is_alone.then(senior).flatten())
+    rivals_with_quorum(peers, &peers.options).map(|(node, _)| node).find(started_earlier)
 }
 
-/// A node that contradicts these options, and is not alone.
-fn rival(peers: &Peers, options: &LeaseOptions) -> Option<NodeId> {
+/// Finds a peer that conflicts with `options`, has its own quorum, and agrees with at least one other node.
+fn rival_cluster(peers: &Peers, options: &LeaseOptions) -> Option<NodeId> {
     let has_ally = |(node, theirs): &(NodeId, &LeaseOptions)| {
         let others = peers.servers.keys().chain([&peers.me]).filter(|other| *other != node);
-        others.filter_map(|other| peers.options_of(*other)).any(|it| it.agrees_with(theirs))
+        others.filter_map(|other| peers.options_of(*other)).any(|ally| ally.agrees_with(theirs))
     };
-    electing(peers, options).find(has_ally).map(|(node, _)| node)
+    rivals_with_quorum(peers, options).find(has_ally).map(|(node, _)| node)
 }
 
-/// The peers that can elect a holder without any voter that agrees with these options.
-fn electing<'a>(
+/// The peers that can elect a holder using only voters that conflict with `options`.
+fn rivals_with_quorum<'a>(
     peers: &'a Peers,
     options: &'a LeaseOptions,
 ) -> impl Iterator<Item = (NodeId, &'a LeaseOptions)> {
-    let differing =
-        |node| peers.servers.get(&node)?.options.as_ref().filter(|it| !it.agrees_with(options));
-    let has_quorum = move |set: &VoterSet| {
-        let serves = |theirs: &LeaseOptions| theirs.voter_sets().any(|it| it == set);
-        is_majority(&set.voters, |voter| differing(voter).is_some_and(serves))
+    let conflicting_options = |node| {
+        let theirs = peers.servers.get(&node)?.options.as_ref()?;
+        (!theirs.agrees_with(options)).then_some(theirs)
     };
-    let all = peers.servers.keys().filter_map(move |node| Some((*node, differing(*node)?)));
-    all.filter(move |(_, theirs)| theirs.voter_sets().any(has_quorum))
+    let has_quorum = move |set: &VoterSet| {
+        let uses_set = |theirs: &LeaseOptions| theirs.voter_sets().any(|other| other == set);
+        is_majority(&set.voters, |voter| conflicting_options(voter).is_some_and(uses_set))
+    };
+    let rivals =
+        peers.servers.keys().filter_map(move |node| Some((*node, conflicting_options(*node)?)));
+    rivals.filter(move |(_, theirs)| theirs.voter_sets().any(has_quorum))
 }
