@@ -66,14 +66,19 @@ impl Fanout {
     /// The payload for a recipient.
     #[must_use]
     pub fn copy(&self, recipient: &Recipient) -> &Bytes {
-        self.offer.as_ref().filter(|_| !recipient.is_member).unwrap_or(&self.payload)
+        match &self.offer {
+            Some(offer) if !recipient.is_member => offer,
+            _ => &self.payload,
+        }
     }
 
     /// Handles a full queue. Returns `true` if the copy must wait for room, and `false` if its
     /// recipient is skipped.
     pub fn on_full(&mut self, recipient: &Recipient) -> bool {
         let is_skipped = self.offer.is_some() && recipient.is_member;
-        self.outcome.passed_over.extend(is_skipped.then_some(recipient.process));
+        if is_skipped {
+            self.outcome.passed_over.push(recipient.process);
+        }
         !is_skipped
     }
 
@@ -96,13 +101,17 @@ impl Fanout {
     pub fn on_sent(&mut self, recipient: &Recipient, is_sent: bool) {
         let needs_receipt = self.offer.is_some() && !recipient.is_member;
         self.outcome.on_sent(recipient, is_sent && !needs_receipt);
-        self.awaited.extend((is_sent && needs_receipt).then_some(recipient.process.node));
+        if is_sent && needs_receipt {
+            self.awaited.push(recipient.process.node);
+        }
     }
 
     /// Handles a receipt. Returns `false` for any other message.
     pub fn on_message(&mut self, from: NodeId, payload: &[u8]) -> bool {
         let is_receipt = self.outcome.on_message(from, payload);
-        self.awaited.retain(|node| !is_receipt || *node != from);
+        if is_receipt {
+            self.awaited.retain(|node| *node != from);
+        }
         is_receipt
     }
 
@@ -112,7 +121,7 @@ impl Fanout {
         !self.awaited.is_empty()
     }
 
-    /// What became of the message.
+    /// Returns the delivery report.
     #[must_use]
     pub fn into_outcome(self) -> SendOutcome {
         self.outcome

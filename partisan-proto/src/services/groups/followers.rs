@@ -55,11 +55,17 @@ impl Followers {
     }
 
     /// Records that a process joined, left or has a new value.
-    pub(super) fn on_change(&mut self, (group, process): &Member, was_in: bool, is_in: bool) {
+    pub(super) fn on_change(
+        &mut self,
+        (group, process): &Member,
+        was_member: bool,
+        is_member: bool,
+    ) {
         let of_group = (group.clone(), Serial(0))..=(group.clone(), Serial(u64::MAX));
         for (follower, updates) in self.updates.range_mut(of_group) {
+            let is_known_to_follower = *updates.entry(*process).or_insert(was_member);
             // A join and a leave cancel out if the follower has seen neither.
-            if !*updates.entry(*process).or_insert(was_in) && !is_in {
+            if !is_known_to_follower && !is_member {
                 updates.remove(process);
             }
             if !self.blocked.contains(follower) {
@@ -91,6 +97,7 @@ impl Followers {
     }
 }
 
+/// Delivers the pending updates of one follower, until its mailbox is full.
 fn flush_one(
     cx: &mut ActorContext<'_>,
     records: &Records,
@@ -100,9 +107,9 @@ fn flush_one(
 ) {
     while let Some(mut entry) = updates.first_entry() {
         let process = *entry.key();
-        let was_in = *entry.get();
-        let is_in = records.joined_at(Place::Group(group.clone()), process).is_some();
-        let change = match (was_in, values.get(&(group.clone(), process)).cloned()) {
+        let was_member = *entry.get();
+        let is_member = records.joined_at(Place::Group(group.clone()), process).is_some();
+        let change = match (was_member, values.get(&(group.clone(), process)).cloned()) {
             (false, value) => MemberChange::Joined(process, value),
             (true, Some(value)) => MemberChange::Changed(process, value),
             (true, None) => MemberChange::Left(process),
@@ -115,7 +122,7 @@ fn flush_one(
         }
         // The member left and rejoined without a value. Report both steps, so that the follower
         // drops the old value.
-        if is_in && matches!(change, MemberChange::Left(_)) {
+        if is_member && matches!(change, MemberChange::Left(_)) {
             entry.insert(false);
         } else {
             entry.remove();

@@ -21,7 +21,7 @@ pub const MAX_VALUE_BYTES: usize = 64 << 20;
 const CALL_MARK: u8 = 0x40;
 const CHANGE_MARK: Mark = Mark::new(*b"gm");
 
-/// The second protocol of a [`GroupServer`](super::GroupServer): see
+/// The presence and multicast protocol of a [`GroupServer`](super::GroupServer): see
 /// [`GroupServer::members_on`](super::GroupServer::members_on).
 #[derive(Clone, Copy, Debug)]
 pub enum MemberProtocol {}
@@ -32,7 +32,7 @@ impl Protocol for MemberProtocol {
     type Cast = Never;
 }
 
-/// A [`MemberRequest`] in the form that a server can tell from a [`GroupCall`](super::GroupCall).
+/// A [`MemberRequest`] with a tag byte that distinguishes it from a [`GroupCall`](super::GroupCall).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberCall(u8, MemberRequest);
 
@@ -83,7 +83,7 @@ pub enum MemberRequest {
         /// Whether the message skips members with a full mailbox.
         is_offer: bool,
     },
-    /// Get the count 1 if the process is a member, and else 0.
+    /// Check whether a process is a member. The reply is `Count(1)` or `Count(0)`.
     IsMember(ProcessName, ProcessId),
 }
 
@@ -137,7 +137,7 @@ pub enum MemberReply {
     Reachable {
         /// The processes to send to.
         recipients: Vec<Recipient>,
-        /// The nodes that have members and were left out.
+        /// The nodes that have members and were skipped because they may be dead.
         silent: Vec<NodeId>,
     },
 }

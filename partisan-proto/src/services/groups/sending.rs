@@ -25,7 +25,7 @@ use crate::processes::offer::ROOM_NUMBER;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
-use crate::types::{ExitReason, NodeId, ProcessId, ProcessName, Serial};
+use crate::types::{ChannelId, ExitReason, NodeId, ProcessId, ProcessName, Serial};
 
 /// The maximum number of groups that have a forwarder on one node. Forwarders count as processes of
 /// the node. The members of further groups get one copy each.
@@ -42,13 +42,13 @@ const MEMBER_MARK: Mark = Mark::new(*b"gj");
 pub struct Recipient {
     /// The process.
     pub process: ProcessId,
-    /// The number of members that get the message by this copy.
+    /// The number of members that this copy reaches.
     pub members: usize,
     /// If true, the process is the member itself. If false, it passes the message on.
     pub is_member: bool,
 }
 
-/// What became of a message for a group.
+/// The delivery report of a message to a group.
 /// See [`Fanout`](super::Fanout) for how to send one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,7 +62,7 @@ pub struct SendOutcome {
 }
 
 impl SendOutcome {
-    /// Encodes the copy of a message for a recipient that passes it on. Its receipt goes to
+    /// Encodes an offer for a group server, which delivers it to its local members and sends a receipt to
     /// `reply_to`.
     #[must_use]
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: &[u8]) -> Bytes {
@@ -73,39 +73,41 @@ impl SendOutcome {
     /// Records whether a recipient's copy is known to be sent. For an offer pass `false`: its
     /// receipt corrects the outcome later.
     pub fn on_sent(&mut self, recipient: &Recipient, is_sent: bool) {
-        match is_sent {
-            true => self.sent += recipient.members,
-            false => _ = self.unconfirmed.insert(recipient.process.node),
+        if is_sent {
+            self.sent += recipient.members;
+        } else {
+            self.unconfirmed.insert(recipient.process.node);
         }
     }
 
     /// Adds a receipt. Returns `false` for any other message.
     pub fn on_message(&mut self, from: NodeId, payload: &[u8]) -> bool {
         let receipt = RECEIPT_MARK.read::<(usize, Vec<ProcessId>)>(payload);
-        let Some((sent, passed_over)) = receipt else { return false };
+        let Some((sent, skipped)) = receipt else { return false };
         if self.unconfirmed.remove(&from) {
             self.sent = self.sent.saturating_add(sent);
-            self.passed_over.extend(passed_over);
+            self.passed_over.extend(skipped);
         }
         true
     }
 }
 
-/// Gives a message to those of the members that have room. Returns the receipt.
+/// Delivers a message to the members whose mailboxes have room. Returns the encoded receipt.
 pub(super) fn offer_to_all(
     cx: &mut ActorContext<'_>,
     members: impl Iterator<Item = ProcessId>,
     message: &Offer,
 ) -> Bytes {
     let mut sent = 0_usize;
-    let mut passed_over = Vec::new();
+    let mut skipped = Vec::new();
     for member in members {
-        match cx.offer(Offer { to: member.serial, ..message.clone() }) {
-            true => sent += 1,
-            false => passed_over.push(member),
+        if cx.offer(Offer { to: member.serial, ..message.clone() }) {
+            sent += 1;
+        } else {
+            skipped.push(member);
         }
     }
-    RECEIPT_MARK.write(&(sent, passed_over))
+    RECEIPT_MARK.write(&(sent, skipped))
 }
 
 /// The forwarders of one server.
@@ -166,7 +168,9 @@ impl Forwarders {
     /// Returns the group and the forwarder whose monitor has fired. The group keeps its entry, so
     /// that a node at its process limit does not retry the spawn at each join.
     pub(super) fn on_down(&mut self, monitor: u64) -> Option<(ProcessName, ProcessId)> {
-        self.by_monitor.remove(&monitor).inspect(|(_, it)| _ = self.serials.remove(&it.serial))
+        let (group, forwarder) = self.by_monitor.remove(&monitor)?;
+        self.serials.remove(&forwarder.serial);
+        Some((group, forwarder))
     }
 
     pub(super) fn end_all(&self, cx: &mut ActorContext<'_>) {
@@ -183,9 +187,10 @@ pub(super) struct Forwarder {
     monitor: u64,
     group: ProcessName,
     members: BTreeSet<Serial>,
-    /// The copies of the last message that found no room.
+    /// The copies of the last message that wait for a full mailbox. No new message is taken meanwhile.
     blocked: Vec<Offer>,
     retry: Retry,
+    /// Asks the group server whether the blocking members are still in the group.
     poll: ReceiverPoll,
 }
 
@@ -201,6 +206,25 @@ impl Forwarder {
             poll: ReceiverPoll::default(),
         }
     }
+
+    /// Delivers a message to each member, and keeps the copies for full mailboxes to retry.
+    fn forward(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        channel: ChannelId,
+        payload: &Bytes,
+    ) {
+        let wake = Some(cx.me().serial);
+        let copy_for =
+            |member| Offer { wake, ..Offer::new(member, from, channel, payload.clone()) };
+        for &member in &self.members {
+            if !cx.offer(copy_for(member)) {
+                self.blocked.push(copy_for(member));
+            }
+        }
+        self.retry.on_progress();
+    }
 }
 
 impl Actor for Forwarder {
@@ -213,34 +237,29 @@ impl Actor for Forwarder {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Message { from, channel, payload } => {
+                // The local group server reports joins (`true`) and leaves. Anything else is for the members.
                 match MEMBER_MARK.read(&payload).filter(|_| from == self.server.node) {
                     Some((member, true)) => _ = self.members.insert(member),
                     Some((member, false)) => _ = self.members.remove(&member),
-                    None => {
-                        let wake = Some(cx.me().serial);
-                        let copy = |to: &Serial| Offer {
-                            wake,
-                            ..Offer::new(*to, from, channel, payload.clone())
-                        };
-                        let blocked = self.members.iter().filter(|to| !cx.offer(copy(to)));
-                        self.blocked.extend(blocked.map(copy));
-                        self.retry.on_progress();
-                    }
+                    None => self.forward(cx, from, channel, &payload),
                 }
             }
             Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
                 self.blocked.retain(|copy| !cx.offer(copy.clone()));
                 // A blocking member may have left, with the server's notice stuck behind the
                 // backlog.
-                if number != ROOM_NUMBER && self.retry.is_slow() {
+                let is_woken_by_member = number == ROOM_NUMBER;
+                if !is_woken_by_member && self.retry.is_slow() {
                     self.poll.ask(cx, self.server, self.group.as_str(), &self.blocked);
                 }
             }
             Input::Signal(Signal::Down { .. }) => return cx.end(ExitReason::Shutdown),
             Input::Signal(signal) => {
-                let left = self.poll.on_signal(&signal).unwrap_or_default();
-                left.iter().for_each(|member| _ = self.members.remove(member));
-                self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
+                let departed = self.poll.on_signal(&signal).unwrap_or_default();
+                for member in &departed {
+                    self.members.remove(member);
+                }
+                self.blocked.retain(|copy| departed.binary_search(&copy.to).is_err());
             }
             Input::Request { .. } => {}
         }

@@ -1,11 +1,15 @@
 //! Replication of presence values.
 //!
-//! A record cannot carry values, because nodes of 0.1.1 must be able to replicate it. It only
-//! signals that there are new ones: for each value the server registers [`values_name`] again, and
-//! the version of that change becomes the value's number. The values follow in a broadcast of their
-//! own. A server whose replica shows a higher number than it has received requests the rest: see
-//! [`repair`](super::repair). A value is only ever removed together with its member, so a late
-//! message cannot bring it back.
+//! Each node replicates a versioned *record* of its group members. Values travel separately, because
+//! nodes of 0.1.1 must be able to replicate the record:
+//!
+//! 1. For each new value, the owner registers the marker [`values_name`] in its record again. The
+//!    version of that change becomes the value's sequence number.
+//! 2. The owner broadcasts the value.
+//! 3. A server whose replica of the marker is ahead of the values that it has received requests the
+//!    missing ones: see [`repair`](super::repair).
+//!
+//! A value is only ever removed together with its member, so a late message cannot bring it back.
 //!
 //! Servers of 0.1.2 neither broadcast nor number their values. Other servers fetch values directly
 //! from them, and they fetch directly from each owner.
@@ -27,7 +31,7 @@ pub(super) type Member = (ProcessName, ProcessId);
 /// The values of the members of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    /// Each value with its number. The number is zero for a value from a server of 0.1.2.
+    /// Each value with its sequence number. The number is zero for a value from a server of 0.1.2.
     by_member: BTreeMap<Member, (Value, u64)>,
     /// The members by their node and the number of their value.
     by_number: BTreeMap<(NodeId, u64), Member>,
@@ -35,7 +39,7 @@ pub(super) struct Values {
     own: Option<NodeId>,
     /// The total size of the local values.
     own_bytes: usize,
-    /// The number up to which the values of each other node are known.
+    /// For each other node, the sequence number up to which all its values have arrived.
     known: BTreeMap<NodeId, u64>,
 }
 
@@ -55,7 +59,7 @@ impl Values {
         self.own_bytes - self.get(member).map_or(0, Value::len) + value.len() <= MAX_VALUE_BYTES
     }
 
-    /// Sets the value of a member of this node, and shows in its record that there is a new one.
+    /// Sets the value of a local member, and announces its sequence number in this node's record.
     pub(super) fn set(
         &mut self,
         records: &mut Records,
@@ -91,7 +95,8 @@ impl Values {
         }
     }
 
-    /// Forgets the value of a member that left, and how much is known of a record that was cleared.
+    /// Drops the value of a member that has left. If a node's marker is removed, its record was cleared,
+    /// so its values must be fetched from the start.
     pub(super) fn on_change(&mut self, Change { place, process, joined }: &Change) {
         match place {
             _ if *joined => {}
@@ -104,12 +109,12 @@ impl Values {
         }
     }
 
-    /// The request for the values of another node, if its record shows newer ones.
+    /// Builds the request for the values that `node` has announced and this node lacks, if there are any.
     pub(super) fn request(&self, records: &Records, node: NodeId) -> Option<ValuesRequest> {
         request(records, node, self.known.get(&node).copied().unwrap_or(0))
     }
 
-    /// The values of this node after a number, for a broadcast.
+    /// Builds a broadcast of the local values with sequence numbers above `after`.
     pub(super) fn since(&self, records: &Records, me: NodeId, after: u64) -> Option<NodeValues> {
         let asked = self.own.and_then(|_| request(records, me, after))?;
         let update = self.answer(records, me, asked, &mut 0)?;
@@ -118,7 +123,7 @@ impl Values {
         Some(NodeValues { last: update.last.min(newest(records, me)?), ..update })
     }
 
-    /// The answers to requests about several nodes, as far as they fit into one message.
+    /// Answers requests for the values of several nodes, up to the size of one message.
     pub(super) fn answers(
         &self,
         records: &Records,
@@ -142,6 +147,7 @@ impl Values {
         bytes: &mut usize,
     ) -> Option<NodeValues> {
         let state = records.state(node).filter(|state| state.server == asked.server)?;
+        // `last` is the sequence number up to which the answer is complete.
         let is_own = self.own == Some(node);
         let mut last = if is_own { state.version } else { *self.known.get(&node)? };
         let first = (node, asked.after.saturating_add(1));
@@ -149,7 +155,8 @@ impl Values {
         for ((_, number), member) in self.by_number.range(first..=(node, u64::MAX)) {
             let (group, process) = member.clone();
             let joined = records.joined_at(Place::Group(group.clone()), process)?;
-            if joined > asked.known || *bytes >= MAX_ANSWER_BYTES {
+            let is_unknown_to_requester = joined > asked.known;
+            if is_unknown_to_requester || *bytes >= MAX_ANSWER_BYTES {
                 last = number - 1;
                 break;
             }
@@ -164,27 +171,32 @@ impl Values {
     /// the update is stale or out of order.
     pub(super) fn apply(&mut self, records: &Records, update: NodeValues) -> Option<Vec<Member>> {
         let NodeValues { node, asked, last, values } = update;
-        let next = self.request(records, node)?;
-        // A corrupt number must not hide later values.
-        let last = last.min(next.known);
-        // An unnumbered value could overwrite a newer one, so accept it only in answer to the
-        // current request.
+        let missing = self.request(records, node)?;
+        // Cap the number at the replica's version, so that a corrupt one cannot hide later values.
+        let last = last.min(missing.known);
+        // An update may overlap what has arrived only if its values are numbered. An unnumbered
+        // value could overwrite a newer one.
         let has_numbers = values.iter().all(|(number, _)| *number > 0);
-        let follows = asked.after == next.after || (has_numbers && asked.after < next.after);
-        if asked.server != next.server || asked.known > next.known || !follows || last <= next.after
-        {
+        let is_contiguous =
+            asked.after == missing.after || (has_numbers && asked.after < missing.after);
+        // The owner may have restarted, or the values may have overtaken the joins of their members.
+        let matches_replica = asked.server == missing.server && asked.known <= missing.known;
+        let is_duplicate = last <= missing.after;
+        if !matches_replica || !is_contiguous || is_duplicate {
             return None;
         }
         self.known.insert(node, last);
         let mut changed = Vec::new();
         for (number, MemberValue { group, process: serial, joined, value }) in values {
             let process = ProcessId { node, birth: asked.server.birth, serial };
-            let is_next = number == 0 || (next.after < number && number <= last);
+            let is_new = number == 0 || (missing.after < number && number <= last);
             // If the member has left and rejoined meanwhile, this value belongs to its earlier
             // membership.
-            if is_next && records.joined_at(Place::Group(group.clone()), process) == Some(joined) {
+            if is_new && records.joined_at(Place::Group(group.clone()), process) == Some(joined) {
                 let member = (group, process);
-                changed.extend((self.get(&member) != Some(&value)).then(|| member.clone()));
+                if self.get(&member) != Some(&value) {
+                    changed.push(member.clone());
+                }
                 self.insert(member, value, number);
             }
         }
@@ -192,12 +204,12 @@ impl Values {
     }
 }
 
-/// The number of the newest value that the record of a node shows.
+/// The sequence number of the newest value that a node has announced in its record.
 fn newest(records: &Records, node: NodeId) -> Option<u64> {
     records.announced(node, &values_name(node)).map(|(_, number)| number)
 }
 
-/// The request for the values of a node after a number, if its record shows any.
+/// Builds a request for a node's values with sequence numbers above `after`, if it has announced any.
 fn request(records: &Records, node: NodeId, after: u64) -> Option<ValuesRequest> {
     let state = records.state(node).filter(|_| newest(records, node) > Some(after))?;
     Some(ValuesRequest { server: state.server, known: state.version, after })

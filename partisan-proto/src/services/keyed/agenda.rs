@@ -1,4 +1,4 @@
-//! Many deadlines of an actor on one timer of its node.
+//! A timer queue, which multiplexes many deadlines of an actor onto one timer of its node.
 
 use alloc::collections::BTreeSet;
 
@@ -7,14 +7,14 @@ use bytes::Bytes;
 use crate::processes::ActorContext;
 use crate::types::Instant;
 
-/// Tasks in the order of their times. After each input, the actor takes tasks until there is none.
+/// Tasks ordered by due time. After each input, the actor calls [`Agenda::take`] until it returns `None`.
 #[derive(Debug)]
 pub(super) struct Agenda<T> {
     tasks: BTreeSet<(Instant, T)>,
     alarm: Alarm,
 }
 
-/// The time and the number of one timer.
+/// One timer of the node: its deadline and its number, if it is set.
 #[derive(Debug, Default)]
 pub(super) struct Alarm(Option<(Instant, u64)>);
 
@@ -31,7 +31,7 @@ impl<T: Ord> Agenda<T> {
         self.tasks.remove(&(at, task));
     }
 
-    /// Moves a task from the time `due` to another one.
+    /// Moves a task from `due` to `at`, and updates `due`.
     pub(super) fn reschedule(&mut self, due: &mut Instant, at: Instant, task: impl Fn() -> T) {
         self.remove(core::mem::replace(due, at), task());
         self.add(at, task());
@@ -39,18 +39,21 @@ impl<T: Ord> Agenda<T> {
 
     /// Takes a task that is due. If none is, makes sure that a timer wakes the actor for the next.
     pub(super) fn take(&mut self, cx: &mut ActorContext<'_>) -> Option<T> {
-        let is_due = self.alarm.is_due(cx, self.tasks.first()?.0);
-        is_due.then(|| self.tasks.pop_first())?.map(|(_, task)| task)
+        let (due, _) = self.tasks.first()?;
+        if !self.alarm.is_due(cx, *due) {
+            return None;
+        }
+        self.tasks.pop_first().map(|(_, task)| task)
     }
 }
 
 impl Alarm {
-    /// Whether this time has come. If not, a timer wakes the actor by then.
+    /// Returns whether `time` has come. If not, makes sure that the timer fires no later than that.
     pub(super) fn is_due(&mut self, cx: &mut ActorContext<'_>, time: Instant) -> bool {
         let now = cx.now();
-        let set = self.0.filter(|(at, _)| *at > now);
-        if time > now && set.is_none_or(|(at, _)| time < at) {
-            if let Some((_, number)) = set {
+        let armed = self.0.filter(|(at, _)| *at > now);
+        if time > now && armed.is_none_or(|(at, _)| time < at) {
+            if let Some((_, number)) = armed {
                 cx.cancel_timer(number);
             }
             self.0 = Some((time, cx.send_at(time, cx.me(), Bytes::new())));

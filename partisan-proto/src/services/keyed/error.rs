@@ -1,4 +1,4 @@
-//! Why a call to a key has no answer.
+//! The errors of calls to keyed servers.
 
 use alloc::string::{String, ToString};
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::{MAX_KEY, MAX_WAITING};
 use crate::types::{CallError, ExitReason, Failure, NodeId, ReasonBytes};
 
-/// With these bytes a server refuses a request that does not decode. [`Failure::NotUnderstood`] would prove nothing:
-/// it is also the answer if a reply does not serialize.
+/// The reason with which a server refuses a request that does not decode. [`Failure::NotUnderstood`] would not
+/// prove that the request did not run, because it is also sent when a reply does not serialize.
 const UNDECODABLE: &[u8] = b"the keyed server cannot decode the request";
 
-/// Why a call to a key has no answer. [`KeyedError::may_have_run`] says whether it is safe to repeat the call.
+/// Why a call to a key failed. [`KeyedError::may_have_run`] says whether it is safe to repeat the call.
 // The encoding is a part of the wire format: append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
@@ -22,22 +22,22 @@ pub enum KeyedError {
     /// Too many requests of this node wait.
     #[error("too many requests wait ({MAX_WAITING}, or their bytes); wait for some of them")]
     TooManyWaiting,
-    /// The node of the key runs as many servers as it may.
+    /// The host of the key has reached its limit of servers.
     #[error("the node of this key is full; add nodes, or raise `KeyedOptions::max_servers`")]
     TooManyServers,
-    /// Until the timeout no host could get the lease or the fencing token of the shard.
+    /// The call timed out because no host could get the lease or the fencing token of the shard.
     #[error(
         "no majority: more than half of the voters must be connected, have run for the length of a \
          lease, and have fencing numbers; voters that are no neighbors need `on_demand.enabled`"
     )]
     NoMajority,
-    /// Until the timeout no connected node ran servers of this kind.
+    /// The call timed out because no connected node ran servers of this kind.
     #[error(
         "no connected node runs servers of this kind; start one, check the name of the kind, or set \
          `on_demand.enabled` to reach hosts that are no neighbors"
     )]
     NoHost,
-    /// Until the timeout the shard of the key was moving, or the timeout was too short to find it.
+    /// The call timed out while the shard of the key was moving, or the timeout was too short to find it.
     #[error(
         "the server was not found in time: its shard moves, or the timeout is short; try again"
     )]
@@ -68,19 +68,19 @@ pub enum KeyedError {
     /// The calling node or its router stopped during the call.
     #[error("this node or its router has stopped; the server may still have processed the request")]
     Stopped,
-    /// The answer has another type.
+    /// The reply does not decode as the expected type.
     #[error("the answer is of another type: {0}")]
     Decode(String),
-    /// Until the timeout this host of the key was not connected, or did not answer.
+    /// The call timed out because this host of the key was not connected, or did not answer.
     #[error(
         "{0:?} hosts this key, and is not connected or does not answer; if it has crashed, the key \
          is back after the length of a lease"
     )]
     Unreachable(NodeId),
-    /// Until the timeout the server was starting.
+    /// The call timed out while the server was starting.
     #[error("the server was still starting; try again, or wait longer")]
     Starting,
-    /// Until the timeout the server was finishing its work, before a stop or a move.
+    /// The call timed out while the server was finishing its work, before a stop or a move.
     #[error("the server was still finishing its work before it stops; try again, or wait longer")]
     Stopping,
     /// The reply does not serialize. A host of 0.1.2 gives the same answer if it cannot decode the request.
@@ -95,8 +95,8 @@ pub enum KeyedError {
 impl KeyedError {
     /// Whether the server may have carried out the request. If not, it never will.
     ///
-    /// Call the router of your own node. One of 0.1.2 also gives `Failed(NotUnderstood)` for a reply that does
-    /// not serialize.
+    /// This holds for calls through the local router. A remote router of 0.1.2 also returns
+    /// `Failed(NotUnderstood)` when the request ran but its reply did not serialize.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
@@ -141,6 +141,7 @@ impl KeyedError {
         Self::NotSent("this node or its router has stopped".into())
     }
 
+    /// Converts the error of a direct call to a server.
     pub(super) fn of_server(error: CallError) -> Self {
         match error {
             CallError::Failed(Failure::Thrown(bytes)) if bytes.as_bytes() == UNDECODABLE => {

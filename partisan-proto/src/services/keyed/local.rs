@@ -1,8 +1,8 @@
-//! What a router, its shards and their servers say to each other within one node, and nested requests.
+//! The node-local messages between a router, its shards and their servers, and the mark of nested requests.
 //!
-//! A *nested* request comes from a handler of a keyed server. A shard that begins no other requests still begins
-//! these, because its move may wait for that very handler, or for a shard that waits for it. Routers pass the
-//! mark on to nodes since 0.1.3.
+//! A *nested* request is one that a handler of a keyed server makes. A shard that refuses other requests before a
+//! move still serves nested ones. Otherwise it could deadlock, because the move may be waiting for the calling
+//! handler, directly or through another shard. Routers forward the mark only to nodes since 0.1.3.
 
 use bytes::Bytes;
 
@@ -38,12 +38,12 @@ pub(super) fn as_nested(payload: &[u8]) -> Option<&[u8]> {
     NESTED.split(payload).map(|((), request)| request)
 }
 
-/// Tells a shard to move when it can do so without harm, or to stay after all.
+/// Tells a shard to move once its servers have no work in progress, or cancels the move.
 pub(super) fn set_moving(cx: &mut ActorContext<'_>, shard: ProcessId, is_moving: bool) {
     cx.send(&shard.into(), MOVE.write(&is_moving));
 }
 
-/// Whether a timer is the one with which a keyed server watches its work. It counts toward no limit.
+/// Whether a timer is a keyed server's watchdog, which is exempt from the node's limit on timers.
 pub(crate) fn is_check(payload: &[u8]) -> bool {
     CHECK.read(payload) == Some(())
 }

@@ -1,8 +1,8 @@
-//! Where a node has last found the servers of keys.
+//! A node's cache of the server for each key.
 //!
-//! A driver looks here in each call, from any thread. So the locations are split into parts that it can lock
-//! separately, and each location keeps the driver's handle of its server. The price: the handle of a server
-//! that has stopped stays in memory until its key is called again or its part is emptied.
+//! A driver reads the cache on every call, from any thread. So the cache is split into parts that can be locked
+//! separately, and each entry also caches the driver's handle of its server. As a result, the handle of a stopped
+//! server stays in memory until its key is called again or its part is cleared.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -19,21 +19,20 @@ use super::messages::unserved;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, CommandError, Failure, NodeId, ProcessId};
 
-/// The most keys in one part. This also bounds the harm of keys whose hashes collide.
+/// The maximum number of keys in one part. This also bounds the harm of keys whose hashes collide.
 pub(super) const MAX_PER_PART: usize = 1_024;
 /// How many timeouts after a refusal are attributed to overload.
 const TIMEOUTS_PER_REFUSAL: u8 = 8;
 
-/// One of the [`Locations::PARTS`] parts of what a node remembers about servers. A part that has 1,024 keys
-/// is emptied for the next.
+/// One of the [`Locations::PARTS`] parts of a node's cache from keys to servers. A part is cleared when it would
+/// exceed 1,024 keys.
 ///
-/// A location may be out of date. A call to such a server is not carried out, and [`Locations::on_failure`]
-/// recognizes that.
+/// An entry may be stale. A call to a stale server does not run, and [`Locations::on_failure`] detects that.
 #[derive(Debug, Default)]
 pub struct Locations {
     servers: HashMap<Box<str>, Location, FixedState>,
-    /// The servers that shed load, each with the timeouts that it may still cause. This is apart from `servers`,
-    /// because refusals also arrive while a location is being looked up.
+    /// The servers that shed load, each with the number of further timeouts to attribute to overload. Kept
+    /// separately from `servers`, because refusals also arrive while a location is being looked up.
     overloaded: OrderedMap<ProcessId, u8>,
 }
 
@@ -62,7 +61,7 @@ impl Locations {
     #[inline]
     #[must_use]
     pub fn part_of(key: &str) -> usize {
-        // The tables use the lowest and the highest bits of the same hash.
+        // Use middle bits, because the hash table within a part uses the lowest and the highest ones.
         usize::from((FixedState::default().hash_one(key) >> 16) as u8)
     }
 
@@ -79,15 +78,16 @@ impl Locations {
         Some((*server, Arc::clone(handle).downcast().ok()?))
     }
 
-    /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, a direct call
-    /// from a handler of a keyed server must have that mark, or it may wait for the admission that its caller holds.
+    /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, mark each direct
+    /// call from a keyed server's handler with it. An unmarked call could wait for the concurrency slot that its
+    /// own caller occupies.
     #[must_use]
     pub fn takes_nested(&self, key: &str) -> bool {
         self.servers.get(key).is_some_and(|location| location.takes_nested)
     }
 
-    /// Notes that a call to this server of a key has failed. `Ok` says that the request was not carried out,
-    /// and goes to the router next.
+    /// Handles a failed call to a cached server. `Ok` means that the request did not run, so the driver should
+    /// retry it through the router.
     ///
     /// # Errors
     /// The outcome for the caller, if the request must not be repeated.
@@ -133,7 +133,7 @@ impl Locations {
     }
 
     pub(super) fn insert(&mut self, key: &str, server: ProcessId, takes_nested: bool) {
-        // No node hears of servers that stop when they are idle. This removes their locations.
+        // Callers are not told when an idle server stops, so this is what evicts its stale entry.
         if self.servers.len() >= MAX_PER_PART {
             self.servers.clear();
         }
@@ -141,6 +141,7 @@ impl Locations {
     }
 
     pub(super) fn forget(&mut self, key: &str, server: ProcessId) {
+        // A concurrent call may already have cached the server's successor.
         if self.get(key) == Some(server) {
             self.servers.remove(key);
         }

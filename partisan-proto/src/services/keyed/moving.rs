@@ -1,11 +1,11 @@
-//! When a shard moves to another host, if nothing hurries it.
+//! Finds the moment at which a shard can move during rebalancing. A shutdown does not wait for it.
 //!
-//! A shard has one lease, so it can move only at a moment at which none of its servers works. A busy shard makes
-//! such a moment with a *pause*, in which its servers begin no request. If the pause ends first, the shard serves
-//! again and tries later.
+//! All servers of a shard share one lease, so the shard can move only when none of them has work in progress. To
+//! get there, a busy shard *pauses*: its servers finish their requests and begin no new ones. If the pause times
+//! out, the shard resumes and tries again later.
 //!
-//! A shard does not pause while some work is older than the pause could last. So a long handler delays the move,
-//! and not the other keys. The pauses grow with the time that the shard has waited, so each shard moves in the end.
+//! A shard does not pause while a handler has already run for longer than a pause would last. So a slow handler
+//! delays the move, but not the other keys. Pauses grow with the time waited, so every shard moves eventually.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,17 +16,17 @@ use crate::types::{Duration, Instant, Serial};
 
 /// The length of the first pauses.
 pub(super) const MIN_PAUSE: Duration = Duration::from_millis(500);
-/// A later pause lasts for this part of the time that the shard has waited.
+/// A later pause lasts for the time that the shard has waited, divided by this.
 const PAUSE_DIVISOR: u32 = 32;
-/// After a pause in vain, the shard serves for this many times as long.
+/// After a pause that timed out, the shard serves for this many pause lengths before the next.
 const SERVING_FACTOR: u32 = 4;
 
-/// The wait of a shard for its move.
+/// The state of a shard that waits to move.
 #[derive(Debug)]
 pub(super) struct Move {
     pub(super) began: Instant,
     pub(super) has_planned: bool,
-    /// The beginning and the length of the present pause.
+    /// The start time and the length of the current pause.
     pause: Option<(Instant, Duration)>,
     next_pause: Instant,
     _permit: Option<Permit>,
@@ -36,10 +36,10 @@ pub(super) struct Move {
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) gate: Gate,
-    /// The only server that keeps the shard, if its further requests would wait anyway. The next of them would
-    /// keep the shard again.
-    pub(super) last: Option<Serial>,
-    /// The servers that keep the shard, if no caller waits for any of them. They get the grace.
+    /// The only server that blocks the move, if it is inside an async handler. It takes no new requests, because
+    /// they would queue behind that handler and then block the move again.
+    pub(super) sole_blocker: Option<Serial>,
+    /// The servers that block the move, if no caller waits for any of them. They are stopped gracefully.
     pub(super) to_stop: Vec<Serial>,
 }
 
@@ -48,21 +48,28 @@ impl Move {
         Self { began: now, has_planned: false, pause: None, next_pause: now, _permit: permit }
     }
 
-    /// Looks at the servers. Returns `None` if the shard can move.
+    /// Decides what to do about the busy servers. Returns `None` if the shard can move now.
     pub(super) fn plan(&mut self, now: Instant, servers: &BTreeMap<Serial, Slot>) -> Option<Plan> {
         self.has_planned = true;
-        let since = |(serial, slot): (&Serial, &Slot)| Some((*serial, slot.activity.busy_since()?));
-        let mut busy: Vec<_> =
-            servers.iter().filter(|(_, slot)| !slot.is_evicted).filter_map(since).collect();
-        let gate = self.poll(now, busy.iter().map(|(_, since)| *since).min())?;
-        busy.retain(|(_, since)| gate != Gate::Open || self.is_old(now, *since));
-        let late: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();
-        let last = match late[..] {
+        let mut busy: Vec<(Serial, Instant)> = servers
+            .iter()
+            .filter(|(_, slot)| !slot.is_evicted)
+            .filter_map(|(serial, slot)| Some((*serial, slot.activity.busy_since()?)))
+            .collect();
+        let oldest_work = busy.iter().map(|(_, since)| *since).min();
+        let gate = self.poll(now, oldest_work)?;
+        if gate == Gate::Open {
+            // Between pauses, only work that would outlast the next pause blocks the move.
+            busy.retain(|(_, since)| self.is_old(now, *since));
+        }
+        let blockers: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();
+        let sole_blocker = match blockers[..] {
             [serial] if servers[&serial].activity.has_handler() => Some(serial),
             _ => None,
         };
-        let is_awaited = late.iter().any(|serial| servers[serial].is_awaited());
-        Some(Plan { gate, last, to_stop: if is_awaited { Vec::new() } else { late } })
+        let is_awaited = blockers.iter().any(|serial| servers[serial].is_awaited());
+        let to_stop = if is_awaited { Vec::new() } else { blockers };
+        Some(Plan { gate, sole_blocker, to_stop })
     }
 
     /// Returns which requests the servers may begin now, or `None` if the shard can move. `oldest` is when the
@@ -72,10 +79,11 @@ impl Move {
             if oldest.is_some_and(|work| now < self.next_pause || self.is_old(now, work)) {
                 return Some(Gate::Open);
             }
-            // Also without work: a server on another thread may begin a request at this moment.
+            // Pause even if no server is busy, because one on another thread may be beginning a request right now.
             self.pause = Some((now, self.pause_length(now)));
             return Some(Gate::Closed);
         };
+        // If no work is left during a pause, the shard can move.
         oldest?;
         Some(match now.since(began) {
             paused if paused < length / 2 => Gate::Closed,

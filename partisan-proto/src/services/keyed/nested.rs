@@ -1,4 +1,4 @@
-//! Reports the calls between keyed servers that time out, which is how a cycle of calls shows.
+//! Reports calls between keyed servers that time out, because they may be deadlocked in a cycle.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::processes::behaviour::{Never, Report};
 use crate::processes::{ActorContext, Effect};
 use crate::types::{ProcessName, Target, read_flat};
 
-/// The calls that one keyed server has made to routers by its context. On the heap, since most make none.
+/// The keyed calls that one keyed server has in flight. Allocated lazily, because most servers make none.
 #[derive(Debug)]
 pub(super) struct NestedCalls(Option<Box<InFlight>>);
 
@@ -27,6 +27,7 @@ impl NestedCalls {
         Self(None)
     }
 
+    /// Tracks the calls to routers that the server begins or abandons.
     #[inline]
     pub(super) fn on_effect(&mut self, effect: &Effect) {
         match effect {
@@ -36,7 +37,8 @@ impl NestedCalls {
                 payload,
                 ..
             }) if router.as_str().starts_with(KEYED_PREFIX) => {
-                self.0.get_or_insert_default().0.insert(*number, (router.clone(), payload.clone()));
+                let InFlight(calls) = &mut **self.0.get_or_insert_default();
+                calls.insert(*number, (router.clone(), payload.clone()));
             }
             Effect::Act(ProcessAct::Abandon { number }) => _ = self.remove(*number),
             _ => {}
@@ -54,6 +56,7 @@ impl NestedCalls {
         let Signal::Answer { number, result } = signal else { return };
         let Some((router, request)) = self.remove(*number) else { return };
         let error = match result {
+            // The router replies with a `Result`. With `Never` as its value type, only an error decodes.
             Ok(reply) => read_flat::<Result<Never, KeyedError>>(reply).ok().and_then(Result::err),
             Err(error) => Some(KeyedError::of_router(error.clone())),
         };

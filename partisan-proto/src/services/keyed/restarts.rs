@@ -1,8 +1,8 @@
-//! The keys that had a timer set when their shard moved, until they run on their next host.
+//! Restarts the servers that had a timer set when their shard moved, so that they can set it again.
 //!
-//! The router locates them as it does for a call, a few at a time, so that they do not crowd out the
-//! starts for which a caller waits. A router that leaves cannot wait for that, and passes the keys on
-//! to another host. A host before 0.1.4 refuses them, and the router starts what it has time for.
+//! The router starts each one on its new host by locating its key, as for a call. It locates a few at a time, so
+//! that they do not crowd out starts for which a caller waits. A router whose node is leaving has no time for that,
+//! and transfers the keys to another host. If all hosts refuse, as those before 0.1.4 do, it restarts what it can.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -20,7 +20,7 @@ use crate::types::{ProcessId, read_whole};
 const MAX_IN_FLIGHT: usize = 32;
 /// How many batches are on their way to other hosts at once.
 const MAX_TRANSFERS: usize = 16;
-/// A router with so many keys takes none from other hosts.
+/// A router with this many queued keys refuses transfers from other hosts.
 const MAX_KEYS: usize = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Restarts {
     queued: BTreeSet<String>,
     /// The keys that another router was asked to take, by the number of the call.
     transfers: BTreeMap<u64, (ProcessId, Vec<String>)>,
-    /// The routers that have not taken any.
+    /// The routers to which a transfer has failed.
     refusing: Vec<ProcessId>,
 }
 
@@ -46,16 +46,19 @@ impl Restarts {
         self.queued.extend(keys);
     }
 
+    /// Handles the answer to a transfer, and requeues its keys if it has failed.
     pub(super) fn on_signal(&mut self, signal: &Signal) {
         let Signal::Answer { number, result } = signal else { return };
         let Some((router, keys)) = self.transfers.remove(number) else { return };
-        // After a lost answer both routers locate the keys, which starts each server only once.
-        if !result.as_ref().is_ok_and(|payload| read_whole(payload) == Ok(true)) {
+        let is_accepted = result.as_ref().is_ok_and(|payload| read_whole(payload) == Ok(true));
+        // If only the answer was lost, both routers locate the keys. That is harmless: each server starts once.
+        if !is_accepted {
             self.refusing.push(router);
             self.add(keys);
         }
     }
 
+    /// Restarts the next queued keys, or transfers them if this node is leaving.
     pub(super) fn run(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -65,9 +68,9 @@ impl Restarts {
         if !placement.is_leaving() {
             self.refusing.clear();
         } else if placement.has_shards() {
-            // Until the deadline, the database belongs to the final writes.
+            // Local servers are still saving their state. Restarts would compete with them for the database.
             return;
-        } else if let Some(host) = self.heir(placement) {
+        } else if let Some(host) = self.transfer_target(placement) {
             self.add(requests.take_restarts());
             return self.transfer(cx, host);
         }
@@ -78,7 +81,7 @@ impl Restarts {
         }
     }
 
-    fn heir(&self, placement: &Placement) -> Option<ProcessId> {
+    fn transfer_target(&self, placement: &Placement) -> Option<ProcessId> {
         let hosts = placement.peers.all().filter(|peer| peer.role == Role::Host);
         hosts.map(|host| host.router).find(|router| !self.refusing.contains(router))
     }

@@ -5,7 +5,10 @@
 //! ```
 //!
 //! A key never has two servers, because only the holder of the lease starts any, the next server of a key
-//! starts after the end of the last, and the shard keeps the lease until all of them have ended.
+//! starts only after the previous one has exited, and the shard keeps the lease until all of them have ended.
+//!
+//! Routers ask the shard to locate a key, and then call its server directly. Starts and stops usually hit the
+//! application's database, so each first needs a [`Ticket`] from [admission control](super::admission).
 
 mod hand_over;
 mod starts;
@@ -39,14 +42,14 @@ use crate::types::{
     Target,
 };
 
-/// The low bits of a fencing token count the activations under one number of the lease.
+/// A server's fencing token is the lease's token, followed by this many bits that count the shard's activations.
 pub(super) const ACTIVATION_BITS: u32 = 20;
-/// The most failed starts that a shard remembers.
+/// The maximum number of failed starts that a shard remembers.
 pub(super) const MAX_FAILURES: usize = 1_024;
-/// How long a server has to end once it is told to do so at once. Then it is killed, and the callers of the
-/// requests in its mailbox cannot know that those have not run.
+/// How long an aborted server has to exit before it is killed. A kill is worse, because the callers of its
+/// queued requests never learn that those did not run.
 pub(super) const ABORT_TIMEOUT: Duration = Duration::from_millis(100);
-/// A router that has waited this long for a server learns why, and asks again.
+/// After this long, a router that waits for a server is told the cause of the delay, and asks again.
 pub(super) const EXPLAIN_AFTER: Duration = Duration::from_millis(250);
 /// The shortest time between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -62,15 +65,16 @@ pub(super) struct Shard {
     router: ProcessId,
     began: Instant,
     phase: Phase,
+    /// The lease's validity, shared with the servers so that they can check it before each step.
     tenure: Arc<Tenure>,
     lease_call: Option<Pending<LeaseReply>>,
-    /// The time of its [`Task::CheckLease`].
+    /// When [`Task::CheckLease`] is due.
     lease_due: Instant,
-    /// At least the time for which a renewal lasts.
+    /// An upper bound on how long one renewal lets the shard work.
     working_time: Duration,
     /// `None` on a machine that is never suspended.
     clocks: Option<Clocks>,
-    /// The routers that wait for the end of the attempt.
+    /// The routers that wait to learn whether this process gets the lease.
     waiters: Waiters,
     /// The fencing token of the lease.
     fence: u64,
@@ -80,31 +84,35 @@ pub(super) struct Shard {
     keys: BTreeMap<String, Serial>,
     pending: BTreeMap<String, PendingStart>,
     queued: QueuedTickets,
+    /// Recent start failures by key. Callers get the cached error until the backoff ends.
     failures: BTreeMap<String, KeyedError>,
-    /// Whether a question has come since the last check of the lease.
+    /// Whether a router has sent a request since the last check of the lease.
     was_asked: bool,
-    /// `Some` while the shard is wanted elsewhere.
+    /// `Some` while the shard waits to move to another host.
     moving: Option<Move>,
-    /// The time of its [`Task::CheckMove`].
+    /// When [`Task::CheckMove`] is due.
     move_due: Instant,
-    /// Its place among the shards that want to drain.
+    /// The shard's ticket in the queue of shards that wait to drain.
     turn: Option<Ticket>,
-    /// For which requests the shard starts a server while it serves.
+    /// Which requests may start a server. It closes while the shard pauses for a move.
     gate: Gate,
-    /// The end of the grace, once the node stops or leaves.
-    deadline: Option<Instant>,
+    /// The end of the grace period, once the node stops or leaves.
+    shutdown_deadline: Option<Instant>,
     /// `Shutdown` tells the router that the node stops.
     exit_reason: ExitReason,
     agenda: Agenda<Task>,
+    /// Counts this shard in the node's metrics, from when it begins to serve.
     permit: Option<Permit>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Phase {
+    /// Waits for the lease.
     Acquiring,
+    /// Waits for the fencing token.
     Fencing,
     Serving,
-    /// The process ends when its servers have.
+    /// Stops its servers, and exits after the last one.
     Draining,
 }
 
@@ -112,17 +120,17 @@ enum Phase {
 enum Task {
     CheckLease,
     CheckMove,
-    /// Stops a server that runs and is idle. Ends one that takes too long to start or to stop.
+    /// Stops a server that is idle, or kills one that takes too long to start or to stop.
     CheckServer(Serial),
-    /// Tells the routers that wait for a server why they do.
+    /// Tells the routers that wait for this server whether it is starting or stopping.
     Explain(Serial),
     CheckPending(String),
     ForgetFailure(String),
-    /// Ends the wait for a turn, because the deadline of a shutdown is near.
+    /// Drains without waiting for admission, because the shutdown deadline is near.
     Drain,
 }
 
-/// What the tickets are for that wait for admission, by their numbers.
+/// The actions that wait for admission, by ticket number.
 #[derive(Debug, Default)]
 struct QueuedTickets {
     purposes: BTreeMap<u64, Queued>,
@@ -134,6 +142,7 @@ struct QueuedTickets {
 enum Queued {
     Start(String),
     Stop(Serial, Purpose),
+    /// The drain of the whole shard.
     Turn,
 }
 
@@ -168,7 +177,7 @@ impl Shard {
             move_due: now,
             turn: None,
             gate: Gate::Open,
-            deadline: None,
+            shutdown_deadline: None,
             exit_reason: ExitReason::Normal,
             agenda: Agenda::new(),
             permit: None,
@@ -188,7 +197,7 @@ impl Shard {
     fn on_lease_reply(&mut self, cx: &mut ActorContext<'_>, reply: Option<LeaseReply>) {
         let found = match reply {
             Some(LeaseReply::Held(until)) => return self.on_held(cx, until),
-            // If the lease is lost, the node kills this process.
+            // A refresh has failed, so retry. If the lease is really lost, the node kills this process.
             _ if self.phase != Phase::Acquiring => {
                 return self.set_lease_timer(cx.now() + MIN_POLL_INTERVAL);
             }
@@ -197,24 +206,30 @@ impl Shard {
             Some(LeaseReply::Full) => Err(KeyedError::TooManyServers),
             _ => Err(KeyedError::NoMajority),
         };
-        self.give_up(cx, &found);
+        self.abandon(cx, &found);
     }
 
+    /// Handles a granted or refreshed lease, which lets the shard work until `until`.
     fn on_held(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
         let now = cx.now();
         let me = cx.me();
         if self.phase == Phase::Acquiring {
-            // The node asked for these votes after this process began.
+            // The votes were requested after this process began, so this is an upper bound.
             self.working_time = until.since(self.began);
         }
         let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
         if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {
-            let is_trusted = until >= clocks.compare(reading, now) + self.working_time;
+            // Votes from before a suspend may have expired. The servers wait for a renewal that began after it.
+            let last_suspend = clocks.compare(reading, now);
+            let is_trusted = until >= last_suspend + self.working_time;
             self.tenure.trust(is_trusted.then(|| clocks.offset()));
-            delay = if is_trusted { delay } else { delay.min(SLOW_POLL_INTERVAL) };
+            if !is_trusted {
+                delay = delay.min(SLOW_POLL_INTERVAL);
+            }
         }
         self.set_lease_timer(now + delay);
         if !self.tenure.extend(until) {
+            // The shared deadline has overflowed, which takes 49 days on a 32-bit target. Start afresh.
             self.drain(cx);
         } else if self.phase == Phase::Acquiring {
             let request = FenceRequest { name: self.lease.clone(), holder: me, reply_to: me };
@@ -224,7 +239,7 @@ impl Shard {
     }
 
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
-        let Some(fence) = fence else { return self.give_up(cx, &Err(KeyedError::NoMajority)) };
+        let Some(fence) = fence else { return self.abandon(cx, &Err(KeyedError::NoMajority)) };
         self.fence = fence;
         self.phase = Phase::Serving;
         self.was_asked = true;
@@ -232,7 +247,8 @@ impl Shard {
         self.waiters.answer(cx, &Ok(cx.me()));
     }
 
-    fn give_up(&mut self, cx: &mut ActorContext<'_>, found: &Found) {
+    /// Ends a failed attempt to get the shard. `found` tells the routers the actual holder, or the error.
+    fn abandon(&mut self, cx: &mut ActorContext<'_>, found: &Found) {
         if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = found {
             self.kind.counts.note_wait(cx, &self.kind.options, (self.number(), error.clone()));
         }
@@ -240,23 +256,26 @@ impl Shard {
         self.drain(cx);
     }
 
+    /// Handles a router's request to find this shard's holder, or to locate the server of a key.
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
         let nested = as_nested(payload);
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
         };
-        let serves = match self.phase {
+        let can_serve = match self.phase {
             Phase::Acquiring | Phase::Fencing => false,
             Phase::Serving => true,
             Phase::Draining => nested.is_some() && self.serves_nested(cx.now()),
         };
+        // `None` means that the router was queued, and is answered later.
         let found = match (question, &self.phase) {
             (Question::Find(_), Phase::Acquiring | Phase::Fencing) => {
-                (!self.waiters.add(from)).then_some(Err(KeyedError::NotRunning))
+                let is_queued = self.waiters.add(from);
+                if is_queued { None } else { Some(Err(KeyedError::NotRunning)) }
             }
-            (Question::Find(_), _) if serves => Some(Ok(cx.me())),
-            (Question::Locate(key), _) if serves => self.locate(cx, key, from, nested.is_some()),
+            (Question::Find(_), _) if can_serve => Some(Ok(cx.me())),
+            (Question::Locate(key), _) if can_serve => self.locate(cx, key, from, nested.is_some()),
             _ => Some(Err(KeyedError::NotRunning)),
         };
         if let Some(found) = found {
@@ -274,9 +293,11 @@ impl Shard {
                 self.shut_down(cx, ExitReason::Normal);
             }
             Signal::Down { target: Target::Process(server), reason, .. } => {
-                let error = match reason == unserved(server) {
-                    true => KeyedError::NotRunning,
-                    false => KeyedError::Start(reason),
+                // This exit reason says that the server ran none of its queued requests, so callers may retry.
+                let error = if reason == unserved(server) {
+                    KeyedError::NotRunning
+                } else {
+                    KeyedError::Start(reason)
                 };
                 self.on_ended(cx, server.serial, error);
             }
@@ -308,6 +329,7 @@ impl Shard {
         } else if let Some(is_moving) = MOVE.read(payload) {
             self.set_moving(cx, is_moving);
         } else if RENEW.read(payload) == Some(()) && self.lease_call.is_none() {
+            // A server is blocked until it sees a renewal, so refresh the lease early.
             self.set_lease_timer(self.lease_due.min(cx.now() + MIN_POLL_INTERVAL));
         } else if let Some(fence) = FenceRequest::read_reply(payload)
             && self.phase == Phase::Fencing
@@ -319,6 +341,7 @@ impl Shard {
     fn perform(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
             Task::CheckLease => {
+                // An unused shard gives up its lease, which saves the renewals.
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
@@ -336,15 +359,20 @@ impl Shard {
         }
     }
 
-    /// Returns the number of the shard, with which the name of its lease ends.
+    /// Parses the shard number from the end of the lease name.
     fn number(&self) -> ShardId {
-        self.lease.as_str().rsplit('-').next().and_then(|it| it.parse().ok()).unwrap_or_default()
+        self.lease
+            .as_str()
+            .rsplit('-')
+            .next()
+            .and_then(|suffix| suffix.parse().ok())
+            .unwrap_or_default()
     }
 }
 
 impl QueuedTickets {
-    /// Returns whether a ticket is admitted. If not, notes what to do when it is.
-    fn enter(&mut self, ticket: &Ticket, purpose: impl FnOnce() -> Queued) -> bool {
+    /// Returns whether a ticket is already admitted. If not, records the action to take on its admission.
+    fn admit_or_queue(&mut self, ticket: &Ticket, purpose: impl FnOnce() -> Queued) -> bool {
         let is_admitted = ticket.is_admitted();
         if !is_admitted {
             self.purposes.insert(ticket.id(), purpose());

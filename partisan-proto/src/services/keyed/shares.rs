@@ -1,11 +1,11 @@
-//! Which host is proposed for a shard: a rendezvous hash with bounded loads.
+//! Assigns shards to hosts by rendezvous hashing with bounded loads.
 //!
 //! Each pair of a host and a shard has a score. The pairs are taken in descending order, and a shard goes to
 //! the first host that has room. So each node finds the same owners from the same hosts, without a coordinator.
 //!
-//! A host has room for its share and one more. The share is rounded up or down by a fraction that follows
-//! from the identifier of the host. If all hosts rounded alike, they would all lose a place at the same join:
-//! the 86th host would move seven times its share.
+//! A host's capacity is its fair share plus one. Each host rounds its share up or down at its own threshold, which
+//! is a hash of its identifier. If all hosts rounded alike, one join would lower all capacities at once: the 86th
+//! host would cause seven times the necessary moves.
 
 use alloc::collections::BinaryHeap;
 use alloc::vec;
@@ -22,14 +22,14 @@ use crate::types::ProcessId;
 pub(super) struct Shares {
     /// The routers of the hosts, ascending.
     hosts: Vec<ProcessId>,
-    /// False beside a host of 0.1.2, which takes exactly the shards for which it has the best score.
+    /// Whether loads are bounded. False if any host runs 0.1.2, which uses plain rendezvous hashing.
     is_bounded: bool,
-    /// For each shard its place in `hosts`. Found at the first use, since hosts often come in a burst.
+    /// The index into `hosts` for each shard. Computed lazily, because hosts often join in bursts.
     owners: OnceCell<Vec<usize>>,
 }
 
 impl Shares {
-    /// Takes the hosts among these routers. Returns whether they have changed.
+    /// Replaces the hosts with those of `routers` that have the host role. Returns whether they have changed.
     pub(super) fn update(&mut self, routers: impl Iterator<Item = Presence>) -> bool {
         let mut hosts = Vec::new();
         let mut is_bounded = true;
@@ -51,38 +51,41 @@ impl Shares {
 
     /// Returns the router that is proposed for a shard. `None` without hosts.
     pub(super) fn owner(&self, shard: ShardId) -> Option<ProcessId> {
-        let place = self.owners.get_or_init(|| self.assign()).get(usize::from(shard))?;
-        Some(self.hosts[*place])
+        let index = self.owners.get_or_init(|| self.assign()).get(usize::from(shard))?;
+        Some(self.hosts[*index])
     }
 
     fn assign(&self) -> Vec<usize> {
-        let mut rooms: Vec<usize> = self.hosts.iter().map(|host| self.room(*host)).collect();
-        let best = |shard, rooms: &[usize]| {
-            let open = self.hosts.iter().enumerate().filter(|(place, _)| rooms[*place] > 0);
-            open.map(|(place, host)| (score(*host, shard), place, shard)).max()
+        let mut free: Vec<usize> = self.hosts.iter().map(|host| self.capacity(*host)).collect();
+        let best_pair = |shard, free: &[usize]| {
+            let with_room = self.hosts.iter().enumerate().filter(|(index, _)| free[*index] > 0);
+            with_room.map(|(index, host)| (score(*host, shard), index, shard)).max()
         };
         let mut pairs: BinaryHeap<_> =
-            (0..=ShardId::MAX).filter_map(|it| best(it, &rooms)).collect();
+            (0..=ShardId::MAX).filter_map(|shard| best_pair(shard, &free)).collect();
         let mut owners = vec![0; pairs.len()];
-        while let Some((_, place, shard)) = pairs.pop() {
-            if rooms[place] > 0 {
-                rooms[place] -= 1;
-                owners[usize::from(shard)] = place;
+        while let Some((_, index, shard)) = pairs.pop() {
+            if free[index] > 0 {
+                free[index] -= 1;
+                owners[usize::from(shard)] = index;
             } else {
-                pairs.extend(best(shard, &rooms));
+                // The host has filled up since this pair was queued. Try the shard's next choice.
+                pairs.extend(best_pair(shard, &free));
             }
         }
         owners
     }
 
-    /// Returns the most shards of a host. That is more than its share, so each shard finds room.
-    fn room(&self, host: ProcessId) -> usize {
+    /// Returns the maximum number of shards for a host. It exceeds the fair share, so every shard finds a host.
+    fn capacity(&self, host: ProcessId) -> usize {
         if !self.is_bounded {
             return SHARDS;
         }
         let hosts = self.hosts.len() as u64;
+        // A 16-bit fixed-point fraction in [0, 1), which is added to the share before rounding down.
         let fraction = mix(host.node.as_u64()) >> 48;
-        ((SHARDS as u64 + ((fraction * hosts) >> 16)) / hosts) as usize + 1
+        let share = (SHARDS as u64 + ((fraction * hosts) >> 16)) / hosts;
+        share as usize + 1
     }
 }
 

@@ -12,7 +12,7 @@ use super::shared::Activity;
 use crate::processes::ActorContext;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};
 
-/// The most questions that wait for the lease, or for one server, and the most pending starts of a shard.
+/// The maximum number of router requests that wait for the lease or for one server. Also bounds pending starts.
 pub(super) const MAX_WAITERS: usize = 4_096;
 
 /// One server of a shard.
@@ -27,11 +27,11 @@ pub(super) struct Slot {
     pub(super) started_during_drain: bool,
     /// Whether it was stopped ahead of a move while it had no work, so that only its final write is left.
     pub(super) is_evicted: bool,
-    /// The routers that wait for this server, or for the next if it stops.
+    /// The routers that wait for this server to accept requests, or to exit so that its successor can start.
     pub(super) waiters: Waiters,
     /// When a router last learned of the server.
     located_at: Instant,
-    /// The ticket of its start or its stop. While the server runs, that of a stop that is queued.
+    /// The admission ticket of its start or stop. A running server has one only while its stop is queued.
     pub(super) ticket: Option<Ticket>,
 }
 
@@ -40,7 +40,7 @@ pub(super) enum State {
     Starting,
     Running,
     Stopping,
-    /// The grace is over, and the server was told to end at once.
+    /// The grace period has expired, and the server was told to exit immediately.
     Aborted,
 }
 
@@ -76,7 +76,7 @@ impl Slot {
             && !self.expects_callers(now)
     }
 
-    /// Returns the answer for a router that will call this server. The server waits for that call.
+    /// Gives a router the server's address, and keeps the server from stopping before that router's call arrives.
     pub(super) fn found(&mut self, now: Instant, server: ProcessId, router: ReplyTo) -> Found {
         self.activity.expect(router.node);
         self.located_at = now;
@@ -91,14 +91,14 @@ impl Slot {
         }
     }
 
-    /// Whether a caller that has located the server may still be on its way. It gets as long as its question
-    /// had for a round trip.
+    /// Whether the call of a router that has located the server may still be in flight. The wait is bounded by
+    /// [`QUESTION_TIMEOUT`], in case the call never comes.
     pub(super) fn expects_callers(&self, now: Instant) -> bool {
         self.activity.expects_callers() && now < self.located_at + QUESTION_TIMEOUT
     }
 
-    /// Returns the reason for the log, unless the server has ended gracefully. `error` tells how it has ended.
-    pub(super) fn crash(&self, error: &KeyedError) -> Option<ExitReason> {
+    /// Returns the crash reason to log, or `None` after a graceful exit. `error` describes the exit.
+    pub(super) fn crash_reason(&self, error: &KeyedError) -> Option<ExitReason> {
         let text = match error {
             _ if self.state == State::Aborted => "killed at the end of `KeyedOptions::grace`",
             _ if self.activity.is_aborted() => {
@@ -126,15 +126,17 @@ impl Waiters {
         self.0.is_empty()
     }
 
-    /// Returns the trace context of the first question that has one.
+    /// Returns the trace context of the first waiting request that has one.
     pub(super) fn trace(&self, cx: &ActorContext<'_>) -> Option<TraceParent> {
         self.0.iter().find_map(|router| cx.trace_of(router))
     }
 
-    /// Lets a router wait. Returns `false` if too many do.
+    /// Queues a router. Returns `false` if the queue is full.
     pub(super) fn add(&mut self, router: ReplyTo) -> bool {
         let has_room = self.0.len() < MAX_WAITERS;
-        self.0.extend(has_room.then_some(router));
+        if has_room {
+            self.0.push(router);
+        }
         has_room
     }
 

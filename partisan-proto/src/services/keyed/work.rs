@@ -1,4 +1,4 @@
-//! What one server has taken on and not finished.
+//! Tracks the unfinished work of one keyed server, which decides when it can stop or move.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -6,20 +6,22 @@ use alloc::vec::Vec;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Instant, ReplyTo};
 
-/// The requests that a behavior has got and whose callers wait, and its handler that waits.
+/// The unanswered requests of a server, and its suspended async handler, if any.
 ///
-/// The limits of calls and of held inputs bound these requests. One that another process has answered stays until
-/// the server asks its node about it, which it does once a second.
+/// The node's limits on calls and on deferred inputs bound the requests. If another process answers on the
+/// server's behalf, the entry stays until the server next polls its node, which it does once a second.
 #[derive(Debug)]
 pub(super) struct Work {
-    /// The requests that the behavior has not begun, in their order.
+    /// The requests whose handlers have not begun, in arrival order.
     queued: VecDeque<Queued>,
+    /// The requests whose handlers have begun, with their start times.
     begun: OrderedMap<ReplyTo, Instant>,
+    /// The entries of `begun`, oldest first.
     by_age: OrderedSet<(Instant, ReplyTo)>,
     pub(super) handler: Option<Handler>,
 }
 
-/// A request that the behavior has got.
+/// A request that waits for its handler.
 #[derive(Clone, Copy, Debug)]
 struct Queued {
     request: ReplyTo,
@@ -27,10 +29,10 @@ struct Queued {
     is_nested: bool,
 }
 
-/// A handler that waits.
+/// An async handler that is suspended at an `await`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Handler {
-    /// Tells it from the other handlers of its server.
+    /// Identifies the handler within its server.
     pub(super) number: u64,
     pub(super) began: Instant,
     pub(super) was_reported: bool,
@@ -46,7 +48,7 @@ impl Work {
         }
     }
 
-    /// Notes a request that the behavior gets next.
+    /// Records a request just before it is passed to the server's behavior.
     #[inline]
     pub(super) fn on_request(&mut self, now: Instant, request: ReplyTo, is_nested: bool) {
         self.queued.push_back(Queued { request, arrived: now, is_nested });
@@ -59,25 +61,27 @@ impl Work {
             self.queued.pop_front();
         } else if let Some(began) = self.begun.remove(&request) {
             self.by_age.remove(&(began, request));
-        } else if let Some(place) = self.queued.iter().position(|other| other.request == request) {
-            self.queued.remove(place);
+        } else if let Some(index) = self.queued.iter().position(|other| other.request == request) {
+            self.queued.remove(index);
         }
     }
 
-    /// Notes the state after a step: how many requests the behavior holds back, and the number of its handler
-    /// that waits. Returns the request that the step has begun and not answered, and whether that is nested.
+    /// Updates the state after the server has handled an input. `deferred` is the number of requests that it
+    /// still has queued, so all older ones have begun. `handler` identifies its suspended handler.
+    ///
+    /// Returns the last request that has just begun and is still unanswered, and whether it is nested.
     #[inline]
     pub(super) fn on_step(
         &mut self,
         now: Instant,
-        held: usize,
+        deferred: usize,
         handler: Option<u64>,
     ) -> Option<(ReplyTo, bool)> {
-        let mut last = None;
-        while self.queued.len() > held
+        let mut last_begun = None;
+        while self.queued.len() > deferred
             && let Some(Queued { request, is_nested, .. }) = self.queued.pop_front()
         {
-            last = Some((request, is_nested));
+            last_begun = Some((request, is_nested));
             self.begun.insert(request, now);
             self.by_age.insert((now, request));
         }
@@ -85,7 +89,7 @@ impl Work {
             self.handler =
                 handler.map(|number| Handler { number, began: now, was_reported: false });
         }
-        last
+        last_begun
     }
 
     /// Returns when the oldest unfinished work began.
@@ -95,7 +99,7 @@ impl Work {
         request.into_iter().chain(self.handler.map(|handler| handler.began)).min()
     }
 
-    /// Whether the caller of a begun request waits.
+    /// Whether a caller waits for a request whose handler has begun.
     #[inline]
     pub(super) const fn is_awaited(&self) -> bool {
         !self.begun.is_empty()
@@ -105,12 +109,12 @@ impl Work {
         self.is_awaited() || !self.queued.is_empty()
     }
 
-    /// Whether a nested request is among those that the behavior has not begun.
+    /// Whether any queued request comes from the handler of a keyed server.
     pub(super) fn has_nested(&self) -> bool {
         self.queued.iter().any(|queued| queued.is_nested)
     }
 
-    /// Returns when the next request to begin has arrived.
+    /// Returns the arrival time of the oldest queued request.
     pub(super) fn queued_since(&self) -> Option<Instant> {
         self.queued.front().map(|queued| queued.arrived)
     }
@@ -119,7 +123,7 @@ impl Work {
         self.begun.keys().copied().collect()
     }
 
-    /// Returns the requests that the behavior has not begun, if `wanted` accepts whether they are nested.
+    /// Returns the queued requests for which `wanted(is_nested)` is true.
     pub(super) fn queued(&self, wanted: impl Fn(bool) -> bool) -> Vec<ReplyTo> {
         let queued = self.queued.iter().filter(|queued| wanted(queued.is_nested));
         queued.map(|queued| queued.request).collect()

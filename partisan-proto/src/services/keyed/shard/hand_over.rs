@@ -1,7 +1,7 @@
 //! How a shard gives up all its servers, for a move or a shutdown.
 //!
-//! The next host can start no key of the shard before the last server here has ended. So shards take
-//! turns in the window of stops, and each serves until its turn.
+//! The next host cannot start any key of the shard until the last server here has exited. To keep that outage
+//! short, shards take turns to use the limited number of concurrent stops, and each keeps serving until its turn.
 //!
 //! 1. For a move, the shard first *evicts* the servers that are not in use. It still serves, and
 //!    starts an evicted key again if that is called.
@@ -22,21 +22,25 @@ use crate::services::keyed::{KeyedError, StopCause};
 use crate::types::{ExitReason, Instant, ProcessId, Serial};
 
 impl Shard {
+    /// Begins or cancels a move to another host.
     pub(super) fn set_moving(&mut self, cx: &mut ActorContext<'_>, is_moving: bool) {
         match self.phase {
-            _ if self.deadline.is_some() => {}
+            // A shutdown is already draining the shard, and cannot be canceled.
+            _ if self.shutdown_deadline.is_some() => {}
             Phase::Acquiring | Phase::Fencing if is_moving => self.drain(cx),
             Phase::Serving if is_moving && self.moving.is_none() => {
                 self.moving = Some(Move::new(cx.now(), self.kind.counts.moving.take(usize::MAX)));
                 let kept = &self.kind.options.kept;
-                for serial in
-                    self.serials(|it| it.state == State::Running && !kept.contains(&it.key))
-                {
+                let evictable = self.servers_where(|slot| {
+                    slot.state == State::Running && !kept.contains(&slot.key)
+                });
+                for serial in evictable {
                     self.request_stop(cx, serial, Purpose::Evict);
                 }
                 self.continue_hand_over(cx);
             }
-            Phase::Serving if !is_moving && self.moving.take().is_some() => {
+            Phase::Serving if !is_moving && self.moving.is_some() => {
+                self.moving = None;
                 self.queued.cancel(&mut self.turn);
                 self.set_gates(cx, Gate::Open, None);
             }
@@ -44,16 +48,17 @@ impl Shard {
         }
     }
 
-    /// Drains the shard within the grace, because its node stops or leaves.
+    /// Drains the shard within the grace period, because its node stops or leaves.
     pub(super) fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        // The node and the router may both ask for this, in either order. The node's reason takes precedence.
         if self.exit_reason != ExitReason::Shutdown {
             self.exit_reason = reason;
         }
-        if self.deadline.is_some() {
+        if self.shutdown_deadline.is_some() {
             return;
         }
         let options = &self.kind.options;
-        self.deadline = Some(cx.now() + options.grace);
+        self.shutdown_deadline = Some(cx.now() + options.grace);
         let serving_time = options.serving_time();
         if self.phase != Phase::Serving || serving_time.is_zero() {
             return self.drain(cx);
@@ -65,42 +70,45 @@ impl Shard {
 
     /// Takes the next step toward the drain, if the shard has its turn.
     pub(super) fn continue_hand_over(&mut self, cx: &mut ActorContext<'_>) {
-        if self.phase != Phase::Serving || (self.moving.is_none() && self.deadline.is_none()) {
+        if self.phase != Phase::Serving
+            || (self.moving.is_none() && self.shutdown_deadline.is_none())
+        {
             return;
         }
-        // A shard that has given its turn back goes first, or it would miss the end of its long handler.
+        // A shard that gave up its turn for a slow handler rejoins at the front of the queue. Otherwise it could
+        // miss the idle moment after that handler.
         let has_had_turn = self.moving.as_ref().is_some_and(|moving| moving.has_planned);
         let since = if has_had_turn { Instant::ZERO } else { cx.now() };
         let request = || self.kind.admission.request_turn(cx, self.servers.len(), since);
-        if !self.queued.enter(self.turn.get_or_insert_with(request), || Queued::Turn) {
+        let turn = self.turn.get_or_insert_with(request);
+        if !self.queued.admit_or_queue(turn, || Queued::Turn) {
             return;
         }
         let now = cx.now();
         let plan = self.moving.as_mut().and_then(|moving| moving.plan(now, &self.servers));
-        let Some(Plan { gate, last, to_stop }) = plan else { return self.drain(cx) };
+        let Some(Plan { gate, sole_blocker, to_stop }) = plan else { return self.drain(cx) };
         for serial in to_stop {
-            if self
-                .servers
-                .get(&serial)
-                .is_some_and(|it| it.state == State::Running && it.ticket.is_none())
+            if let Some(slot) = self.servers.get(&serial)
+                && slot.state == State::Running
+                && slot.ticket.is_none()
             {
                 self.request_stop(cx, serial, Purpose::Drain);
             }
         }
-        self.set_gates(cx, gate, last);
+        self.set_gates(cx, gate, sole_blocker);
         if gate == Gate::Open {
-            // A long handler keeps this shard, and must not keep the others.
+            // A slow handler blocks this shard's move. Give up the turn, so that other shards can move.
             self.queued.cancel(&mut self.turn);
         }
         let delay = if gate == Gate::Open { SLOW_POLL_INTERVAL } else { MIN_POLL_INTERVAL };
         self.agenda.reschedule(&mut self.move_due, now + delay, || Task::CheckMove);
     }
 
-    /// Gives all servers this gate. `last` begins only nested requests, or none.
-    fn set_gates(&mut self, cx: &mut ActorContext<'_>, gate: Gate, last: Option<Serial>) {
+    /// Sets which requests the running servers accept. `sole_blocker` accepts at most nested requests.
+    fn set_gates(&mut self, cx: &mut ActorContext<'_>, gate: Gate, sole_blocker: Option<Serial>) {
         self.gate = gate;
         for (&serial, slot) in &mut self.servers {
-            let gate = if last == Some(serial) { gate.max(Gate::Nested) } else { gate };
+            let gate = if sole_blocker == Some(serial) { gate.max(Gate::Nested) } else { gate };
             let before = slot.activity.gate();
             if slot.state != State::Running || before == gate || before == Gate::Final {
                 continue;
@@ -119,43 +127,46 @@ impl Shard {
     /// Stops all servers. The lease is held until the last has ended.
     pub(super) fn drain(&mut self, cx: &mut ActorContext<'_>) {
         self.phase = Phase::Draining;
-        let moves = Err(KeyedError::NotRunning);
-        self.waiters.answer(cx, &moves);
-        self.servers.values_mut().for_each(|slot| slot.waiters.answer(cx, &moves));
+        let refusal = Err(KeyedError::NotRunning);
+        self.waiters.answer(cx, &refusal);
+        self.servers.values_mut().for_each(|slot| slot.waiters.answer(cx, &refusal));
         self.refuse_pending(cx);
-        // The ticket of a busy server would measure its handler, and not its final write. Such servers
-        // are paced by the ends of their handlers.
-        for serial in
-            self.serials(|it| it.state == State::Starting || it.activity.busy_since().is_some())
-        {
+        // Busy servers bypass admission control, which would mistake their handlers' time for database latency.
+        // Their final writes are spread out anyway, because their handlers end at different times.
+        let busy = self.servers_where(|slot| {
+            slot.state == State::Starting || slot.activity.busy_since().is_some()
+        });
+        for serial in busy {
             self.stop_now(cx, serial, self.cause_of_drain());
         }
         self.set_gates(cx, Gate::Nested, None);
-        for serial in self.serials(|it| it.state == State::Running) {
+        for serial in self.servers_where(|slot| slot.state == State::Running) {
             self.request_stop(cx, serial, Purpose::Drain);
         }
         self.queued.cancel(&mut self.turn);
     }
 
     pub(super) const fn cause_of_drain(&self) -> StopCause {
-        if self.deadline.is_some() { StopCause::Shutdown } else { StopCause::Move }
+        if self.shutdown_deadline.is_some() { StopCause::Shutdown } else { StopCause::Move }
     }
 
-    /// Whether a server of a shard that drains may still wait for a nested request.
+    /// Whether a draining shard still serves nested requests, on which its own servers may be waiting.
     pub(super) fn serves_nested(&self, now: Instant) -> bool {
-        match self.deadline {
+        match self.shutdown_deadline {
             Some(deadline) => now < deadline,
-            // Handlers of other shards go on, and would keep this one forever.
+            // Stop once the original servers are gone, or calls from other shards could prolong the drain forever.
             None => self.servers.values().any(|slot| !slot.started_during_drain),
         }
     }
 
-    /// Reports and counts the end of a shard that another host is to take.
+    /// Logs and counts a completed handover, with the time that it took.
     pub(super) fn report_move(&self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        let waited = match (&self.moving, self.deadline) {
+        let waited = match (&self.moving, self.shutdown_deadline) {
+            // Nothing moves if the shard never served, or if there is no other host.
             _ if self.permit.is_none() || self.kind.counts.is_alone() => return,
             (Some(moving), _) => now.since(moving.began),
+            // The shutdown began one grace period before its deadline.
             (None, Some(deadline)) => (now + self.kind.options.grace).since(deadline),
             (None, None) => return,
         };
@@ -164,7 +175,7 @@ impl Shard {
         cx.report(Report::ShardMoved { kind, shard: self.number(), waited });
     }
 
-    fn serials(&self, is_wanted: impl Fn(&Slot) -> bool) -> Vec<Serial> {
+    fn servers_where(&self, is_wanted: impl Fn(&Slot) -> bool) -> Vec<Serial> {
         self.servers.iter().filter(|(_, slot)| is_wanted(slot)).map(|(serial, _)| *serial).collect()
     }
 }

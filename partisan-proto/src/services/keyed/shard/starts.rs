@@ -1,4 +1,4 @@
-//! How a shard locates the server of a key, and starts it when the window of starts has room.
+//! How a shard locates the server of a key, and starts it when admission control allows.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -17,20 +17,20 @@ use crate::types::{Instant, ProcessId, ReplyTo, Serial, TraceParent};
 
 /// A key whose server waits for admission.
 ///
-/// A router repeats its question after each explanation, but only while it has a caller. So the
-/// start begins only while a question is open, and is forgotten when the questions end.
+/// The shard periodically answers waiting routers with [`KeyedError::Starting`], and a router asks again only if
+/// it still has a caller. So the server starts only while a router waits, and is dropped when none asks again.
 #[derive(Debug)]
 pub(super) struct PendingStart {
     since: Instant,
-    /// `None` if its turn came between two questions. The next question takes the old place again.
+    /// `None` if it was admitted while no router was waiting. The next request regains its place by `since`.
     ticket: Option<Ticket>,
     waiters: Waiters,
-    /// The time of its [`Task::CheckPending`].
+    /// When [`Task::CheckPending`] is due.
     due: Instant,
 }
 
 impl Shard {
-    /// Returns the answer, unless the router has to wait for it.
+    /// Finds or starts the server of a key. Returns `None` if the router is queued, and answered later.
     pub(super) fn locate(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -39,7 +39,10 @@ impl Shard {
         is_nested: bool,
     ) -> Option<Found> {
         let Some(&serial) = self.keys.get(&key) else {
-            return self.request_start(cx, key, router, is_nested).err().map(Err);
+            return match self.request_start(cx, key, router, is_nested) {
+                Ok(()) => None,
+                Err(error) => Some(Err(error)),
+            };
         };
         let slot = self.servers.get_mut(&serial)?;
         if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
@@ -48,9 +51,11 @@ impl Shard {
         if slot.waiters.is_empty() {
             self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
         }
-        (!slot.waiters.add(router)).then_some(Err(KeyedError::NotRunning))
+        let is_queued = slot.waiters.add(router);
+        if is_queued { None } else { Some(Err(KeyedError::NotRunning)) }
     }
 
+    /// Queues the start of a key's server, and lets `router` wait for it.
     fn request_start(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -78,18 +83,22 @@ impl Shard {
         if !pending.waiters.add(router) {
             return Err(KeyedError::NotRunning);
         }
-        // A handler that has begun waits for a nested start. A kept key must not starve in an overload.
+        // A nested request blocks a running handler, and an always-on key must not starve in an overload.
+        // Both are requeued with high priority.
         let is_urgent = is_nested || self.kind.options.kept.contains(&key);
         if is_urgent {
             self.queued.cancel(&mut pending.ticket);
         }
         if self.gate != Gate::Open {
-            // The hand-over of this shard may wait for that very handler.
+            // Only a nested request gets here. Skip admission, because the handover may be waiting for its caller.
             self.start_pending(cx, key);
         } else if pending.ticket.is_none() {
             let priority = if is_urgent { Priority::High } else { Priority::Normal };
             let ticket = self.kind.admission.request(cx, Stage::Start, priority, pending.since);
-            if self.queued.enter(pending.ticket.insert(ticket), || Queued::Start(key.clone())) {
+            if self
+                .queued
+                .admit_or_queue(pending.ticket.insert(ticket), || Queued::Start(key.clone()))
+            {
                 self.start_pending(cx, key);
             }
         }
@@ -99,15 +108,18 @@ impl Shard {
     pub(super) fn on_start_admitted(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(pending) = self.pending.get_mut(&key) else { return };
         if self.gate != Gate::Open {
+            // The shard began its handover while this start was queued.
             pending.waiters.answer(cx, &Err(KeyedError::NotRunning));
             self.remove_pending(&key);
         } else if pending.waiters.is_empty() {
+            // The callers may have timed out. Free the ticket, unless and until a router asks again.
             self.queued.cancel(&mut pending.ticket);
         } else {
             self.start_pending(cx, key);
         }
     }
 
+    /// Tells the waiting routers that the start is still queued. Sheds it if none has asked since the last time.
     pub(super) fn on_pending_timer(&mut self, cx: &mut ActorContext<'_>, key: &str) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         if pending.waiters.is_empty() {
@@ -120,7 +132,7 @@ impl Shard {
         self.agenda.reschedule(&mut pending.due, cx.now() + 2 * EXPLAIN_AFTER, task);
     }
 
-    /// Sends the routers of all pending starts on to the next host.
+    /// Refuses all pending starts, so that their routers retry on the next host.
     pub(super) fn refuse_pending(&mut self, cx: &mut ActorContext<'_>) {
         for mut pending in mem::take(&mut self.pending).into_values() {
             pending.waiters.answer(cx, &Err(KeyedError::NotRunning));

@@ -1,8 +1,7 @@
 //! How a shard stops one server.
 //!
-//! A stop waits for room in the window of stops, and the server goes on serving meanwhile. Its grace
-//! counts from the admission, so a final write never spends it in the queue of the database behind
-//! thousands of others.
+//! Admission control limits concurrent stops, and a server keeps serving while its stop is queued. The grace period
+//! begins only on admission, so that a final write does not spend it waiting behind thousands of others.
 
 use super::{
     ABORT_TIMEOUT, MAX_FAILURES, MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task,
@@ -30,10 +29,11 @@ pub(super) enum Purpose {
 }
 
 impl Shard {
-    /// Sets the time of the next [`Shard::on_server_timer`], at the latest to the shutdown deadline.
+    /// Schedules [`Shard::on_server_timer`] for `at`, or for the shutdown deadline if that is earlier.
     pub(super) fn set_server_timer(&mut self, serial: Serial, at: Instant) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
-        let deadline = self.deadline.filter(|_| slot.state != State::Aborted);
+        // An aborted server gets its `ABORT_TIMEOUT` even after the deadline.
+        let deadline = self.shutdown_deadline.filter(|_| slot.state != State::Aborted);
         let at = deadline.map_or(at, |deadline| deadline.min(at));
         self.agenda.reschedule(&mut slot.due, at, || Task::CheckServer(serial));
     }
@@ -44,13 +44,14 @@ impl Shard {
         let now = cx.now();
         let options = &self.kind.options;
         let server = ProcessId { serial, ..cx.me() };
-        let can_wait = self.deadline.is_none_or(|deadline| now < deadline);
+        let can_wait = self.shutdown_deadline.is_none_or(|deadline| now < deadline);
         let last_used = slot.activity.last_used();
         let idle_at = last_used.unwrap_or(now) + options.idle;
+        // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
         match slot.state {
             State::Running if !can_wait => self.stop_now(cx, serial, StopCause::Shutdown),
-            // Its admission decides what comes next.
+            // A stop is already queued, and `on_stop_admitted` takes over from here.
             State::Running if slot.ticket.is_some() => {}
             // A router has just located this server, and its call may still be in flight.
             State::Running if slot.expects_callers(now) => {
@@ -64,11 +65,14 @@ impl Shard {
             State::Running if slot.started_during_drain => {
                 self.request_stop(cx, serial, Purpose::Drain)
             }
+            // An always-on key is never stopped as idle.
             State::Running if options.kept.contains(&slot.key) => {}
             State::Running if now < idle_at => self.set_server_timer(serial, idle_at),
-            // Only background work is left. It may finish, but no timer begins more of it.
+            // Only background work is left. Let it finish, but keep timers from starting more.
             State::Running if slot.activity.busy_since().is_some() => {
-                last_used.into_iter().for_each(|time| slot.activity.set_overdue(time));
+                if let Some(time) = last_used {
+                    slot.activity.set_overdue(time);
+                }
                 self.set_server_timer(serial, now + options.idle.min(CHECK_INTERVAL));
             }
             State::Running => self.request_stop(cx, serial, Purpose::Idle),
@@ -100,14 +104,15 @@ impl Shard {
         };
         self.queued.cancel(&mut slot.ticket);
         let ticket = self.kind.admission.request(cx, Stage::Stop, priority, cx.now());
-        if self.queued.enter(slot.ticket.insert(ticket), || Queued::Stop(serial, purpose)) {
+        if self.queued.admit_or_queue(slot.ticket.insert(ticket), || Queued::Stop(serial, purpose))
+        {
             self.on_stop_admitted(cx, serial, purpose);
-        } else if let Some(deadline) = self.deadline {
+        } else if let Some(deadline) = self.shutdown_deadline {
             self.set_server_timer(serial, deadline);
         }
     }
 
-    /// Stops a server, unless the reason has gone while it waited.
+    /// Stops a server, unless it was called or the move was canceled while the stop was queued.
     pub(super) fn on_stop_admitted(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -145,7 +150,7 @@ impl Shard {
     fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         slot.state = State::Stopping;
-        // In a shutdown the server may still work, and so may handlers that call it.
+        // A shutdown does not wait for an idle moment, so running handlers may still need to call this server.
         let is_shutdown = cause == StopCause::Shutdown;
         slot.activity.set_gate(if is_shutdown { Gate::Nested } else { Gate::Final });
         slot.activity.stop(cause);
@@ -153,7 +158,7 @@ impl Shard {
         self.set_server_timer(serial, cx.now() + self.kind.options.grace);
     }
 
-    /// Forgets a server that has ended. `error` is for its callers if it was starting.
+    /// Handles the exit of a server. If it was still starting, its callers get `error`.
     pub(super) fn on_ended(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -169,13 +174,13 @@ impl Shard {
         } else if let Some(ticket) = slot.ticket.take() {
             ticket.finish(cx, Outcome::default());
         }
-        if let Some(reason) = slot.crash(&error) {
+        if let Some(reason) = slot.crash_reason(&error) {
             self.kind.counts.note_crash(slot.state == State::Aborted);
             let kind = self.kind.options.kind().into();
             cx.report(Report::KeyCrashed { kind, key: slot.key.clone(), reason });
         }
         if self.moving.is_some() {
-            // This may be the moment to move, before its callers start the next server here.
+            // This server may have blocked the move. Check now, before a caller starts its successor here.
             self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::CheckMove);
         }
         self.restart_for_timers(cx, &slot);
@@ -183,6 +188,7 @@ impl Shard {
             // The routers ask again, which starts the next server.
             return slot.waiters.answer(cx, &Err(KeyedError::NotRunning));
         }
+        // The start has failed. Cache the error for a while, to prevent a crash loop.
         slot.waiters.answer(cx, &Err(error.clone()));
         if self.failures.len() < MAX_FAILURES {
             self.agenda.add(cx.now() + START_PAUSE, Task::ForgetFailure(slot.key.clone()));
@@ -192,9 +198,11 @@ impl Shard {
 
     /// Starts the successor of a server that was stopped with a timer set, so that it can set it again.
     fn restart_for_timers(&mut self, cx: &mut ActorContext<'_>, slot: &Slot) {
-        let Some(cause) = slot.activity.stop_cause().filter(|_| slot.activity.is_kept()) else {
+        let Some(cause) = slot.activity.stop_cause() else { return };
+        let has_timer = slot.activity.is_kept();
+        if !has_timer {
             return;
-        };
+        }
         if cause == StopCause::Idle && self.phase == Phase::Serving && self.gate == Gate::Open {
             // A handler on another thread set the timer just as this process found the server idle.
             _ = self.activate(cx, slot.key.clone(), None);
