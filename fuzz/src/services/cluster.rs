@@ -82,7 +82,7 @@ impl Cluster {
         let judge = move |passing: &Passing<'_>| tap.lock().unwrap().judge(passing);
         cluster.network[MEMBER].interposers().add("tap", judge);
         cluster.run_for(LEASE + 2 * SECOND);
-        // So the member has said something of each kind, and each node has couriers.
+        // So the member has said something of each kind, and each node has forwarders.
         for what in [Use::Subscribe(0), Use::Join(0), Use::Publish(0), Use::Send(0), Use::Call(0)] {
             (0..NODES).for_each(|node| cluster.perform(node, what));
             cluster.run_for(SECOND / 10);
@@ -129,8 +129,9 @@ impl Cluster {
     /// One of the processes of a node, apart from most shards.
     pub(super) fn process(&self, node: usize, pick: u8) -> ProcessId {
         let actors = self.network[node].host().actors();
-        let is_courier = |label: &str| label.starts_with("group ") || label.starts_with("topic ");
-        let picked = actors.enumerate().filter(|(at, (_, it))| *at < 6 || is_courier(&it.label()));
+        let is_forwarder = |label: &str| label.starts_with("group ") || label.starts_with("topic ");
+        let picked =
+            actors.enumerate().filter(|(at, (_, it))| *at < 6 || is_forwarder(&it.label()));
         let all: Vec<_> = picked.map(|(_, (id, _))| id).chain([self.users[node]]).collect();
         all[usize::from(pick) % all.len()]
     }
@@ -318,7 +319,7 @@ impl Cluster {
             assert_eq!(self.subscribe(node, topic.clone()), Some(TopicReply::Done), "{node}");
         }
         for from in 0..NODES {
-            // The first publication may only show that a courier has counted a damaged number.
+            // The first publication may only show that a forwarder has counted a damaged number.
             let call = TopicCall::publish(topic, ChannelId::DEFAULT, &from).unwrap();
             for _ in 0..2 {
                 self.act(from, |cx| _ = TopicServer::on(cx.me().node).call(cx, &call, None));

@@ -30,7 +30,7 @@ pub(super) enum Nonsense {
     Repeat { which: u16, change: Change },
     /// An earlier payload many times, with other values of one byte.
     Vary { which: u16, place: u16, count: u8 },
-    /// A valid request about any process, which may be a courier or a server.
+    /// A valid request about any process, which may be a forwarder or a server.
     Request { kind: u8, name: u8, process: u8, change: Option<Change> },
     /// A question or an answer between lease servers.
     Lease { kind: u8, name: u8, round: u8, number: u64, change: Option<Change> },

@@ -20,13 +20,13 @@ const LENGTH_FIELD: usize = size_of::<u32>();
 pub struct RecordFrame(Option<(Destination, Range<usize>)>);
 
 impl RecordFrame {
-    /// The courier for which a message has publications, if it has any. Topics keep no order among
-    /// each other. So a driver may sort a run of such messages by their couriers, and wake each only once.
+    /// The forwarder for which a message has publications, if it has any. Topics keep no order among
+    /// each other. So a driver may sort a run of such messages by their forwarders, and wake each only once.
     #[inline]
     #[must_use]
     pub fn courier(destination: &Destination, payload: &[u8]) -> Option<Serial> {
         match destination {
-            Destination::Process(courier) if is_publication(payload) => Some(courier.serial),
+            Destination::Process(forwarder) if is_publication(payload) => Some(forwarder.serial),
             _ => None,
         }
     }

@@ -282,18 +282,18 @@ mod tests {
 
     #[test]
     fn a_process_of_the_library_passes_on_values_of_the_application() {
-        let courier = Description::library().unpacking(|payload| match payload {
+        let forwarder = Description::library().unpacking(|payload| match payload {
             Payload::Message([0, values @ ..]) => values
                 .chunks(1)
                 .map(|value| Meaning::new(MessageKind::Publication, value))
                 .collect(),
             _ => Vec::new(),
         });
-        let meanings = courier.meanings(Payload::Message(&[0, 5, 6]));
+        let meanings = forwarder.meanings(Payload::Message(&[0, 5, 6]));
         assert!(
             meanings.iter().map(|it| (it.is_library, it.value[0])).eq([(false, 5), (false, 6)])
         );
-        assert!(read(&courier, Payload::Message(&[1, 5])).1);
+        assert!(read(&forwarder, Payload::Message(&[1, 5])).1);
         let event = Mark::new(*b"te").write(&("news", topics::TopicEvent::Message(7_u8)));
         assert!(!read(&Description::library(), Payload::Message(&event)).1);
     }

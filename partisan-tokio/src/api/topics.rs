@@ -227,10 +227,10 @@ impl<T> Topic<T> {
             }
         };
         let mut may_spin = draft.is_for_nobody();
-        let unsent = draft.send(|courier, copy| {
-            let header = AppHeader { destination: Destination::of(&courier.into()) };
+        let unsent = draft.send(|forwarder, copy| {
+            let header = AppHeader { destination: Destination::of(&forwarder.into()) };
             let envelope = Envelope { channel: lane.channel, key: lane.key, header };
-            node.driver.try_send(courier.node, &envelope, Payload::Record(copy)).is_ok()
+            node.driver.try_send(forwarder.node, &envelope, Payload::Record(copy)).is_ok()
         });
         if !unsent.is_empty() {
             sending.all_when_possible(node, lane, unsent).await?;
@@ -275,12 +275,12 @@ impl Sending<'_> {
         &self,
         node: &Node,
         lane: Lane,
-        (courier, payload): (ProcessId, Bytes),
+        (forwarder, payload): (ProcessId, Bytes),
     ) -> Result<(), SendError> {
         let driver = &node.driver;
-        let copy = WaitingCopy::new(driver.clock(), self.topic, courier, lane);
+        let copy = WaitingCopy::new(driver.clock(), self.topic, forwarder, lane);
         let look = || {
-            let idle_since = driver.idle_since(courier.node, lane.channel, lane.key);
+            let idle_since = driver.idle_since(forwarder.node, lane.channel, lane.key);
             let published = driver.published.load();
             self.server.write().way_of(driver.clock(), &copy, published.view.routes(), idle_since)
         };
@@ -293,7 +293,7 @@ impl Sending<'_> {
             }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
             let (mut send, taken) =
-                (pin!(node.send_bytes_to(courier, payload.clone(), &options)), way);
+                (pin!(node.send_bytes_to(forwarder, payload.clone(), &options)), way);
             while way == taken {
                 way = match timeout(way.pause(), &mut send).await {
                     Ok(Err(SendError::Command(error))) => way.after(error)?,

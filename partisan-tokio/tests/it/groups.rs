@@ -148,7 +148,7 @@ async fn a_node_gets_one_copy_and_a_deadline_ends_the_wait_for_it() {
         pass(Duration::from_millis(50)).await;
     }
     assert_eq!(here.send_with(&0, &options).await.unwrap().unconfirmed, [b.id()].into());
-    assert!(sent > 16, "the courier's mailbox has held {sent} for all members");
+    assert!(sent > 16, "the forwarder's mailbox has held {sent} for all members");
     for number in 0..sent {
         for member in &mut members {
             let Some(Input::Message(message)) = soon(member.receive()).await else { panic!() };

@@ -185,7 +185,7 @@ async fn a_node_that_has_said_goodbye_leaves_a_gap_if_it_ran_unnoticed_since() {
 }
 
 #[tokio::test]
-async fn the_couriers_of_a_killed_server_end_and_topics_begin_anew() {
+async fn the_forwarders_of_a_killed_server_end_and_topics_begin_anew() {
     let (a, b) = pair().await;
     let there = a.topic::<u32>("t").await.unwrap();
     let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
@@ -193,7 +193,7 @@ async fn the_couriers_of_a_killed_server_end_and_topics_begin_anew() {
     let before = b.processes().len();
     b.exit(b.whereis(TOPIC_SERVER).unwrap(), ExitReason::Kill).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, None);
-    // The server, the courier and the subscriber.
+    // The server, the forwarder and the subscriber.
     eventually(|| b.processes().len() == before - 3 && b.group_counts().members == 0).await;
     let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
     there.publish(&7).await.unwrap();

@@ -53,11 +53,12 @@ impl ProcessHost {
     /// Whether a frame for a peer is known to be a publication, which may share a
     /// [`RecordFrame`](crate::connections::RecordFrame) with others.
     pub(crate) fn is_publication(&self, peer: NodeId, frame: &Frame) -> bool {
-        let (Frame::App { destination, payload }, Some((node, courier))) = (frame, &self.courier)
+        let (Frame::App { destination, payload }, Some((node, forwarder))) =
+            (frame, &self.forwarder)
         else {
             return false;
         };
-        (*node, courier) == (peer, destination) && is_record(payload)
+        (*node, forwarder) == (peer, destination) && is_record(payload)
     }
 
     /// Says whether the queue to a peer has room for monitors, links and exit signals. While it has
@@ -165,7 +166,7 @@ impl EffectDriver for Port<'_> {
             && send.to != self.host.me.node
             && self.whereis(TOPIC_SERVER) == Some(self.process)
         {
-            self.host.courier = Some((send.to, send.destination.clone()));
+            self.host.forwarder = Some((send.to, send.destination.clone()));
         }
         match self.host.has_room(self.node, send) {
             true => self.host.ask_node(Command::Send(send.clone())),

@@ -102,8 +102,8 @@ pub struct ProcessHost {
     retry_at: Option<Instant>,
     /// The messages for receivers that have asked their senders to wait.
     held: HeldSenders<Vec<Head>>,
-    /// The courier that the server of topics has last sent a publication to.
-    courier: Option<(NodeId, Destination)>,
+    /// The forwarder that the server of topics has last sent a publication to.
+    forwarder: Option<(NodeId, Destination)>,
     routes_version: u64,
     without_signal_room: BTreeSet<NodeId>,
     /// When the output of each process must be polled.
@@ -253,7 +253,7 @@ impl ProcessHost {
             blocked: Vec::new(),
             retry_at: None,
             held: HeldSenders::default(),
-            courier: None,
+            forwarder: None,
             routes_version: node.routes().version(),
             without_signal_room: BTreeSet::new(),
             deadlines: BTreeSet::new(),

@@ -148,7 +148,7 @@ impl Output {
         {
             state.revoke(now(), number);
         }
-        // A courier with a full mailbox asks its server whether it may go on.
+        // A forwarder with a full mailbox asks its server whether it may go on.
         if self.is_service
             && let Effect::Act(ProcessAct::Reply { reply_to, .. }) = &effect
             && reply_to.node == self.here

@@ -106,7 +106,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.callers.share(callers);
     }
 
-    /// Lets the courier of a topic pass on several publications at once. Other actors do not need it.
+    /// Lets the forwarder of a topic pass on several publications at once. Other actors do not need it.
     pub fn share_mailboxes(&mut self, mailboxes: impl FnOnce() -> Arc<dyn RunMailboxes>) {
         self.runs = self.takes_runs.then(mailboxes);
     }

@@ -74,7 +74,7 @@ struct Process {
     /// The numbers of the aliases that end with the monitor of the same number.
     aliases: OrderedSet<u64>,
     trap_exit: bool,
-    /// Whether a server of the library has spawned it with a monitor, such as a courier or a shard.
+    /// Whether a server of the library has spawned it with a monitor, such as a forwarder or a shard.
     is_helper: bool,
 }
 

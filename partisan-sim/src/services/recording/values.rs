@@ -139,7 +139,7 @@ impl Types {
     fn of(&self, kind: MessageKind, receiver: &str) -> impl Iterator<Item = Decoder> {
         let is_call = matches!(kind, MessageKind::Call | MessageKind::Reply);
         let kind = if is_call { kind } else { MessageKind::Message };
-        // The courier of a group has the label "group NAME".
+        // The forwarder of a group has the label "group NAME".
         let names = [receiver, receiver.strip_prefix("group ").unwrap_or(receiver)];
         let fits = move |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
         self.0.iter().filter(move |it| it.0 == kind && fits(&it.1)).map(|it| it.2)

@@ -1,4 +1,4 @@
-//! Couriers on endpoints, and a member that sends damaged messages.
+//! Forwarders on endpoints, and a member that sends damaged messages.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl Pair {
     }
 
     /// Makes the application of the first node and another process there members.
-    fn courier_of_group(&mut self) -> (ProcessId, ProcessId) {
+    fn forwarder_of_group(&mut self) -> (ProcessId, ProcessId) {
         let now = self.network.now();
         let other = self.network[0].attach(now, SpawnOptions::default()).unwrap();
         [self.users[0], other].into_iter().for_each(|member| self.join(0, member));
@@ -117,10 +117,10 @@ fn sync(from: ProcessId, number: u64, known: Option<u64>) -> Bytes {
 }
 
 #[test]
-fn a_courier_on_an_endpoint_goes_on_as_soon_as_a_member_has_room() {
+fn a_forwarder_on_an_endpoint_goes_on_as_soon_as_a_member_has_room() {
     let mut pair = Pair::new(Load { messages: 8, bytes: 1 << 20 });
-    let (courier, other) = pair.courier_of_group();
-    (0..30).for_each(|_| pair.send(1, courier, Bytes::new()));
+    let (forwarder, other) = pair.forwarder_of_group();
+    (0..30).for_each(|_| pair.send(1, forwarder, Bytes::new()));
     pair.network.run_for(SECOND);
     let mut received = 0;
     for _ in 0..10 {
@@ -132,11 +132,11 @@ fn a_courier_on_an_endpoint_goes_on_as_soon_as_a_member_has_room() {
 }
 
 #[test]
-fn a_courier_that_joins_its_own_group_passes_each_message_on_once() {
+fn a_forwarder_that_joins_its_own_group_passes_each_message_on_once() {
     let mut pair = Pair::new(Load::MAILBOX);
-    let (courier, _) = pair.courier_of_group();
-    pair.join(1, courier);
-    pair.send(1, courier, Bytes::new());
+    let (forwarder, _) = pair.forwarder_of_group();
+    pair.join(1, forwarder);
+    pair.send(1, forwarder, Bytes::new());
     assert_eq!(pair.inputs(0).len(), 1);
 }
 

@@ -25,7 +25,7 @@ fn send(group: Group, count: u32) -> JoinHandle<()> {
 
 #[test]
 fn a_member_that_has_left_blocks_its_group_no_longer() {
-    // The reader shares the courier of the blocker, or the blocker is alone on its node.
+    // The reader shares the forwarder of the blocker, or the blocker is alone on its node.
     for (blocker, reader) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
         run(2, async |_, cluster| {
             let there = cluster.node(blocker).group("g").await?;
@@ -48,7 +48,7 @@ fn a_member_that_has_left_blocks_its_group_no_longer() {
 }
 
 #[test]
-fn a_courier_goes_on_as_soon_as_a_member_has_room() {
+fn a_forwarder_goes_on_as_soon_as_a_member_has_room() {
     run(1, async |_, cluster| {
         let (node, count) = (cluster.node(0), 200);
         let (mut slow, _fast) = (member(node, 1).await, member(node, count).await);

@@ -21,7 +21,7 @@ use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::read_buffer::{ReadBuffer, SPARES};
 use super::runs::{hand_over_broadcasts, hand_over_run, take_broadcasts, take_run};
-use super::scattered::{ends_scattered, sort_by_courier};
+use super::scattered::{ends_scattered, sort_by_forwarder};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -390,7 +390,7 @@ impl Reader {
         driver: &Driver,
     ) -> Result<(), CloseReason> {
         if std::mem::take(&mut self.reads_ahead) > 0 {
-            sort_by_courier(self.arrived.make_contiguous());
+            sort_by_forwarder(self.arrived.make_contiguous());
         }
         while !self.arrived.is_empty() {
             match connection.while_open(|lane| driver.mailboxes.deliver(lane, &mut self.arrived)) {

@@ -1,7 +1,7 @@
 //! Publications for many topics in turn.
 //!
 //! Each topic has its own tasks, and to wake them costs more than a publication does. So while more bytes
-//! wait, a busy connection reads on before it delivers such messages, and then each courier gets its
+//! wait, a busy connection reads on before it delivers such messages, and then each forwarder gets its
 //! messages together. A connection that keeps up delivers after each read, and adds no delay.
 
 use std::collections::VecDeque;
@@ -13,21 +13,21 @@ use partisan_proto::wire::Destination;
 use crate::driver::messaging::mailboxes::Arrived;
 
 #[inline]
-fn courier(Arrived { destination, payload }: &Arrived) -> Option<Serial> {
+fn forwarder(Arrived { destination, payload }: &Arrived) -> Option<Serial> {
     RecordFrame::courier(destination, payload)
 }
 
-/// Whether the last two messages are publications for different couriers.
+/// Whether the last two messages are publications for different forwarders.
 pub(super) fn ends_scattered(arrived: &VecDeque<Arrived>) -> bool {
-    let mut last = arrived.iter().rev().map_while(courier);
+    let mut last = arrived.iter().rev().map_while(forwarder);
     last.next().zip(last.next()).is_some_and(|(one, other)| one != other)
 }
 
-/// Puts the publications for each courier together, in their order. None passes another kind of message.
-pub(super) fn sort_by_courier(arrived: &mut [Arrived]) {
-    for run in arrived.split_mut(|message| courier(message).is_none()) {
+/// Puts the publications for each forwarder together, in their order. None passes another kind of message.
+pub(super) fn sort_by_forwarder(arrived: &mut [Arrived]) {
+    for run in arrived.split_mut(|message| forwarder(message).is_none()) {
         run.sort_by_key(|message| match message.destination {
-            Destination::Process(courier) => courier.serial,
+            Destination::Process(forwarder) => forwarder.serial,
             _ => Serial::NODE,
         });
     }
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_publications_for_different_couriers_change_places() {
+    fn only_publications_for_different_forwarders_change_places() {
         let message = |(serial, is_publication): (u64, bool), number: u8| {
             let mark: &[u8] =
                 if is_publication { b"\xffte\x01\x9d\xc4\xe7\xb1" } else { b"no event" };
@@ -53,7 +53,7 @@ mod tests {
         let mut arrived: VecDeque<_> =
             sent.into_iter().zip(0..).map(|(it, at)| message(it, at)).collect();
         assert!(ends_scattered(&arrived));
-        sort_by_courier(arrived.make_contiguous());
+        sort_by_forwarder(arrived.make_contiguous());
         assert_eq!(
             arrived.iter().map(|it| it.payload[39]).collect::<Vec<_>>(),
             [1, 0, 2, 3, 4, 6, 5]
