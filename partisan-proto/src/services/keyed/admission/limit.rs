@@ -5,18 +5,24 @@
 //! meet the target, and shrinks when most jobs are late. In between it holds, so nodes with
 //! different estimates do not starve each other.
 //!
-//! The stages differ in what they assume before they have measured anything:
+//! Two events change the limit: a job ends ([`Limit::on_finished`]), or a poll finds jobs waiting
+//! ([`Limit::on_waiting`]). All differences between the stages are in their [`Policy`]:
 //!
-//! | stage | first limit | because |
-//! |---|---|---|
-//! | stops | small | a stop that is admitted too early is killed, and loses its final write |
-//! | starts, and the stops of a shutdown | small, but *eager*: it doubles by the clock until jobs are seen to queue | their deadline runs while they wait, and slow jobs that share nothing must run together |
-//! | handlers | none, until [`Saturation`] or late answers show an overload | a limit would delay every burst |
+//! | | starts | handlers | stops | stops of a shutdown |
+//! |---|---|---|---|---|
+//! | first limit | 16, eager | none | 4 | 16, eager |
+//! | while jobs wait | probe | probe | hold | meet the deadline |
+//! | queueing delay | 200 ms | 200 ms | up to 100 ms | up to 100 ms |
+//! | a job is late after | 5 s | its caller has gone | half the grace | no fixed time |
+//! | also late if it delays handlers | yes | no | yes | yes |
+//! | a job counts until | it is an outlier | it is an outlier | its grace ends | its grace ends |
+//! | only a trial raises the base under a limit | no | yes | no | no |
+//! | room for jobs of high priority | twice the limit | the limit | the limit | the limit |
 
 use alloc::collections::VecDeque;
 
+use super::Priority;
 use super::saturation::{Measurement, Saturation};
-use super::{Priority, Stage};
 use crate::services::keyed::messages::QUESTION_TIMEOUT;
 use crate::types::{Duration, Instant};
 
@@ -35,15 +41,113 @@ const HISTORY: usize = 9;
 /// So many of those are a clear majority.
 const MOST: usize = 6;
 
-#[derive(Debug)]
-pub(super) struct Limit {
-    stage: Stage,
-    /// `None` admits every job.
-    jobs: Option<usize>,
+/// What sets the limit of one stage apart from the others.
+#[derive(Clone, Copy, Debug)]
+struct Policy {
+    first_limit: FirstLimit,
+    while_waiting: WhileWaiting,
     /// The time within which a job must end.
     budget: Duration,
-    /// Whether the node shuts down.
-    has_deadline: bool,
+    /// What the target adds to the base.
+    queueing_delay: Duration,
+    /// The latency beyond which a job is late, even if its caller still waits.
+    late_after: Option<Duration>,
+    /// Whether the jobs keep the queue of the database short, because handlers wait in it too.
+    yields_to_handlers: bool,
+    /// For how long a job counts toward the limit. `None` derives that from the latency.
+    max_age: Option<Duration>,
+    /// Whether slow jobs that ran almost alone may raise the base while a limit is set.
+    can_raise_base: bool,
+    /// Jobs of [`Priority::High`] may fill this multiple of the limit.
+    high_priority_factor: usize,
+}
+
+/// What a stage assumes before it has measured anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FirstLimit {
+    /// No limit until [`Saturation`] or late answers show an overload.
+    Unlimited,
+    /// [`UNCONTENDED`] jobs.
+    Cautious,
+    /// [`CROWD`] jobs, doubled by the clock until jobs are seen to queue. Their deadline runs while
+    /// they wait, so slow jobs that share nothing must run together.
+    Eager,
+}
+
+/// How the limit changes by the clock while jobs wait.
+#[derive(Clone, Copy, Debug)]
+enum WhileWaiting {
+    Hold,
+    /// See [`Limit::probe`].
+    Probe,
+    /// See [`Limit::meet_deadline`].
+    MeetDeadline,
+}
+
+impl Policy {
+    const STARTS: Self = Self {
+        first_limit: FirstLimit::Eager,
+        while_waiting: WhileWaiting::Probe,
+        budget: QUESTION_TIMEOUT.saturating_mul(2),
+        queueing_delay: QUEUEING_DELAY,
+        // By then a caller with the default timeout has gone.
+        late_after: Some(QUESTION_TIMEOUT),
+        yields_to_handlers: true,
+        max_age: None,
+        can_raise_base: true,
+        // Each start in flight may wait for a nested one.
+        high_priority_factor: 2,
+    };
+
+    const HANDLERS: Self = Self {
+        // A limit would delay every burst.
+        first_limit: FirstLimit::Unlimited,
+        while_waiting: WhileWaiting::Probe,
+        // Each has the deadline of its own caller.
+        budget: Duration::MAX,
+        queueing_delay: QUEUEING_DELAY,
+        late_after: None,
+        yields_to_handlers: false,
+        max_age: None,
+        // On a slow database, even the smallest limit is a full load. A trial decides.
+        can_raise_base: false,
+        high_priority_factor: 1,
+    };
+
+    fn stops(grace: Duration) -> Self {
+        Self {
+            // A stop that is admitted on a wrong guess is killed, and loses its final write.
+            first_limit: FirstLimit::Cautious,
+            while_waiting: WhileWaiting::Hold,
+            budget: grace,
+            // Stops are background work, and a call to a moved key waits behind them several times.
+            queueing_delay: (QUEUEING_DELAY / 2).min(grace / 8),
+            late_after: Some(grace / 2),
+            yields_to_handlers: true,
+            // A stop is killed after the grace. Admitting more before that would only kill those too.
+            max_age: Some(grace),
+            can_raise_base: true,
+            high_priority_factor: 1,
+        }
+    }
+
+    /// All stops share one deadline, so a stop that is held back for too long is killed as well.
+    fn shutdown(grace: Duration) -> Self {
+        Self {
+            first_limit: FirstLimit::Eager,
+            while_waiting: WhileWaiting::MeetDeadline,
+            late_after: None,
+            ..Self::stops(grace)
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Limit {
+    policy: Policy,
+    /// `None` admits every job.
+    jobs: Option<usize>,
+    /// Whether the limit began as [`FirstLimit::Eager`], and late jobs have not reduced it since.
     is_eager: bool,
     base: Duration,
     /// The latencies of the latest jobs that ran almost alone. Their median is the base.
@@ -77,25 +181,21 @@ pub(super) struct Sample {
 
 impl Limit {
     pub(super) fn of_starts() -> Self {
-        // A start is late when a caller with the default timeout has gone.
-        Self::new(Stage::Start, 2 * QUESTION_TIMEOUT)
+        Self::new(Policy::STARTS)
     }
 
     pub(super) fn of_handlers() -> Self {
-        // Each has the deadline of its own caller.
-        Self::new(Stage::Handler, Duration::MAX)
+        Self::new(Policy::HANDLERS)
     }
 
     pub(super) fn of_stops(grace: Duration) -> Self {
-        Self::new(Stage::Stop, grace)
+        Self::new(Policy::stops(grace))
     }
 
-    fn new(stage: Stage, budget: Duration) -> Self {
+    fn new(policy: Policy) -> Self {
         let mut limit = Self {
-            stage,
+            policy,
             jobs: None,
-            budget,
-            has_deadline: false,
             is_eager: false,
             base: Duration::ZERO,
             uncontended: VecDeque::new(),
@@ -118,8 +218,7 @@ impl Limit {
 
     /// Whether a job of this priority may join so many others.
     pub(super) fn admits(&self, priority: Priority, jobs: usize) -> bool {
-        // Each start in flight may wait for a nested one, so those have as much room again.
-        let factor = if self.stage == Stage::Start && priority == Priority::High { 2 } else { 1 };
+        let factor = if priority == Priority::High { self.policy.high_priority_factor } else { 1 };
         self.jobs.is_none_or(|limit| limit.saturating_mul(factor) > jobs)
     }
 
@@ -129,21 +228,16 @@ impl Limit {
 
     /// The age beyond which a job is an outlier, and does not count.
     pub(super) fn max_age(&self) -> Duration {
-        // A stop is killed after its budget. Admitting more before that would only kill those too.
-        if self.stage == Stage::Stop {
-            self.budget
-        } else {
-            self.stall_timeout().max(8 * self.target())
-        }
+        self.policy.max_age.unwrap_or_else(|| self.stall_timeout().max(8 * self.target()))
     }
 
     /// Returns to the first limit, with room for the `jobs` that are in flight.
     pub(super) fn reset(&mut self, jobs: usize) {
-        self.is_eager = self.stage == Stage::Start || self.has_deadline;
-        self.jobs = match self.stage {
-            Stage::Handler => None,
-            _ if self.is_eager => Some(CROWD.max(2 * jobs)),
-            _ => Some(UNCONTENDED.max(jobs)),
+        self.is_eager = self.policy.first_limit == FirstLimit::Eager;
+        self.jobs = match self.policy.first_limit {
+            FirstLimit::Unlimited => None,
+            FirstLimit::Cautious => Some(UNCONTENDED.max(jobs)),
+            FirstLimit::Eager => Some(CROWD.max(2 * jobs)),
         };
         if self.is_set() {
             self.uncontended.clear();
@@ -154,8 +248,10 @@ impl Limit {
         self.trial = None;
     }
 
+    /// Tells a limit of stops whether they share the deadline of a shutdown.
     pub(super) fn set_deadline(&mut self, has_deadline: bool) {
-        self.has_deadline = has_deadline;
+        let grace = self.policy.budget;
+        self.policy = if has_deadline { Policy::shutdown(grace) } else { Policy::stops(grace) };
         self.reset(0);
     }
 
@@ -167,29 +263,67 @@ impl Limit {
     /// Jobs are still waiting, while `counted` are in flight, the oldest for this `age`.
     pub(super) fn on_waiting(&mut self, now: Instant, counted: usize, age: Duration) {
         let Some(limit) = self.jobs else { return };
+        match self.policy.while_waiting {
+            WhileWaiting::Hold => {}
+            WhileWaiting::Probe => self.probe(now, limit, counted),
+            WhileWaiting::MeetDeadline => self.meet_deadline(now, limit, counted, age),
+        }
+    }
+
+    /// Admits more jobs where the limit, and not the database, may be what they wait for.
+    fn probe(&mut self, now: Instant, limit: usize, counted: usize) {
         let unchanged = now.since(self.changed_at);
-        // A shutdown with a long grace has no need to hurry.
-        let interval = if self.has_deadline { self.budget / 32 } else { QUEUEING_DELAY / 2 };
-        if unchanged < interval {
+        if unchanged < QUEUEING_DELAY / 2 {
             return;
         }
-        // A stop that is held back in error is killed, so a shutdown needs more evidence.
-        let has_evidence = !self.has_deadline || self.recent.len() == HISTORY;
-        let is_eager = self.is_eager && !(has_evidence && self.are_jobs_queueing());
-        let latency = if self.recent.len() < HISTORY { age } else { self.median_latency() };
-        if is_eager && self.has_deadline && latency > self.budget / 10 {
-            // Stops this slow can meet the deadline only if all begin now.
-            self.change(now, usize::MAX);
-        } else if is_eager && !(self.has_deadline && self.recent.is_empty()) {
+        if self.is_eager && !self.are_jobs_queueing() {
             self.change(now, limit.max(2 * counted));
-        } else if self.stage == Stage::Stop {
-            // A stop is never admitted on a guess.
         } else if now.since(self.finished_at) > self.stall_timeout() && counted <= 2 * limit {
             // The jobs in flight may wait for one in the queue: a call that a handler makes by way
             // of a task or another process is not known to be nested.
             self.change(now, limit + 1);
         } else if unchanged > 4 * self.median_latency().max(self.target()) {
             self.run_trial(now, limit);
+        }
+    }
+
+    /// A limit that holds for long may be the bottleneck itself, because the jobs have become slower
+    /// for another reason. If a higher limit leaves their latency as it is, that is the new base.
+    fn run_trial(&mut self, now: Instant, limit: usize) {
+        let latency = self.median_latency();
+        match self.trial.take() {
+            None => {
+                self.change(now, limit + limit / 2);
+                self.trial = Some((limit, latency));
+            }
+            Some((_, before))
+                if latency.abs_diff(before) <= before / 32 && !self.are_most_late() =>
+            {
+                self.base = latency;
+                self.change(now, limit);
+            }
+            Some((lower, _)) => self.change(now, lower),
+        }
+    }
+
+    /// Admits more stops of a shutdown, unless they are seen to queue.
+    fn meet_deadline(&mut self, now: Instant, limit: usize, counted: usize, age: Duration) {
+        let grace = self.policy.budget;
+        // A shutdown with a long grace has no need to hurry.
+        if !self.is_eager || now.since(self.changed_at) < grace / 32 {
+            return;
+        }
+        // A stop that is held back in error is killed, so a few samples are not enough.
+        let has_evidence = self.recent.len() == HISTORY;
+        if has_evidence && self.are_jobs_queueing() {
+            return;
+        }
+        let latency = if has_evidence { self.median_latency() } else { age };
+        if latency > grace / 10 {
+            // Stops this slow can meet the deadline only if all begin now.
+            self.change(now, usize::MAX);
+        } else if !self.recent.is_empty() {
+            self.change(now, limit.max(2 * counted));
         }
     }
 
@@ -206,19 +340,7 @@ impl Limit {
         self.jobs_at_minimum =
             if is_at_minimum { self.jobs_at_minimum.saturating_add(1) } else { 0 };
         if sample.in_flight <= UNCONTENDED {
-            remember(&mut self.uncontended, sample.latency);
-            // The first jobs of each batch wait behind those of other hosts. If that raised the base, the
-            // hosts would outbid each other without end.
-            let can_rise = match self.jobs {
-                None => true,
-                // On a slow database, even the smallest limit of handlers is a full load. A trial decides.
-                Some(_) if self.stage == Stage::Handler => false,
-                // Other hosts have had time to back off too, so the jobs themselves have become slower.
-                Some(_) if self.jobs_at_minimum > 4 * HISTORY => true,
-                Some(_) => self.uncontended.len() <= UNCONTENDED,
-            };
-            let median = median(self.uncontended.iter().copied());
-            self.base = if can_rise { median } else { self.base.min(median) };
+            self.update_base(sample.latency);
         }
         sample.is_late = self.is_late(sample);
         remember(&mut self.recent, sample);
@@ -237,52 +359,18 @@ impl Limit {
         }
     }
 
-    fn queueing_delay(&self) -> Duration {
-        // Stops are background work, and a call to a moved key waits behind them several times.
-        let divisor = if self.stage == Stage::Stop { 2 } else { 1 };
-        (QUEUEING_DELAY / divisor).min(self.budget / 8)
-    }
-
-    fn target(&self) -> Duration {
-        self.base + self.queueing_delay()
-    }
-
-    /// For how long no job may end although the database works. The jobs of one host can sit together in
-    /// its queue, and then end in bursts.
-    fn stall_timeout(&self) -> Duration {
-        let fastest = self.recent.iter().map(|sample| sample.latency).min().unwrap_or_default();
-        // A call that waits for its own caller must get through within the default timeout.
-        self.target().max((2 * fastest).min(QUESTION_TIMEOUT / 2))
-    }
-
-    fn median_latency(&self) -> Duration {
-        median(self.recent.iter().map(|sample| sample.latency))
-    }
-
-    /// Whether a job took too long, and fewer jobs would have helped.
-    fn is_late(&self, Sample { latency, is_late, .. }: Sample) -> bool {
-        // Starts and stops keep the queue of the database short, because handlers wait in it too.
-        let delays_handlers =
-            self.stage != Stage::Handler && latency > 2 * self.target() && self.are_jobs_queueing();
-        let is_near_budget = latency > self.budget / 2 && !self.has_deadline;
-        (is_late || delays_handlers || is_near_budget) && latency > self.base + self.base / 2
-    }
-
-    pub(super) fn are_most_late(&self) -> bool {
-        self.recent.iter().filter(|sample| sample.is_late).count() >= MOST
-    }
-
-    /// Whether the latest jobs have all become slower together, as in a queue. Where jobs merely
-    /// differ, a fast one overtakes the slow ones.
-    fn are_jobs_queueing(&self) -> bool {
-        let mut slowest = Duration::ZERO;
-        for sample in &self.recent {
-            slowest = slowest.max(sample.latency);
-            if sample.latency < slowest / 2 {
-                return false;
-            }
-        }
-        self.recent.back().is_some_and(|last| last.latency > self.fastest + self.fastest / 2)
+    /// Takes the latency of a job that ran almost alone into the base.
+    fn update_base(&mut self, latency: Duration) {
+        remember(&mut self.uncontended, latency);
+        // The first jobs of each batch wait behind those of other hosts. If that always raised the base,
+        // the hosts would outbid each other without end.
+        let is_first_estimate = self.uncontended.len() <= UNCONTENDED;
+        // Other hosts have had time to back off too, so the jobs themselves have become slower.
+        let has_backed_off = self.jobs_at_minimum > 4 * HISTORY;
+        let can_rise =
+            !self.is_set() || (self.policy.can_raise_base && (is_first_estimate || has_backed_off));
+        let median = median(self.uncontended.iter().copied());
+        self.base = if can_rise { median } else { self.base.min(median) };
     }
 
     /// Both directions start from the concurrency at which the job was admitted. So the jobs of one
@@ -297,9 +385,9 @@ impl Limit {
             self.change(now, limit.min(lower));
         } else if !is_slow(&sample) && self.recent.iter().filter(|it| is_slow(it)).count() < MOST {
             let to_target =
-                self.queueing_delay().div_duration_f64(latency.saturating_sub(self.base));
+                self.policy.queueing_delay.div_duration_f64(latency.saturating_sub(self.base));
             // Near the budget the steps are small, because one step too far makes a whole round late.
-            let to_budget = (self.budget / 4 * 3).div_duration_f64(latency).max(1.25);
+            let to_budget = (self.policy.budget / 4 * 3).div_duration_f64(latency).max(1.25);
             let higher = scale(concurrency, to_target.min(to_budget).min(2.0));
             let higher = higher.min(latency.div_duration_f64(MIN_SPACING) as usize);
             if higher > limit {
@@ -322,29 +410,52 @@ impl Limit {
         self.change(now, (measurement.throughput * latency.as_secs_f64()) as usize);
     }
 
-    /// A limit that holds for long may be the bottleneck itself, because the jobs have become slower
-    /// for another reason. If a higher limit leaves their latency as it is, that is the new base.
-    fn run_trial(&mut self, now: Instant, limit: usize) {
-        let latency = self.median_latency();
-        match self.trial.take() {
-            None => {
-                self.change(now, limit + limit / 2);
-                self.trial = Some((limit, latency));
-            }
-            Some((_, before))
-                if latency.abs_diff(before) <= before / 32 && !self.are_most_late() =>
-            {
-                self.base = latency;
-                self.change(now, limit);
-            }
-            Some((lower, _)) => self.change(now, lower),
-        }
-    }
-
     fn change(&mut self, now: Instant, limit: usize) {
         self.jobs = Some(limit.max(MIN_LIMIT));
         self.changed_at = now;
         self.trial = None;
+    }
+
+    fn target(&self) -> Duration {
+        self.base + self.policy.queueing_delay
+    }
+
+    /// For how long no job may end although the database works. The jobs of one host can sit together in
+    /// its queue, and then end in bursts.
+    fn stall_timeout(&self) -> Duration {
+        let fastest = self.recent.iter().map(|sample| sample.latency).min().unwrap_or_default();
+        // A call that waits for its own caller must get through within the default timeout.
+        self.target().max((2 * fastest).min(QUESTION_TIMEOUT / 2))
+    }
+
+    fn median_latency(&self) -> Duration {
+        median(self.recent.iter().map(|sample| sample.latency))
+    }
+
+    /// Whether a job took too long, and fewer jobs would have helped.
+    fn is_late(&self, Sample { latency, is_late, .. }: Sample) -> bool {
+        let delays_handlers = self.policy.yields_to_handlers
+            && latency > 2 * self.target()
+            && self.are_jobs_queueing();
+        let is_near_budget = self.policy.late_after.is_some_and(|max| latency > max);
+        (is_late || delays_handlers || is_near_budget) && latency > self.base + self.base / 2
+    }
+
+    pub(super) fn are_most_late(&self) -> bool {
+        self.recent.iter().filter(|sample| sample.is_late).count() >= MOST
+    }
+
+    /// Whether the latest jobs have all become slower together, as in a queue. Where jobs merely
+    /// differ, a fast one overtakes the slow ones.
+    fn are_jobs_queueing(&self) -> bool {
+        let mut slowest = Duration::ZERO;
+        for sample in &self.recent {
+            slowest = slowest.max(sample.latency);
+            if sample.latency < slowest / 2 {
+                return false;
+            }
+        }
+        self.recent.back().is_some_and(|last| last.latency > self.fastest + self.fastest / 2)
     }
 }
 
