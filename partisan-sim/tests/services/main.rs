@@ -29,7 +29,8 @@
 //!
 //! The workload does not reach the limits on the number of leases and of places in groups; other tests do.
 //!
-//! `production` runs thousands of keys on one slow database, and describes itself.
+//! `production` runs thousands of keys on one slow database, and `wide` runs up to 60 nodes on links with
+//! high latency. Both describe themselves.
 //!
 //! `whole_api` calls every method of `Node` from several tasks at once, and demands that two runs of each
 //! seed send the same bytes at the same times.
@@ -60,6 +61,7 @@ mod steps;
 mod suspend;
 mod voters;
 mod whole_api;
+mod wide;
 
 use std::error::Error;
 use std::ops::Range;
