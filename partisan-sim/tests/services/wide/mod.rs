@@ -13,7 +13,7 @@
 //!
 //! A run prints every kind of violation with its count, and the first one after each event. Every
 //! fifth seed has the greatest size. `PARTISAN_SIM_NODES=10..11` sets the size and keeps the rest of
-//! the plan.
+//! the plan. In the quick tier, five nodes only join and subscribe.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
@@ -25,6 +25,7 @@ mod ledger;
 mod plan;
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The time between the publications of a burst, which therefore spans a dial.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
+/// Two clusters of about 20 nodes: one at 150 ms with few sessions, and one with a silent outage.
+const LIGHT_SEEDS: Range<u64> = 15_636..15_638;
 
 struct Run {
     simulation: Simulation,
@@ -71,6 +74,17 @@ struct CachedKey {
 impl Run {
     async fn play(&self) {
         self.form().await;
+        if tier::pick(false, true) {
+            self.change_gracefully().await;
+            self.outage().await;
+        } else {
+            self.with_traffic(self.subscribe()).await;
+        }
+        pass(MAX_DELAY).await;
+        self.cluster.ledger().check_deliveries();
+    }
+
+    async fn change_gracefully(&self) {
         let mut phases = vec![Phase::Subscriptions, Phase::Joins, Phase::Restarts, Phase::ScaleIn];
         while !phases.is_empty() {
             match phases.swap_remove(self.below(phases.len())) {
@@ -80,9 +94,6 @@ impl Run {
                 Phase::ScaleIn => self.scale_in().await,
             }
         }
-        self.outage().await;
-        pass(MAX_DELAY).await;
-        self.cluster.ledger().check_deliveries();
     }
 
     async fn form(&self) {
@@ -170,7 +181,7 @@ impl Run {
         self.note(format!("n{number} publishes to all"));
         let opened = || publisher.node.counters().protocol.on_demand.opened as usize;
         let before = opened();
-        self.burst(&publisher, NEWS, tier::pick(10, 60)).await;
+        self.burst(&publisher, NEWS, 60).await;
         let sessions = opened() - before;
         if sessions > 2 * self.cluster.plan.nodes {
             self.cluster
@@ -246,7 +257,7 @@ impl Run {
                 self.cluster.call(&member, self.below(self.cluster.plan.nodes)).await;
             }
         };
-        repeat_during(phase, tier::pick(SECOND, INTERVAL), operation).await;
+        repeat_during(phase, INTERVAL, operation).await;
     }
 
     async fn burst(&self, publisher: &Member, topic: &str, count: usize) {
@@ -300,7 +311,7 @@ async fn repeat_during(
 fn a_wide_cluster_keeps_its_promises() {
     // Failures are collected, because the sweep would stop at the first seed and replay it.
     let failed = Mutex::new(Vec::new());
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, 0..2));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, LIGHT_SEEDS));
     Sweep::new(seeds).once().deadline(120 * MINUTE).run(async |simulation: Simulation| {
         let seed = simulation.seed();
         let cluster = Cluster::new(&simulation);

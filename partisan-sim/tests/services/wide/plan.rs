@@ -42,7 +42,7 @@ impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
         use Overlay::{ClientServer, HyParView, Mesh, Scamp};
         let random = &mut Stream::new(seed, Label::Size, 0);
-        let sizes = range("PARTISAN_SIM_NODES", tier::pick(7..8, 20..61));
+        let sizes = range("PARTISAN_SIM_NODES", tier::pick(5..6, 20..61));
         let size = sizes.start as usize + random.below((sizes.end - sizes.start) as usize);
         let unbounded = OnDemandConfig::default().max_sessions;
         Self {
