@@ -145,4 +145,5 @@ pub mod services {
         offer::RunMailboxes,
         topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
     };
+    pub use crate::types::rtt::RttEstimator;
 }

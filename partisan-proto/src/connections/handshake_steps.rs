@@ -7,7 +7,6 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::handshake::{Opening, Step, check_hello, check_incarnation, hello, slot_of};
-use super::proof::Shown;
 use super::{Connection, Connections, Handshaking, Origin, Slot, Stage};
 use crate::interface::{self, Action, Change, Context, Notification, Timer};
 use crate::types::{
@@ -40,9 +39,18 @@ impl Connections {
             Origin::Accepted => return,
         };
         let ours = hello(cx.me, cx.config, Role::Connector, &opening, self.nonces.draw());
-        cx.send_on(id, Frame::Hello(Box::new(ours.clone())));
-        self.set_step(id, Step::ExpectHello(ours));
+        self.set_step(id, Step::ExpectHello(ours.clone()));
+        self.send_hello(cx, id, ours);
         cx.set_timer(Timer::EndHandshake(id), cx.config.connections.handshake_timeout);
+    }
+
+    fn send_hello(&mut self, cx: &mut Context<'_>, id: ConnectionId, hello: Hello) {
+        cx.send_on(id, Frame::Hello(Box::new(hello)));
+        if let Some(Stage::Handshaking(handshaking)) =
+            self.table.get_mut(&id).map(|it| &mut it.stage)
+        {
+            handshaking.hello_sent_at = Some(cx.now);
+        }
     }
 
     /// The fields of this node's hello for this lane.
@@ -64,9 +72,7 @@ impl Connections {
         };
         match &mut connection.stage {
             Stage::Opening(origin) => {
-                let origin = *origin;
-                let shown = Shown::default();
-                let handshaking = Handshaking { origin, step, shown };
+                let handshaking = Handshaking::new(*origin, step);
                 connection.stage = Stage::Handshaking(Box::new(handshaking));
             }
             Stage::Handshaking(handshaking) => handshaking.step = step,
@@ -196,7 +202,7 @@ impl Connections {
         }
         let opening = Opening { tls, ..self.opening(slot) };
         let ours = hello(cx.me, cx.config, Role::Acceptor, &opening, self.nonces.draw());
-        cx.send_on(id, Frame::Hello(Box::new(ours.clone())));
+        self.send_hello(cx, id, ours.clone());
         Ok(ours)
     }
 

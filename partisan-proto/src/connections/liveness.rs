@@ -244,6 +244,7 @@ impl Connections {
                 if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
                     session.round_trip = Some(span);
                     self.counters.round_trips.add(span);
+                    self.rtt.add_sample(span);
                     if session.standing == Standing::Inside {
                         cx.change(Change::RoundTrip { node, span });
                     }

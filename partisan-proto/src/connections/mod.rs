@@ -86,9 +86,10 @@ use crate::interface::{Action, Change, ContactId, Context, DialError, Notificati
 use crate::types::compact::Sorted;
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
+use crate::types::rtt::RttEstimator;
 use crate::types::{
-    Address, ChannelId, CloseReason, CommandError, ConnectionId, Epoch, Incarnation, Instance,
-    Instant, Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
+    Address, ChannelId, CloseReason, CommandError, ConnectionId, Duration, Epoch, Incarnation,
+    Instance, Instant, Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
 };
 use crate::wire::{ControlMessage, Frame};
 
@@ -115,6 +116,7 @@ pub struct Connections {
     flushed: Option<u32>,
     /// `None` without sessions on demand.
     on_demand: Option<Box<OnDemand>>,
+    pub(crate) rtt: RttEstimator,
 }
 
 /// One lane of one channel to one node.
@@ -160,8 +162,7 @@ impl Connection {
     }
 
     fn handshaking(origin: Origin, step: Step) -> Self {
-        let shown = Shown::default();
-        let stage = Stage::Handshaking(Box::new(Handshaking { origin, step, shown }));
+        let stage = Stage::Handshaking(Box::new(Handshaking::new(origin, step)));
         Self { stage, full: 0, paused: 0, share_kib: 0, sent: 0 }
     }
 
@@ -200,6 +201,22 @@ struct Handshaking {
     origin: Origin,
     step: Step,
     shown: Shown,
+    /// When this node sent its hello, until the peer responds.
+    hello_sent_at: Option<Instant>,
+    /// The round trip of the hello. It counts only once the peer has proved who it is.
+    round_trip: Duration,
+}
+
+impl Handshaking {
+    fn new(origin: Origin, step: Step) -> Self {
+        Self {
+            origin,
+            step,
+            shown: Shown::default(),
+            hello_sent_at: None,
+            round_trip: Duration::ZERO,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -268,6 +285,7 @@ impl Connections {
             last_silent: None,
             flushed: None,
             on_demand: None,
+            rtt: RttEstimator::default(),
         }
     }
 
@@ -327,7 +345,12 @@ impl Connections {
     ) -> Option<(Source, Frame)> {
         match &mut self.table.get_mut(&id)?.stage {
             Stage::Opening(_) => self.misbehaved(cx, id, Misbehaviour::OutOfTurn),
-            Stage::Handshaking(_) => {
+            Stage::Handshaking(handshaking) => {
+                if let Some(sent_at) = handshaking.hello_sent_at.take() {
+                    // The TLS handshake lies between the hello and the response.
+                    let round_trips = if handshaking.shown.binding.is_some() { 2 } else { 1 };
+                    handshaking.round_trip = cx.now.since(sent_at) / round_trips;
+                }
                 self.pending.on_heard(id);
                 self.on_handshake_frame(cx, id, frame);
             }

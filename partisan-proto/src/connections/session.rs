@@ -242,6 +242,9 @@ impl Connections {
         let keep_alive = KeepAlive::new(cx.now, id.is_dialled(), watch);
         let first = keep_alive.quiet_until(config);
         let incarnation = from.incarnation;
+        if let Stage::Handshaking(handshaking) = &connection.stage {
+            self.rtt.add_sample(handshaking.round_trip);
+        }
         connection.stage = Stage::Open(OpenConnection { slot, incarnation, keep_alive });
         self.pending.remove(id);
         cx.timers.cancel(Timer::EndHandshake(id));

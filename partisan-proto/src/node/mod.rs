@@ -33,6 +33,7 @@ use crate::membership::pluggable::Pluggable;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
+use crate::types::rtt::RttEstimator;
 use crate::types::{
     ConfigError, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec,
     ProcessId, ProcessName, Seed, Serial,
@@ -333,6 +334,12 @@ impl Node {
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<PeerInfo> {
         self.connections.peer(node)
+    }
+
+    /// The estimator from which the node's services derive their timeouts.
+    #[must_use]
+    pub fn rtt_estimator(&self) -> RttEstimator {
+        self.connections.rtt.clone()
     }
 
     /// Counters of what happened since the start.

@@ -17,6 +17,7 @@ mod random;
 pub(crate) mod ranges;
 mod readable;
 mod reference;
+pub(crate) mod rtt;
 #[cfg(feature = "cbor")]
 mod self_describing;
 mod serialized;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use partisan_proto::built_in::Tags;
+use partisan_proto::driver::services::RttEstimator;
 use partisan_proto::interface::HeldSenders;
 use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::readiness::Readiness;
@@ -118,6 +119,7 @@ pub(crate) struct Driver {
     pub(crate) config: Arc<Config>,
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
+    pub(crate) rtt: RttEstimator,
     /// Turns connections to TLS. `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
     /// Takes the events of tasks to the event loop.
@@ -249,6 +251,7 @@ impl Driver {
             names: Names::of(&core.members()),
             erlang: ErlangConnections::default(),
             machine,
+            rtt: core.rtt_estimator(),
             state_dir,
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
             config,

@@ -60,6 +60,7 @@ use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::{Catch, Intake, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::rtt::RttEstimator;
 use crate::types::{
     CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket,
 };
@@ -78,6 +79,7 @@ pub struct ProcessHost {
     /// The time of the last event.
     now: Instant,
     time_of_day: TimeOfDay,
+    rtt: RttEstimator,
     last_serial: u64,
     processes: BTreeMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -237,6 +239,7 @@ impl ProcessHost {
             options,
             now,
             time_of_day: TimeOfDay::default(),
+            rtt: node.rtt_estimator(),
             last_serial: Serial::NODE.0,
             processes: BTreeMap::new(),
             mailboxes: Mailboxes::new(now, me, &options),

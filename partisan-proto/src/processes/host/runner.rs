@@ -18,6 +18,7 @@ use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::offer::RunMailboxes;
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
+use crate::types::rtt::RttEstimator;
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
 /// An actor, with the numbers of its calls and timers and with its [`Output`].
@@ -32,6 +33,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     numbers: u64,
     output: Output,
     clock: TimeOfDay,
+    rtt: Option<RttEstimator>,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
@@ -90,6 +92,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             numbers: 0,
             output,
             clock: TimeOfDay::default(),
+            rtt: None,
             takes_runs,
             runs: None,
             is_keyed_server,
@@ -125,6 +128,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Gives the actor the time of day. Call this before [`Runner::start`].
     pub fn set_time_of_day(&mut self, clock: TimeOfDay) {
         self.clock = clock;
+    }
+
+    /// Lets the timeouts of the library's servers follow the round trip. Without it they suit a LAN.
+    pub fn set_rtt_estimator(&mut self, rtt: RttEstimator) {
+        self.rtt = Some(rtt);
     }
 
     /// See [`Actor::label`].
@@ -293,6 +301,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
         cx.clock = Some(&self.clock);
+        cx.rtt = self.rtt.as_ref();
         let result = code(&mut self.actor, &mut cx);
         self.callers.end_step();
         result
@@ -307,6 +316,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
         (cx.clock, cx.runs) = (Some(&self.clock), self.runs.as_deref());
+        cx.rtt = self.rtt.as_ref();
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

@@ -19,6 +19,7 @@ use crate::processes::description::Description;
 use crate::processes::offer::RunMailboxes;
 use crate::processes::overview::Overview;
 use crate::processes::report::Report;
+use crate::types::rtt::{Rtt, RttEstimator};
 use crate::types::{
     ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
     ProcessName, ReplyTo, Serial, Target,
@@ -201,6 +202,7 @@ pub struct ActorContext<'a> {
     pub(crate) runs: Option<&'a dyn RunMailboxes>,
     pub(crate) callers: Option<&'a mut Callers>,
     pub(crate) clock: Option<&'a TimeOfDay>,
+    pub(crate) rtt: Option<&'a RttEstimator>,
     /// When the caller of the request that is being handled gives up.
     pub(crate) deadline: Option<Instant>,
     /// The class of the call for which this step has begun an async handler.
@@ -240,6 +242,7 @@ impl<'a> ActorContext<'a> {
             runs: None,
             callers,
             clock: None,
+            rtt: None,
             deadline,
             call_class: None,
             skipped,
@@ -261,6 +264,11 @@ impl<'a> ActorContext<'a> {
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
+    }
+
+    /// The node's round-trip time, from which timeouts are derived.
+    pub(crate) fn rtt(&self) -> Rtt {
+        self.rtt.map(RttEstimator::get).unwrap_or_default()
     }
 
     /// Returns the identifier of this process (`self/0`).

@@ -129,6 +129,7 @@ pub(crate) fn actor_task(
     let about = (process.id(), process.operations().clone());
     let (mut runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
     runner.set_time_of_day(driver.machine.time_of_day());
+    runner.set_rtt_estimator(driver.rtt.clone());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
