@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::keep_alive::{Due, PongValue, Watch};
 use super::session::Lane;
-use super::{Connections, OpenConnection, Slot, Stage, Standing};
+use super::{Connections, OpenConnection, Slot, Stage, Standing, Users};
 use crate::interface::{Change, Context, Notification, Timer};
 use crate::types::{ChannelName, CloseReason, ConnectionId, Instant, NodeId};
 use crate::wire::{ControlMessage, FlowMessage, Frame};
@@ -166,7 +166,15 @@ impl Connections {
     }
 
     /// The keep-alive timer of a connection has fired.
-    pub(super) fn check_keep_alive(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
+    pub(crate) fn check_keep_alive(
+        &mut self,
+        cx: &mut Context<'_>,
+        users: &impl Users,
+        id: ConnectionId,
+    ) {
+        if let Some(next) = self.postpone_ping(cx, users, id) {
+            return cx.timers.set(Timer::KeepAlive(id), next);
+        }
         let Some(open) = self.open(id) else {
             return;
         };
@@ -182,6 +190,27 @@ impl Connections {
                 open.keep_alive.due(&cx.config.connections.keep_alive, cx.now, heard_on_lanes);
             self.perform(cx, id, due);
         }
+    }
+
+    /// Watches an unused session on demand loosely, because nothing depends on its peer. Returns
+    /// when to check again, which is soon enough to detect a failure in time if a use begins.
+    fn postpone_ping(
+        &mut self,
+        cx: &Context<'_>,
+        users: &impl Users,
+        id: ConnectionId,
+    ) -> Option<Instant> {
+        let open =
+            self.open(id).filter(|it| it.slot.is_membership() && !it.keep_alive.is_unanswered())?;
+        let node = open.slot.node;
+        let config = &cx.config.connections.keep_alive;
+        let mut loose = open.keep_alive.clone();
+        loose.set_watch(Watch::Loose);
+        let ping_at = loose.quiet_until(config);
+        let can_wait = self.is_outside(node)
+            && cx.now < ping_at
+            && self.sample(cx, users, node) > cx.now.since(loose.last_heard());
+        can_wait.then(|| ping_at.min(cx.now + config.idle_timeout))
     }
 
     /// When anything last arrived from a peer on its connections other than the membership
@@ -242,9 +271,10 @@ impl Connections {
                 let node = slot.node;
                 let peer = self.peers.get_mut(node).filter(|_| slot.is_membership());
                 if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-                    session.round_trip = Some(span);
+                    // One slow pong shows a pause of either node, and says nothing of the network.
+                    let previous = session.round_trip.replace(span);
+                    self.rtt.add_sample(span.min(previous.unwrap_or(span)));
                     self.counters.round_trips.add(span);
-                    self.rtt.add_sample(span);
                     if session.standing == Standing::Inside {
                         cx.change(Change::RoundTrip { node, span });
                     }

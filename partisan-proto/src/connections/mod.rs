@@ -56,7 +56,7 @@ pub use for_drivers::tls;
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use on_demand::OnDemandCounters;
-pub(crate) use on_demand::Users;
+pub(crate) use on_demand::{Need, Users};
 pub use round_trips::RoundTrips;
 
 #[deprecated(note = "it is in `driver`")]
@@ -560,7 +560,6 @@ impl Connections {
                 self.counters.handshake_timeouts += 1;
                 self.close(cx, id, CloseReason::HandshakeTimeout, false);
             }
-            Timer::KeepAlive(id) => self.check_keep_alive(cx, id),
             Timer::Dial(node, channel, lane) => self.dial(cx, Slot { node, channel, lane }),
             Timer::DialContact(number) => self.dial_contact(cx, ContactId(number)),
             Timer::EndGoodbye(node) => self.on_goodbye_timeout(cx, node),

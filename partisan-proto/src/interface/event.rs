@@ -159,4 +159,11 @@ pub enum Event {
         /// The node that it sends to.
         node: NodeId,
     },
+    /// As `SessionWanted`, for a publication that is relayed if there is no room for the session: see
+    /// [`TopicServer::prefers_session`](crate::processes::topics::TopicServer::prefers_session).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    SessionPreferred {
+        /// The node of the subscriber.
+        node: NodeId,
+    },
 }

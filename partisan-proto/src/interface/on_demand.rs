@@ -35,6 +35,8 @@ pub(crate) enum Step {
     // From the parts that send.
     /// A part waits for a session, and keeps what it has to send.
     Wanted(NodeId),
+    /// There is no room for a session that is only preferred.
+    Crowded(NodeId),
     /// As `Wanted`, for a request or an answer, which keeps its place among the messages.
     Call(NodeId),
     /// A signal must wait for a session.

@@ -11,10 +11,11 @@ use bytes::Bytes;
 
 use super::parts::Parts;
 use super::services::{OptionalParts, Services};
-use crate::connections::Users;
+use crate::connections::{Need, Users};
 use crate::interface::{
     Action, Answer, Broadcast, Change, Context, Lane, Notification, Send, SendReliable, Step, Timer,
 };
+use crate::services::topics::record::is_publication;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,
@@ -154,10 +155,11 @@ impl Parts<'_> {
             Step::Poll(node) => transport.connections.poll(cx, *services, *node),
             Step::Opened(node) => self.end_wait(cx, *node, None),
             Step::Failed(node, reason) => self.end_wait(cx, *node, Some(*reason)),
-            Step::Wanted(node) => self.demand(cx, *node),
-            Step::Call(node) => self.wait(cx, *node, Entry::Call),
+            Step::Wanted(node) => self.demand(cx, *node, Need::Required),
+            Step::Crowded(node) => self.relay_waiting(cx, *node),
+            Step::Call(node) => self.wait(cx, *node, Entry::Call, Need::Required),
             Step::Signal(node, lane, signal) => {
-                self.wait(cx, *node, Entry::Signal(*lane, signal.clone()))
+                self.wait(cx, *node, Entry::Signal(*lane, signal.clone()), Need::Required)
             }
             Step::Address(instance, spec) => {
                 _ = transport.connections.note_address(cx, *instance, spec)
@@ -166,7 +168,7 @@ impl Parts<'_> {
     }
 
     /// Begins the wait for a session, if a sender would wait for it.
-    pub(super) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(super) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId, need: Need) {
         if !cx.routes.awaits_session(node) {
             return;
         }
@@ -177,7 +179,38 @@ impl Parts<'_> {
             let instance = Instance { node, incarnation: member.incarnation };
             connections.note_address(cx, instance, &member.spec);
         }
-        connections.demand(cx, node);
+        connections.demand(cx, node, need);
+    }
+
+    /// How much a message needs the session that it lacks. `None` if it is relayed at once.
+    pub(super) fn need_of(&self, cx: &Context<'_>, send: &Send) -> Option<Need> {
+        if send.relay {
+            // A watermark must not overtake the publications that it counts.
+            let (queue, _) = self.services.get()?.waiting.queues.get(&send.to)?;
+            let is_ahead = |entry: &Entry| {
+                matches!(entry, Entry::Message(it)
+                    if it.destination == send.destination && is_publication(&it.payload))
+            };
+            queue.iter().any(is_ahead).then_some(Need::Preferred)
+        } else if is_publication(&send.payload) {
+            (!cx.routes.is_crowded(send.to)).then_some(Need::Preferred)
+        } else {
+            Some(Need::Required)
+        }
+    }
+
+    /// Relays the publications whose session has no room.
+    fn relay_waiting(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if !self.transport.connections.end_crowded_wait(cx, node) {
+            return;
+        }
+        for entry in self.services.get_or_create(cx).waiting.take(node) {
+            if let Entry::Message(send) = entry
+                && self.send(cx, send).is_err()
+            {
+                self.transport.connections.count_dropped(1);
+            }
+        }
     }
 
     /// Keeps a message until there is a session with its target.
@@ -185,13 +218,14 @@ impl Parts<'_> {
         &mut self,
         cx: &mut Context<'_>,
         send: Send,
+        need: Need,
     ) -> Result<Answer, CommandError> {
         let waiting = &self.services.get_or_create(cx).waiting;
         if !waiting.has_room(send.to) || waiting.bytes >= TOTAL_BYTES_MAX {
-            self.demand(cx, send.to);
+            self.demand(cx, send.to, need);
             return Err(CommandError::QueueFull(send.to));
         }
-        self.wait(cx, send.to, Entry::Message(send));
+        self.wait(cx, send.to, Entry::Message(send), need);
         Ok(Answer::Done)
     }
 
@@ -224,10 +258,10 @@ impl Parts<'_> {
         causal.push_back((cx.now, ticket, send));
     }
 
-    fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry) {
+    fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry, need: Need) {
         self.services.get_or_create(cx).waiting.push(node, entry);
         match cx.routes.awaits_session(node) {
-            true => self.demand(cx, node),
+            true => self.demand(cx, node, need),
             false => self.release(cx, node),
         }
     }
@@ -315,7 +349,7 @@ impl Parts<'_> {
         {
             self.want_sessions_soon(cx);
         }
-        missing.into_iter().for_each(|node| self.demand(cx, node));
+        missing.into_iter().for_each(|node| self.demand(cx, node, Need::Required));
     }
 
     /// Handles the broadcasts about addresses among the actions from `first` on. No driver gets them.

@@ -4,7 +4,7 @@ use alloc::format;
 
 use super::services::Services;
 use super::transport::NodeTransport;
-use crate::connections::Source;
+use crate::connections::{Need, Source};
 use crate::interface::{
     Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Notification, Parcel,
     ProcessAct, QuestionId, Response, Room, Send, Timer, Transport,
@@ -101,7 +101,8 @@ impl Parts<'_> {
             Event::Process { process, act } => self.act(cx, process, *act),
             Event::Command { ticket, command } => self.command(cx, ticket, command),
             Event::Answered { id, response } => self.answered(cx, id, response),
-            Event::SessionWanted { node } => self.demand(cx, node),
+            Event::SessionWanted { node } => self.demand(cx, node, Need::Required),
+            Event::SessionPreferred { node } => self.demand(cx, node, Need::Preferred),
             Event::Wake => {}
         }
     }
@@ -211,7 +212,7 @@ impl Parts<'_> {
                 self.services.processes(cx).receive(cx, transport, from, *message);
             }
             ControlMessage::Lease(message) => {
-                transport.connections.on_votes(from.node);
+                transport.connections.on_votes(cx, self.services, from.node);
                 self.services.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
@@ -335,7 +336,11 @@ impl Parts<'_> {
         }
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, send: Send) -> Result<Answer, CommandError> {
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut send: Send,
+    ) -> Result<Answer, CommandError> {
         let (to, channel) = (send.to, send.channel);
         match SendPath::of(cx.me.instance.node, to, channel, &cx.config.channels)? {
             SendPath::Local => {
@@ -347,9 +352,10 @@ impl Parts<'_> {
             SendPath::Monotonic => {
                 return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }
-            SendPath::Lane if !send.relay && cx.routes.awaits_session(to) => {
-                return self.send_later(cx, send);
-            }
+            SendPath::Lane if cx.routes.awaits_session(to) => match self.need_of(cx, &send) {
+                Some(need) => return self.send_later(cx, send, need),
+                None => send.relay = true,
+            },
             SendPath::Lane => {}
         }
         let connected = match send.relay {
@@ -381,8 +387,10 @@ impl Parts<'_> {
 
     pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
+            Timer::KeepAlive(id) => {
+                self.transport.connections.check_keep_alive(cx, self.services, id)
+            }
             Timer::EndHandshake(_)
-            | Timer::KeepAlive(_)
             | Timer::Dial(..)
             | Timer::DialContact(_)
             | Timer::EndGoodbye(_) => {

@@ -10,6 +10,9 @@ use super::Duration;
 
 /// Longer samples count as this, which gives every derived timeout a ceiling.
 const MAX_RTT: Duration = Duration::from_millis(500);
+/// The longest round trip for which [`Rtt::scale`] leaves a timeout as it is.
+const BASE_RTT: Duration = Duration::from_millis(25);
+const MAX_SCALED: Duration = Duration::from_secs(12);
 
 /// A node's smoothed round-trip time, measured by its handshakes and pings. Clones share the value.
 ///
@@ -60,6 +63,13 @@ impl Rtt {
     pub(crate) fn dial(self, floor: Duration) -> Duration {
         floor.max(self.0 * 12)
     }
+
+    /// For timeouts that must keep their proportions, because one covers the retries of another.
+    /// Each allows one round trip for every 25 ms of its floor, and stretches to at most 12 s.
+    pub(crate) fn scale(self, floor: Duration) -> Duration {
+        let round_trips = (floor.as_millis() / BASE_RTT.as_millis()) as u32;
+        floor.max((self.0 * round_trips).min(MAX_SCALED))
+    }
 }
 
 #[cfg(test)]
@@ -68,21 +78,21 @@ mod tests {
 
     const FLOOR: Duration = Duration::from_millis(100);
 
-    fn timeouts_after(samples: &[u64]) -> [u128; 3] {
+    fn timeouts_after(samples: &[u64]) -> [u128; 4] {
         let estimator = RttEstimator::default();
         for millis in samples {
             estimator.add_sample(Duration::from_millis(*millis));
         }
-        [Rtt::exchange, Rtt::overlay, Rtt::dial]
+        [Rtt::exchange, Rtt::overlay, Rtt::dial, Rtt::scale]
             .map(|rule| rule(estimator.get(), FLOOR).as_millis())
     }
 
     #[test]
     fn timeouts_follow_the_first_sample_between_floor_and_ceiling() {
-        assert_eq!(timeouts_after(&[]), [100; 3]);
-        assert_eq!(timeouts_after(&[2]), [100; 3]);
-        assert_eq!(timeouts_after(&[200]), [400, 1_600, 2_400]);
-        assert_eq!(timeouts_after(&[60_000]), [1_000, 4_000, 6_000]);
+        assert_eq!(timeouts_after(&[]), [100; 4]);
+        assert_eq!(timeouts_after(&[2]), [100; 4]);
+        assert_eq!(timeouts_after(&[200]), [400, 1_600, 2_400, 800]);
+        assert_eq!(timeouts_after(&[60_000]), [1_000, 4_000, 6_000, 2_000]);
     }
 
     #[test]

@@ -58,7 +58,9 @@ impl Happened {
             Event::ReceiverFull { node, .. } => Self::Flow(true, *node),
             Event::ReceiverReady { node, .. } => Self::Flow(false, *node),
             Event::Reseeded { .. } => Self::Reseeded,
-            Event::Wake | Event::SessionWanted { .. } => Self::Wake,
+            Event::Wake | Event::SessionWanted { .. } | Event::SessionPreferred { .. } => {
+                Self::Wake
+            }
         }
     }
 

@@ -191,7 +191,8 @@ impl<T> Topic<T> {
     /// nodes may have got the message. The subscribers that do not get it are told.
     ///
     /// A node that has just begun to use topics, or has been alone, first learns the subscriptions of the
-    /// connected nodes: for at most 3 s, and for 0.7 s if one does not answer.
+    /// connected nodes: for at most 3 s, and for 0.7 s if one does not answer. All these timeouts grow with
+    /// the round-trip time.
     ///
     /// # Errors
     /// [`TopicError`]. A node that has gone is no error.
@@ -288,6 +289,15 @@ impl Sending<'_> {
         while way != CopyWay::PassedOver {
             if way == CopyWay::Later {
                 sleep(way.pause()).await;
+                way = look();
+                continue;
+            }
+            let mut version = driver.version.subscribe();
+            if way == CopyWay::Direct
+                && self.server.read().prefers_session(&copy, driver.published.load().view.routes())
+            {
+                driver.prefer_session(courier.node);
+                _ = timeout(way.pause(), version.changed()).await;
                 way = look();
                 continue;
             }

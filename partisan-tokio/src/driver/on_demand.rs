@@ -16,7 +16,8 @@ use crate::types::sync::Mutex;
 /// The nodes for which senders have begun to wait since the last turn of the event loop.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
-    nodes: Mutex<BTreeSet<NodeId>>,
+    /// Each node, and whether its session is required or only preferred.
+    nodes: Mutex<BTreeSet<(NodeId, bool)>>,
     has_nodes: AtomicBool,
 }
 
@@ -45,7 +46,16 @@ impl Driver {
     /// Tells the event loop that a sender waits for a session.
     #[cold]
     pub(crate) fn want_session(&self, node: NodeId) {
-        let is_new = self.wanted.nodes.lock().insert(node);
+        self.request_session(node, true);
+    }
+
+    /// As [`Driver::want_session`], for a sender that can relay instead.
+    pub(crate) fn prefer_session(&self, node: NodeId) {
+        self.request_session(node, false);
+    }
+
+    fn request_session(&self, node: NodeId, is_required: bool) {
+        let is_new = self.wanted.nodes.lock().insert((node, is_required));
         if is_new {
             self.wanted.has_nodes.store(true, Ordering::Release);
             self.operations.wake();
@@ -64,7 +74,12 @@ impl EventLoop {
         if self.driver.wanted.has_nodes.load(Ordering::Acquire) {
             self.driver.wanted.has_nodes.store(false, Ordering::SeqCst);
             let nodes = std::mem::take(&mut *self.driver.wanted.nodes.lock());
-            nodes.into_iter().for_each(|node| self.feed(Event::SessionWanted { node }));
+            for (node, is_required) in nodes {
+                self.feed(match is_required {
+                    true => Event::SessionWanted { node },
+                    false => Event::SessionPreferred { node },
+                });
+            }
         }
     }
 

@@ -125,8 +125,12 @@ impl Connections {
         };
         let mut nodes: Vec<NodeId> = state.uses.keys().copied().filter(is_bounded).collect();
         let ending = nodes.extract_if(.., |node| self.is_ending(*node)).count();
+        let rtt = self.rtt.get();
         let quiet = nodes.into_iter().map(|node| (self.sample(cx, users, node), node));
-        let mut idle: Vec<_> = quiet.filter(|(quiet, _)| *quiet >= QUIET_MIN).collect();
+        // A peer that is still dialing its lanes would refuse the end.
+        let min_quiet =
+            |node| if cx.routes.was_full(node) { QUIET_MIN } else { rtt.dial(QUIET_MIN) };
+        let mut idle: Vec<_> = quiet.filter(|(quiet, node)| *quiet >= min_quiet(*node)).collect();
         idle.sort_unstable();
         for (_, node) in idle.into_iter().rev().take(count.saturating_sub(ending)) {
             self.propose_end(cx, node, true);
@@ -135,7 +139,12 @@ impl Connections {
     }
 
     /// Returns for how long a session has been unused.
-    fn sample(&mut self, cx: &Context<'_>, users: &impl Users, node: NodeId) -> Duration {
+    pub(in crate::connections) fn sample(
+        &mut self,
+        cx: &Context<'_>,
+        users: &impl Users,
+        node: NodeId,
+    ) -> Duration {
         let of_lane = |id| {
             let of_driver = cx.receivers.as_ref().map_or(0, |driver| driver.frames_sent(id));
             of_driver.wrapping_add(self.table.get(&id).map_or(0, |lane| lane.sent.into()))

@@ -60,13 +60,21 @@ pub(crate) trait Users {
     fn is_voter(&self, node: NodeId) -> bool;
 }
 
+/// How much a sender needs a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    /// The sender can relay instead, so it evicts no other session.
+    Preferred,
+    Required,
+}
+
 /// The state of a node that has sessions on demand turned on.
 #[derive(Debug, Default)]
 pub(super) struct OnDemand {
     addresses: Addresses,
     /// The nodes for which senders wait.
     demands: OrderedMap<NodeId, Demand>,
-    /// The nodes for which senders fail at once, and until when.
+    /// The nodes for which senders fail or relay at once, and until when.
     failed: OrderedMap<NodeId, Instant>,
     /// The sessions that are or have been outside the overlay.
     uses: OrderedMap<NodeId, Use>,

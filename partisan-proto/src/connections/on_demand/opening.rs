@@ -2,10 +2,13 @@
 //!
 //! All senders share one wait. After a failure they fail at once for 1 to 4 s. Later waits for that node
 //! end with their first failed dial, so a dead node does not cost each sender the whole timeout.
+//!
+//! At the bound, a required session evicts the longest idle one. A publisher cycles through all its
+//! subscribers, so it would always evict the session that it needs next. It relays instead.
 
 use alloc::boxed::Box;
 
-use super::{Standing, Users, send};
+use super::{Need, Standing, Users, send};
 use crate::connections::{Connections, Origin, Peer, Slot};
 use crate::interface::{Action, Context, DialError, Gate, Step};
 use crate::types::{
@@ -25,6 +28,7 @@ const RETRY: Duration = Duration::from_millis(20);
 /// The wait for one session.
 #[derive(Debug)]
 pub(super) struct Demand {
+    need: Need,
     deadline: Instant,
     next_dial: Instant,
     failures: u32,
@@ -49,11 +53,18 @@ impl Demand {
 
 impl Connections {
     /// Begins the wait for a session with a node, unless it has begun or is needless.
-    pub(crate) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(crate) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId, need: Need) {
         let Some(state) = &mut self.on_demand else { return };
-        if state.demands.contains_key(&node) || !cx.routes.awaits_session(node) {
+        if let Some(demand) = state.demands.get_mut(&node) {
+            demand.need = demand.need.max(need);
             return;
         }
+        if !cx.routes.awaits_session(node)
+            || (need == Need::Preferred && cx.routes.is_crowded(node))
+        {
+            return;
+        }
+        state.failed.remove(&node);
         cx.routes.set_gate(node, Some(Gate::Closed));
         if state.demands.len() >= MAX_DEMANDS {
             return cx.on_demand(Step::Failed(node, ReachError::TooManySessions));
@@ -62,6 +73,7 @@ impl Connections {
             return cx.on_demand(Step::Failed(node, ReachError::NotFound));
         }
         let demand = Demand {
+            need,
             deadline: cx.now + cx.config.on_demand.timeout,
             next_dial: cx.now,
             failures: 0,
@@ -91,16 +103,39 @@ impl Connections {
         let failures = &mut state.addresses.entry(cx.config, node).failures;
         let (is_news, pause) = (*failures == 0, FAILURE_TIME * (1 << (*failures).min(2)));
         *failures = failures.saturating_add((reason != ReachError::TooManySessions).into());
+        self.suspend_dials(cx, node, Gate::Failed(reason), pause);
+        is_news
+    }
+
+    /// Ends the wait for a session that has no room. Returns `false` if a sender requires it by now.
+    pub(crate) fn end_crowded_wait(&mut self, cx: &mut Context<'_>, node: NodeId) -> bool {
+        let Some(state) = &mut self.on_demand else { return false };
+        let demand = state.demands.get(&node).filter(|it| it.need == Need::Preferred);
+        let Some(demand) = demand.filter(|_| cx.routes.session(node).is_none()) else {
+            return false;
+        };
+        let config = &cx.config.on_demand;
+        // Each further dial would make a full peer evict a session.
+        let backoff = match demand.reason {
+            ReachError::PeerIsFull => config.idle.max(config.timeout),
+            _ => config.timeout,
+        };
+        state.demands.remove(&node);
+        self.suspend_dials(cx, node, Gate::Crowded, backoff);
+        true
+    }
+
+    fn suspend_dials(&mut self, cx: &mut Context<'_>, node: NodeId, gate: Gate, backoff: Duration) {
+        let Some(state) = &mut self.on_demand else { return };
         if state.failed.len() >= MAX_DEMANDS
             && let Some((other, _)) = state.failed.pop_first()
         {
             cx.routes.set_gate(other, None);
             cx.on_demand(Step::Poll(other));
         }
-        state.failed.insert(node, cx.now + pause);
-        cx.routes.set_gate(node, Some(Gate::Failed(reason)));
+        state.failed.insert(node, cx.now + backoff);
+        cx.routes.set_gate(node, Some(gate));
         cx.on_demand(Step::Poll(node));
-        is_news
     }
 
     /// Lets senders wait again after a failure. Returns when that is due.
@@ -163,7 +198,7 @@ impl Connections {
             next = state.addresses.ask(cx, node);
             let entry = state.addresses.entry(cx.config, node);
             if entry.failures > 0 {
-                let answered = entry.asked_at.map(|at| at + ANSWER_TIME);
+                let answered = entry.asked_at.map(|at| at + self.rtt.get().dial(ANSWER_TIME));
                 next = next.min(answered.filter(|at| *at > cx.now)?);
             }
         }
@@ -175,6 +210,12 @@ impl Connections {
             return Some(next.min(demand.next_dial));
         }
         let is_voter = users.is_voter(node);
+        if demand.need == Need::Preferred
+            && (demand.reason == ReachError::PeerIsFull || !self.has_spare_room(cx))
+        {
+            cx.on_demand(Step::Crowded(node));
+            return Some(cx.now + RETRY);
+        }
         if !is_voter && !self.make_room(cx, users) {
             self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
             return Some(cx.now + RETRY);
@@ -284,11 +325,12 @@ impl Connections {
         self.refuse(cx, connection, Refusal::TooMany);
     }
 
-    /// Notes that a session carries votes, so that it counts toward no bound.
-    pub(crate) fn on_votes(&mut self, node: NodeId) {
+    /// Exempts a session that carries lease messages from the bound, if either node is a voter. Other
+    /// lease servers only introduce themselves to each other.
+    pub(crate) fn on_votes(&mut self, cx: &Context<'_>, users: &impl Users, node: NodeId) {
         let peer = self.on_demand.as_ref().and_then(|_| self.peers.get_mut(node));
         if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-            session.is_for_leases = true;
+            session.is_for_leases |= users.is_voter(node) || users.is_voter(cx.me.instance.node);
         }
     }
 
@@ -299,6 +341,13 @@ impl Connections {
             None => peer.dial_kind == DIALS_ON_DEMAND,
         };
         self.peers.values().filter(|peer| counts(peer)).count()
+    }
+
+    /// Whether there is room for a preferred session. A quarter is reserved for required ones,
+    /// because they could not evict the sessions of a busy publisher.
+    fn has_spare_room(&self, cx: &Context<'_>) -> bool {
+        let max = cx.config.on_demand.max_sessions;
+        self.bounded_sessions() < max - max.div_ceil(4)
     }
 
     /// Whether there is room for one more session. If not, idle ones begin to end.

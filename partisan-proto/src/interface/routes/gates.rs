@@ -22,6 +22,8 @@ pub(crate) enum Gate {
     Closed,
     /// Senders fail, because the last attempt did.
     Failed(ReachError),
+    /// Either node is short of room for sessions. Publications are relayed, and other senders wait.
+    Crowded,
 }
 
 impl Routes {
@@ -51,7 +53,7 @@ impl Routes {
     pub fn awaits_session(&self, node: NodeId) -> bool {
         let Some(gates) = &self.gates else { return false };
         let awaits = match (gates.nodes.get(node), self.peers.get(node)) {
-            (Some(gate), _) => *gate == Gate::Closed,
+            (Some(gate), _) => !matches!(gate, Gate::Failed(_)),
             (None, None) => true,
             (None, Some(Route::Awaited | Route::Lost)) => !gates.is_full_mesh,
             (None, Some(Route::Up { features, was_full, .. })) => {
@@ -95,6 +97,10 @@ impl Routes {
     #[inline]
     pub(crate) fn is_paused(&self, node: NodeId) -> bool {
         self.gate(node) == Some(Gate::Closed)
+    }
+
+    pub(crate) fn is_crowded(&self, node: NodeId) -> bool {
+        self.gate(node) == Some(Gate::Crowded)
     }
 
     pub(crate) fn set_gate(&mut self, node: NodeId, gate: Option<Gate>) {

@@ -64,6 +64,11 @@ impl Absent {
         matches!(self.nodes.get(&server.node), Some(Absence::Stopped(it, _)) if *it == server)
     }
 
+    /// Whether there is a member that this server has never been in contact with.
+    pub(super) fn has_unreached(&self) -> bool {
+        self.nodes.values().any(|absence| matches!(absence, Absence::Unreached(_)))
+    }
+
     /// Updates the membership. Returns `true` if a lost node has left it. That node may never
     /// return, so its gap is due now.
     pub(super) fn on_members(

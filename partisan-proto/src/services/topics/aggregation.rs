@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::rounds::Report;
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 
 /// How long a server waits for its children.
@@ -66,7 +67,13 @@ impl Aggregation {
 
     /// Adds a report, and returns the aggregate if that is ready to send. Even an empty aggregate
     /// is sent, because the parent waits for it.
-    pub(super) fn add(&mut self, now: Instant, me: NodeId, arrival: Arrival) -> Option<Report> {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        rtt: Rtt,
+        me: NodeId,
+        arrival: Arrival,
+    ) -> Option<Report> {
         let Arrival { from, mut report, bytes, may_begin } = arrival;
         let key = (report.to, report.round);
         if !self.rounds.contains_key(&key) && (!may_begin || self.rounds.len() >= MAX_ROUNDS) {
@@ -76,7 +83,7 @@ impl Aggregation {
         let waiting = self.rounds.entry(key).or_insert_with(|| {
             let children = self.children.iter().copied().filter(|child| *child != key.0.node);
             let awaited = children.chain([me]).collect();
-            Waiting { report, bytes: 0, awaited, until: now + CHILD_TIMEOUT }
+            Waiting { report, bytes: 0, awaited, until: now + rtt.scale(CHILD_TIMEOUT) }
         });
         waiting.awaited.remove(&from);
         waiting.report.answers.extend(answers);

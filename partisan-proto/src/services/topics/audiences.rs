@@ -39,8 +39,8 @@ pub(super) const SWEEP_STEP: usize = 1 << 10;
 pub(super) struct Audiences {
     pub(super) run: Run,
     by_topic: Table<Audience>,
-    /// The topics of each server, and a hash of their forwarders.
-    by_server: BTreeMap<ProcessId, (BTreeSet<TopicName>, u64)>,
+    by_server: BTreeMap<ProcessId, ServerTopics>,
+    history: History,
     /// The topics that may have unconfirmed publications, and wait for the next sweep.
     active: BTreeSet<TopicName>,
     /// The topics that the current sweep has not reached yet.
@@ -53,6 +53,31 @@ pub(super) struct Audiences {
     feeds: u64,
     /// The number of publications of this node.
     pub(super) published: u64,
+}
+
+/// The topics of one server.
+#[derive(Debug, Default)]
+struct ServerTopics {
+    topics: BTreeSet<TopicName>,
+    /// A hash of their forwarders.
+    digest: u64,
+    /// Whether one of them was already in the [`History`] when this node learned of it.
+    may_have_missed: bool,
+}
+
+/// The topics that this node has published to, as a Bloom filter over their ordering keys. A false
+/// positive costs at most a needless gap.
+#[derive(Debug, Default)]
+struct History([u128; 32]);
+
+impl History {
+    const fn insert(&mut self, key: u64) {
+        self.0[(key / 128 % 32) as usize] |= 1 << (key % 128);
+    }
+
+    const fn may_contain(&self, key: u64) -> bool {
+        self.0[(key / 128 % 32) as usize] & (1 << (key % 128)) != 0
+    }
 }
 
 /// The forwarders of one topic.
@@ -99,6 +124,11 @@ impl Audiences {
         self.published > 0
     }
 
+    /// Whether this node may have published to a topic of a server before it knew of the forwarder.
+    pub(super) fn may_have_missed(&self, server: ProcessId) -> bool {
+        self.by_server.get(&server).is_some_and(|it| it.may_have_missed)
+    }
+
     pub(super) fn contains(&self, topic: &TopicName) -> bool {
         self.by_topic.get(topic).is_some()
     }
@@ -106,15 +136,15 @@ impl Audiences {
     /// Records the forwarder that a server has for a topic, or that it has none any more.
     pub(super) fn set(&mut self, server: ProcessId, topic: TopicName, forwarder: Option<Serial>) {
         let removed = self.remove(server, &topic);
-        let (topics, digest) = self.by_server.entry(server).or_default();
+        let ServerTopics { topics, digest, may_have_missed } =
+            self.by_server.entry(server).or_default();
         topics.remove(&topic);
         *digest ^= removed;
         if let Some(forwarder) = forwarder.filter(|_| topics.len() < MAX_TOPICS) {
             topics.insert(topic.clone());
             let audience = self.by_topic.get_or_default(topic.clone());
-            let mut hasher = StableHasher::default();
-            hasher.write(topic.as_str().as_bytes());
-            audience.key = hasher.finish();
+            audience.key = ordering_key(&topic);
+            *may_have_missed |= self.history.may_contain(audience.key);
             let receiver =
                 Receiver { server, forwarder, when_full: WhenFull::Miss, feeds: Vec::new() };
             *digest ^= receiver.digest(audience.key);
@@ -127,7 +157,7 @@ impl Audiences {
     pub(super) fn set_policy(&mut self, server: ProcessId, topic: &TopicName, when_full: WhenFull) {
         if let Some(Audience { forwarders, key, .. }) = self.by_topic.get_mut(topic)
             && let Some(receiver) = forwarders.iter_mut().find(|it| it.server == server)
-            && let Some((_, digest)) = self.by_server.get_mut(&server)
+            && let Some(ServerTopics { digest, .. }) = self.by_server.get_mut(&server)
         {
             *digest ^= receiver.digest(*key);
             receiver.when_full = when_full;
@@ -145,12 +175,12 @@ impl Audiences {
 
     /// A hash of the forwarders of a server. Zero if it has none.
     pub(super) fn digest(&self, server: ProcessId) -> u64 {
-        self.by_server.get(&server).map_or(0, |(_, digest)| *digest)
+        self.by_server.get(&server).map_or(0, |it| it.digest)
     }
 
     /// Removes all forwarders of a server.
     pub(super) fn forget(&mut self, server: ProcessId) {
-        for topic in self.by_server.remove(&server).unwrap_or_default().0 {
+        for topic in self.by_server.remove(&server).unwrap_or_default().topics {
             self.remove(server, &topic);
         }
     }
@@ -184,9 +214,13 @@ impl Audiences {
         mut each: impl FnMut(&mut Receiver, usize, Lane),
     ) -> Lane {
         self.published += 1;
-        let Some(audience) = self.by_topic.find(topic, index) else { return Lane::default() };
+        let Some(audience) = self.by_topic.find(topic, index) else {
+            self.history.insert(ordering_key(topic));
+            return Lane::default();
+        };
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
+            self.history.insert(audience.key);
         }
         let lane = Lane { channel: path.channel, key: Some(audience.key) };
         for receiver in &mut audience.forwarders {
@@ -224,8 +258,8 @@ impl Audiences {
     }
 
     /// Sends a publication from the server. For each forwarder, `way_to` returns how to send the
-    /// copy, and whether its node can be dialed on demand. A direct copy for such a node is never
-    /// relayed.
+    /// copy, and whether its node can be dialed on demand. A direct copy for such a node waits
+    /// for its session.
     pub(super) fn publish(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -253,13 +287,7 @@ impl Audiences {
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
                 feed.bytes = 0;
                 feed.awaited = feed.next.number;
-                send(
-                    cx,
-                    forwarder,
-                    lane,
-                    !can_dial,
-                    ForwarderMessage::Watermark(feed.next).write(),
-                );
+                send_watermark(cx, forwarder, lane, feed.next);
             }
         });
     }
@@ -302,7 +330,7 @@ impl Audiences {
     pub(super) fn sweep(
         &mut self,
         cx: &mut ActorContext<'_>,
-        mut way_to: impl FnMut(ProcessId) -> CopyWay,
+        mut is_reachable: impl FnMut(ProcessId) -> bool,
     ) {
         let mut forwarders = 0;
         while forwarders < SWEEP_STEP
@@ -322,19 +350,9 @@ impl Audiences {
                     let is_due = is_idle || feed.is_full();
                     // A watermark must not overtake a copy that the driver has numbered but not
                     // sent.
-                    if is_due
-                        && !(path.is_direct && is_sending)
-                        && let way @ (CopyWay::Direct | CopyWay::Relayed) = way_to(server)
-                    {
-                        let relay = way == CopyWay::Relayed;
+                    if is_due && !(path.is_direct && is_sending) && is_reachable(server) {
                         let lane = Lane { channel: path.channel, key: Some(audience.key) };
-                        send(
-                            cx,
-                            forwarder,
-                            lane,
-                            relay,
-                            ForwarderMessage::Watermark(feed.next).write(),
-                        );
+                        send_watermark(cx, forwarder, lane, feed.next);
                     }
                 }
             }
@@ -395,6 +413,17 @@ impl Feed {
     const fn is_unconfirmed(&self) -> bool {
         self.confirmed < self.next.number
     }
+}
+
+fn ordering_key(topic: &TopicName) -> u64 {
+    let mut hasher = StableHasher::default();
+    hasher.write(topic.as_str().as_bytes());
+    hasher.finish()
+}
+
+/// A watermark uses a session that is open, but is not worth opening one.
+fn send_watermark(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, next: Stamp) {
+    send(cx, forwarder, lane, true, ForwarderMessage::Watermark(next).write());
 }
 
 fn send(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, relay: bool, payload: Bytes) {

@@ -1,9 +1,9 @@
 //! Publishing over [sessions on demand](crate::config::OnDemandConfig).
 //!
 //! If a node opens such sessions, its server sends its address along with its first interests.
-//! Between two such nodes, publications and watermarks wait for a session instead of being relayed,
-//! which preserves their order and backpressure. After a session fails they are relayed, until a
-//! probing call has opened a new one.
+//! Between two such nodes, publications wait for a session instead of being relayed, which
+//! preserves their order and backpressure. After a session fails they are relayed, until a probing
+//! call has opened a new one. They are also relayed while either node has no room for the session.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

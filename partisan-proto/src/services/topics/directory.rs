@@ -21,6 +21,7 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
 use crate::services::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
 use crate::services::library_call::call_as_library;
+use crate::types::rtt::Rtt;
 use crate::types::{
     CallError, CommandError, Duration, Failure, Incarnation, Instance, Instant, NodeId, ProcessId,
     ProcessName, read_flat,
@@ -122,9 +123,9 @@ impl Directory {
     }
 
     /// Whether requests wait for a node to say if it has a server.
-    pub(super) fn is_awaited(&self, now: Instant) -> bool {
+    pub(super) fn is_awaited(&self, now: Instant, rtt: Rtt) -> bool {
         let mut unknown = self.unidentified.values().filter(|it| it.server.process().is_none());
-        unknown.any(|check| now.since(check.since) < NODE_PATIENCE)
+        unknown.any(|check| now.since(check.since) < rtt.scale(NODE_PATIENCE))
     }
 
     /// When a connected node was asked to identify its server, if it has not answered yet. Until

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::messages::{FeedPath, ForwarderMessage, Run, ServerMessage, Stamp};
 use super::progress::POLL_INTERVAL;
 use super::record::EventRun;
+use super::reorder::{Early, ReorderBuffer};
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
@@ -56,6 +57,7 @@ pub(super) struct Forwarder {
     blocked: Vec<Offer>,
     /// The remainder of the batch that the blocked publication came in.
     rest: Option<((NodeId, ChannelId), Bytes)>,
+    reorder: ReorderBuffer,
     retry: Retry,
     poll: ReceiverPoll,
     unreported: Unreported,
@@ -99,6 +101,7 @@ impl Forwarder {
             gone: VecDeque::new(),
             blocked: Vec::new(),
             rest: None,
+            reorder: ReorderBuffer::default(),
             retry: Retry::default(),
             poll: ReceiverPoll::default(),
             unreported: Unreported::default(),
@@ -139,7 +142,10 @@ impl Forwarder {
     ) {
         let mut rest = &payload[..];
         while let Some((stamp, event)) = record::take(&mut rest) {
-            if self.advance_feed(cx, from.0, stamp, Some(event.len())) {
+            if is_early(&self.feeds, stamp) {
+                let event = Some(Bytes::copy_from_slice(event));
+                self.reorder.insert(cx, Early { from, stamp, event });
+            } else if self.advance_feed(cx, from.0, stamp, Some(event.len())) {
                 self.deliver(cx, from, payload, event);
             }
             if self.is_full() {
@@ -155,6 +161,21 @@ impl Forwarder {
         }
     }
 
+    /// Delivers the buffered publications that are due.
+    fn deliver_reordered(&mut self, cx: &mut ActorContext<'_>) {
+        while !self.is_full() {
+            let Some(early) = self.reorder.pop(|stamp| is_early(&self.feeds, stamp)) else {
+                return self.reorder.set_timer(cx);
+            };
+            let Early { from, stamp, event } = early;
+            if self.advance_feed(cx, from.0, stamp, event.as_ref().map(Bytes::len))
+                && let Some(event) = event
+            {
+                self.deliver(cx, from, &event, &event);
+            }
+        }
+    }
+
     fn on_control_message(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -162,6 +183,10 @@ impl Forwarder {
         message: ForwarderMessage,
     ) {
         match message {
+            ForwarderMessage::Watermark(stamp) if is_early(&self.feeds, stamp) => {
+                self.reorder
+                    .insert(cx, Early { from: (from, ChannelId::DEFAULT), stamp, event: None });
+            }
             ForwarderMessage::Watermark(stamp) => _ = self.advance_feed(cx, from, stamp, None),
             ForwarderMessage::NeverSent(Stamp { run, path, feed, number }) => {
                 // A duplicate of this notice may arrive after the feed has recovered.
@@ -308,6 +333,7 @@ impl Forwarder {
     }
 
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
+        self.reorder.on_timer(number, self.is_full());
         if self.retry.on_timer(number) {
             self.resume(cx);
             if number != ROOM_NUMBER && self.retry.is_slow() {
@@ -365,6 +391,9 @@ impl Actor for Forwarder {
             }
             Input::Request { .. } => {}
         }
+        if !self.reorder.is_empty() {
+            self.deliver_reordered(cx);
+        }
     }
 
     fn takes_runs(&self) -> bool {
@@ -390,6 +419,13 @@ impl Actor for Forwarder {
             records.filter_map(|(_, event)| meaning(event)).collect()
         })
     }
+}
+
+/// Whether a publication that precedes this stamp in its feed is missing.
+#[inline]
+fn is_early(feeds: &BTreeMap<(Run, FeedPath), Feed>, stamp: Stamp) -> bool {
+    let Stamp { run, path, feed, number } = stamp;
+    number > 0 && feeds.get(&(run, path)).is_none_or(|known| known.next < (feed, number))
 }
 
 impl Unreported {

@@ -107,7 +107,8 @@ pub(super) struct Link {
     pub(super) peer_epoch: u64,
     /// The version of the receiver's interests that the sender has.
     pub(super) known: Option<u64>,
-    /// Whether the sender's node has published anything, to any topic.
+    /// Whether the sender's node may have published to a topic of the receiver before it knew of the
+    /// subscription. In a goodbye, and before 0.1.4, any publication counts.
     pub(super) has_published: bool,
 }
 

@@ -53,9 +53,10 @@
 //! detected:
 //!
 //! - A loss within a feed shows as a jump in the sequence numbers, and a loss at its tail shows in
-//!   the watermark. The forwarder drops late arrivals, which preserves order.
-//! - A node that learns of a subscription late says whether it has ever published. If so, the
-//!   subscribers get a gap.
+//!   the watermark. The forwarder waits briefly for the missing publications, and drops those that
+//!   arrive later, which preserves order.
+//! - A node that learns of a subscription late says whether it may have published to that topic. If
+//!   so, the subscribers get a gap.
 //! - A node that disappears without a goodbye causes a gap in every topic, even those that it never
 //!   published to. A subscriber cannot tell a crash from a partition, and a partitioned node can
 //!   publish to any topic. Announcing each topic first would block publishers for the whole
@@ -71,6 +72,7 @@
 //! - A publication is sent once to each node that has a subscriber. Other nodes relay it only if
 //!   the two have no session and cannot open one [on demand](crate::config::OnDemandConfig), and
 //!   only while the receiver's server responds.
+//! - The times below hold on a fast network, and grow with the measured round trip.
 //! - Delivery is at most once, and FIFO for one publisher, topic and channel.
 //! - A subscription returns when every node with a topic server has confirmed it or is gone, so
 //!   later publications of those nodes arrive. It returns at once if the local node already has the
@@ -105,6 +107,7 @@ mod messages;
 mod peer;
 mod progress;
 pub(crate) mod record;
+mod reorder;
 mod restarts;
 mod rounds;
 mod search;

@@ -10,6 +10,7 @@ use super::interests::Interests;
 use super::messages::{Batch, FIRST_EPOCH, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
 use super::rounds::RoundState;
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, ProcessId};
 
 /// The bounds of the exponential backoff between retransmissions.
@@ -111,8 +112,8 @@ impl Peer {
     }
 
     /// Whether the peer has been behind for so long that subscriptions no longer wait for it.
-    pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.behind_since.is_some_and(|since| now.since(since) >= NODE_PATIENCE)
+    pub(super) fn is_late(&self, now: Instant, rtt: Rtt) -> bool {
+        self.behind_since.is_some_and(|since| now.since(since) >= rtt.scale(NODE_PATIENCE))
     }
 
     pub(super) const fn is_awaited(&self) -> bool {
@@ -233,11 +234,12 @@ impl Peer {
     pub(super) fn next_batch(
         &mut self,
         now: Instant,
+        rtt: Rtt,
         interests: &Interests,
     ) -> Option<(Batch, Policies)> {
         let backoff =
             self.retransmission.map_or(MIN_BACKOFF, |(_, backoff)| (backoff * 2).min(MAX_BACKOFF));
-        self.retransmission = Some((now + backoff, backoff));
+        self.retransmission = Some((now + rtt.scale(backoff), backoff));
         self.is_silent |= backoff > MIN_BACKOFF * 2;
         self.note_if_behind(now, interests);
         self.is_linked().then(|| interests.batch(self.confirmed.unwrap_or(0)))?

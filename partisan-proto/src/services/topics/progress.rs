@@ -13,21 +13,23 @@ use alloc::collections::BTreeMap;
 
 use super::dialing::Dial;
 use super::{CopyWay, WhenFull};
+use crate::types::rtt::Rtt;
 use crate::types::{ConnectionId, Duration, Instant};
 
-/// How long publications and subscriptions wait for a node that makes no progress.
+/// How long publications and subscriptions wait for a node that makes no progress. They wait longer
+/// if the round trip exceeds 25 ms.
 #[doc(alias = "stall timeout")]
 pub const NODE_PATIENCE: Duration = Duration::from_millis(700);
 
 /// How often a publisher checks a subscriber's node for progress.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_STALLED_POLLS: usize = (NODE_PATIENCE.as_millis() / POLL_INTERVAL.as_millis()) as usize;
 /// Forwarders confirm only complete publications, so a large one would look like a stall. The stall
 /// timeout grows by one poll for every this many bytes.
 const BYTES_PER_POLL: usize = 32 << 10;
-/// How long publishers wait for a relayed reply from a disconnected node.
-pub(super) const DISCONNECTED_TIMEOUT: Duration = Duration::from_millis(300);
-/// Replaces [`DISCONNECTED_TIMEOUT`] for a node that has a subscriber with [`WhenFull::Wait`].
+/// How long to wait for a relayed message: the reply of a disconnected node, or a publication that
+/// was overtaken. A copy waits just as long for a dial.
+pub(super) const RELAY_TIMEOUT: Duration = Duration::from_millis(300);
+/// Replaces [`RELAY_TIMEOUT`] for a node that has a subscriber with [`WhenFull::Wait`].
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server is probed after this many relayed copies, at most once per [`MIN_PROBE_INTERVAL`].
 const RELAYS_PER_PROBE: u32 = 8;
@@ -139,9 +141,9 @@ impl Progress {
 
     /// Whether a copy that has waited for a dial since `since` should be relayed instead. Once one
     /// copy has timed out, the following ones are relayed without waiting.
-    pub(super) fn is_dial_slow(&mut self, now: Instant, since: Instant) -> bool {
+    pub(super) fn is_dial_slow(&mut self, now: Instant, rtt: Rtt, since: Instant) -> bool {
         self.slow_dial_at.take_if(|at| now.since(*at) >= BACKPRESSURE_TIMEOUT);
-        if now.since(since) >= DISCONNECTED_TIMEOUT {
+        if now.since(since) >= rtt.dial(RELAY_TIMEOUT) {
             self.slow_dial_at.get_or_insert(now);
         }
         self.slow_dial_at.is_some()
@@ -153,22 +155,22 @@ impl Progress {
 
     /// Decides whether to relay, delay or skip a copy that has no direct route. `when_full` is
     /// `None` for a node before 0.1.3.
-    pub(super) fn relay(&mut self, now: Instant, when_full: Option<WhenFull>) -> CopyWay {
+    pub(super) fn relay(&mut self, now: Instant, rtt: Rtt, when_full: Option<WhenFull>) -> CopyWay {
         if self.may_be_dead(now) {
             self.probe(now);
-        } else if self.silence(now) < NODE_PATIENCE {
+        } else if self.silence(now) < rtt.scale(NODE_PATIENCE) {
             self.disconnected_at = None;
             return CopyWay::Relayed;
         }
         let timeout = match when_full {
             Some(WhenFull::Wait) => BACKPRESSURE_TIMEOUT,
             // The node had already stalled before its session ended. Do not wait a second time.
-            _ if self.stalls.values().any(|stall| stall.polls >= MAX_STALLED_POLLS) => {
+            _ if self.stalls.values().any(|stall| stall.polls >= max_stalled_polls(rtt)) => {
                 Duration::ZERO
             }
-            _ => DISCONNECTED_TIMEOUT,
+            _ => RELAY_TIMEOUT,
         };
-        if self.silence(now) < timeout { CopyWay::Later } else { CopyWay::PassedOver }
+        if self.silence(now) < rtt.scale(timeout) { CopyWay::Later } else { CopyWay::PassedOver }
     }
 
     /// Polls on behalf of a blocked copy, and returns whether to skip the node. A node before 0.1.3
@@ -176,6 +178,7 @@ impl Progress {
     pub(super) fn poll_stall(
         &mut self,
         now: Instant,
+        rtt: Rtt,
         when_full: Option<WhenFull>,
         obstacle: Obstacle,
     ) -> bool {
@@ -195,6 +198,11 @@ impl Progress {
             stall.polls = stall.polls.saturating_add(1);
             stall.polled_at = Some(now);
         }
-        stall.polls >= MAX_STALLED_POLLS + obstacle.unseen_bytes / BYTES_PER_POLL
+        stall.polls >= max_stalled_polls(rtt) + obstacle.unseen_bytes / BYTES_PER_POLL
     }
+}
+
+/// The stall timeout, in polls. It covers a dial, because the server cannot see one.
+fn max_stalled_polls(rtt: Rtt) -> usize {
+    (rtt.dial(NODE_PATIENCE).as_millis() / POLL_INTERVAL.as_millis()) as usize
 }

@@ -40,7 +40,7 @@ pub(super) struct Restarts {
 struct Check {
     /// The run that has said goodbye.
     run: Incarnation,
-    until: Instant,
+    since: Instant,
     relay_at: Instant,
     call: Option<u64>,
 }
@@ -53,19 +53,19 @@ impl Restarts {
     /// Starts the check for a node that has returned after its incarnation `run` said goodbye.
     /// Returns `true` if the check of an earlier restart is still open, which requires a gap.
     pub(super) fn start_check(&mut self, now: Instant, node: NodeId, run: Incarnation) -> bool {
-        let check = Check { run, until: now + CHECK_TIMEOUT, relay_at: now, call: None };
+        let check = Check { run, since: now, relay_at: now, call: None };
         self.checks.insert(node, check).is_some()
     }
 
     /// Sends the requests that are due. Returns `true` if one has timed out, which requires a gap.
     pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>, directory: &Directory) -> bool {
         let before = self.checks.len();
-        self.checks.retain(|_, check| cx.now() < check.until);
+        self.checks.retain(|_, check| cx.now().since(check.since) < cx.rtt().scale(CHECK_TIMEOUT));
         for (node, check) in &mut self.checks {
             if directory.is_connected(*node) {
                 check.call.get_or_insert_with(|| call(cx, *node));
             } else if check.relay_at <= cx.now() {
-                check.relay_at = cx.now() + RETRY_INTERVAL;
+                check.relay_at = cx.now() + cx.rtt().overlay(RETRY_INTERVAL);
                 cx.relay(TopicServer::on(*node).target(), ServerMessage::AskPreviousRun.write());
             }
         }

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::dialing::NodeAddress;
 use super::interests::Changes;
 use super::messages::{Link, Run};
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 use crate::wire::StableHasher;
 
@@ -129,8 +130,8 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn is_receipt_due(&self, now: Instant) -> bool {
-        self.pending_receipt.is_some_and(|(since, _)| now.since(since) >= RECEIPT_DELAY)
+    pub(super) fn is_receipt_due(&self, now: Instant, rtt: Rtt) -> bool {
+        self.pending_receipt.is_some_and(|(since, _)| now.since(since) >= rtt.scale(RECEIPT_DELAY))
     }
 
     pub(super) fn on_declared_dead(&mut self, server: ProcessId) {
@@ -146,9 +147,9 @@ impl Rounds {
 
     /// Returns until when to hold the syncs to a server that was just added. A server that was
     /// declared dead may not know that and would never send first, so it is not held.
-    pub(super) fn on_peer_added(&mut self, now: Instant, server: ProcessId) -> Instant {
+    pub(super) fn on_peer_added(&mut self, now: Instant, rtt: Rtt, server: ProcessId) -> Instant {
         self.has_newcomers = true;
-        if self.dead.remove(&server) { now } else { now + HOLD_TIMEOUT }
+        if self.dead.remove(&server) { now } else { now + rtt.scale(HOLD_TIMEOUT) }
     }
 }
 
@@ -177,8 +178,8 @@ impl RoundState {
         Self { asked_until: self.asked_until, attempts: self.attempts, ..Self::default() }
     }
 
-    pub(super) fn on_asked(&mut self, now: Instant) {
-        self.asked_until = Some(now + ROUND_TIMEOUT * (1 << self.attempts));
+    pub(super) fn on_asked(&mut self, now: Instant, rtt: Rtt) {
+        self.asked_until = Some(now + rtt.scale(ROUND_TIMEOUT * (1 << self.attempts)));
         self.attempts += 1;
     }
 

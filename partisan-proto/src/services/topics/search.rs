@@ -3,8 +3,9 @@
 //! The group of topic servers converges too slowly: one node may subscribe, and another publish for
 //! the first time a moment later. So a server floods its first [round](super::rounds), the
 //! *search*, which also reaches the servers that it does not know. It cannot tell when all have
-//! answered, so requests wait for a fixed time. A server that is found later causes a gap.
+//! answered, so requests wait for a timeout. A server that is found later causes a gap.
 
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant};
 
 /// How long requests wait for the answers: twice the timeout of their aggregation.
@@ -18,7 +19,7 @@ pub(super) enum Search {
     /// In a full mesh a server asks each node.
     #[default]
     NotNeeded,
-    /// The search goes out as soon as the node has a peer.
+    /// The search goes out as soon as the node has a peer whose lanes are open.
     Due,
     Sent {
         round: u64,
@@ -36,14 +37,14 @@ impl Search {
     }
 
     /// Whether requests must still wait for the answers to the search.
-    pub(super) fn is_awaited(self, now: Instant) -> bool {
-        self.is_within(now, SEARCH_TIMEOUT)
+    pub(super) fn is_awaited(self, now: Instant, rtt: Rtt) -> bool {
+        self.is_within(now, rtt.scale(SEARCH_TIMEOUT))
     }
 
     /// Whether the group may not list this server yet. Until it does, others would not notice a
     /// lost answer from this server, and may know it although it does not know them.
-    pub(super) fn may_be_unlisted(self, now: Instant) -> bool {
-        self.is_within(now, LISTING_DELAY)
+    pub(super) fn may_be_unlisted(self, now: Instant, rtt: Rtt) -> bool {
+        self.is_within(now, rtt.scale(LISTING_DELAY))
     }
 
     fn is_within(self, now: Instant, span: Duration) -> bool {

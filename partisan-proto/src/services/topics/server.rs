@@ -23,8 +23,8 @@ use super::rounds::Rounds;
 use super::search::Search;
 use super::subscriptions::Subscriptions;
 use super::{
-    MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
-    TopicReply,
+    MAX_TOPICS, MAX_WAITING, NODE_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicName,
+    TopicRefusal, TopicReply,
 };
 use crate::interface::{NodeFilter, ReachNews, Signal};
 use crate::processes::ActorContext;
@@ -33,6 +33,7 @@ use crate::processes::behaviour::{
 };
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::services::receiver_poll::ReceiverPoll;
+use crate::types::rtt::Rtt;
 use crate::types::{
     CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
 };
@@ -66,9 +67,11 @@ pub struct TopicServer {
     departed: BTreeMap<(ProcessId, u64), Departed>,
     absent: Absent,
     restarts: Restarts,
-    /// The deadline until which publications wait for the interests of other nodes. `None` until
-    /// the server knows its initial peers.
-    catch_up_deadline: Option<Instant>,
+    /// When the server began to wait for the interests of other nodes. `None` until it knows its
+    /// initial peers.
+    catch_up_since: Option<Instant>,
+    /// The round trip at the last input. A driver that publishes has no context to read it from.
+    rtt: Rtt,
     /// Whether the server knows enough of the others' interests to publish.
     is_ready: bool,
     awaiting_ready: Vec<Caller<TopicReply>>,
@@ -226,14 +229,14 @@ impl TopicServer {
             Signal::Members { version, members, .. } => {
                 // This signal queues behind the `NodeUp` of each initial peer, so all of those are
                 // known now.
-                self.catch_up_deadline.get_or_insert(now + CATCH_UP_TIMEOUT);
+                self.catch_up_since.get_or_insert(now);
                 self.on_members(cx, members);
                 self.dialing.on_members(cx.me(), members);
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
                 if self.directory.is_alone() {
-                    self.catch_up_deadline = self.catch_up_deadline.map(|_| now + CATCH_UP_TIMEOUT);
+                    self.catch_up_since = self.catch_up_since.map(|_| now);
                 }
                 self.on_node_up(cx, *instance);
             }
@@ -314,12 +317,18 @@ impl TopicServer {
     /// Runs after each input: answers the requests that are no longer blocked, and sets the timers.
     fn after_input(&mut self, cx: &mut ActorContext<'_>) {
         self.dialing.note_addresses(cx);
-        let Some(catch_up_deadline) = self.catch_up_deadline else { return };
+        self.rtt = cx.rtt();
+        let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
+        // A node is ready with its first session, while it still dials the rest of a full mesh.
+        let is_joining_mesh = matches!(self.search, Search::NotNeeded)
+            && elapsed < cx.rtt().scale(NODE_PATIENCE)
+            && self.absent.has_unreached();
         let directory = &self.directory;
-        let may_find_more = directory.is_awaited(cx.now())
-            || (self.search.is_awaited(cx.now()) && !directory.is_alone());
+        let may_find_more = is_joining_mesh
+            || directory.is_awaited(cx.now(), cx.rtt())
+            || (self.search.is_awaited(cx.now(), cx.rtt()) && !directory.is_alone());
         if self.subscriptions.has_unconfirmed() && !may_find_more {
-            let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now()));
+            let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now(), cx.rtt()));
             let awaited =
                 awaited.filter(|(it, peer)| directory.is_connected(it.node) || !peer.is_silent);
             let confirmed = awaited.map(|(_, peer)| peer.confirmed.unwrap_or(0)).min();
@@ -331,11 +340,11 @@ impl TopicServer {
             let is_next = peer.confirmed.is_none() && !peer.is_held();
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known
-                && !peer.is_late(cx.now())
+                && !peer.is_late(cx.now(), cx.rtt())
                 && (is_asked || directory.is_connected(server.node))
         };
-        let is_ready =
-            cx.now() >= catch_up_deadline || !(may_find_more || self.peers.iter().any(is_awaited));
+        let is_ready = elapsed >= cx.rtt().scale(CATCH_UP_TIMEOUT)
+            || !(may_find_more || self.peers.iter().any(is_awaited));
         if !core::mem::replace(&mut self.is_ready, is_ready) && is_ready {
             // Send the receipt before the first publication. Otherwise its receivers would report a
             // needless gap.
@@ -353,7 +362,7 @@ impl TopicServer {
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
         if self.fast_tick.is_none()
             && (!self.is_ready
-                || (self.search.is_awaited(cx.now()) && !self.directory.is_alone())
+                || (self.search.is_awaited(cx.now(), cx.rtt()) && !self.directory.is_alone())
                 || !self.directory.is_complete()
                 || self.audiences.is_sweeping()
                 || self.restarts.has_checks()

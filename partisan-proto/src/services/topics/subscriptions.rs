@@ -34,7 +34,7 @@ pub(super) struct Subscriptions {
     /// The topics with unconfirmed requests, by the version that the other servers must confirm.
     unconfirmed: BTreeMap<u64, TopicName>,
     /// The highest version that needs no further confirmation.
-    confirmed: u64,
+    pub(super) confirmed: u64,
     pub(super) count: usize,
     /// The number of requests without an answer.
     pub(super) waiting: usize,

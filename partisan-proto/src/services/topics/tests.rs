@@ -13,6 +13,7 @@ use super::messages::{
 };
 use super::peer::Peer;
 use super::progress::{Obstacle, Progress};
+use super::reorder::MAX_REORDER_BYTES;
 use super::subscriptions::Subscriptions;
 use super::*;
 use crate::interface::Signal;
@@ -20,6 +21,7 @@ use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
 use crate::processes::description::Payload;
 use crate::processes::testing::{Bench, assert_golden};
 use crate::processes::{Actor, Effect, Input, Solo};
+use crate::types::rtt::Rtt;
 use crate::types::{CallError, Duration, Failure, Incarnation, Instant, NodeId, Serial, read_flat};
 
 const CHANNEL: ChannelId = ChannelId::DEFAULT;
@@ -110,6 +112,7 @@ fn a_subscriber_that_chose_so_makes_its_forwarder_wait() {
     delivery.1.full.insert(Serial(7));
     delivery.publish(1, 2);
     delivery.1.fire(&mut delivery.0);
+    delivery.1.fire(&mut delivery.0);
     assert!(delivery.0.is_full());
     delivery.1.full.clear();
     delivery.1.fire(&mut delivery.0);
@@ -127,6 +130,7 @@ fn a_forwarder_goes_on_in_the_middle_of_a_run_of_publications() {
     delivery.1.fire(&mut delivery.0);
     assert_eq!((delivery.events(7), delivery.events(8)), (vec![], vec![Message(0)]));
     delivery.1.full.clear();
+    delivery.1.fire(&mut delivery.0);
     delivery.1.fire(&mut delivery.0);
     assert_eq!(delivery.events(7), [Message(0), Message(1), Missed(1), Message(3)]);
     assert_eq!(delivery.events(8), [Message(1), Missed(1), Message(3)]);
@@ -161,6 +165,7 @@ fn a_node_is_passed_over_after_seven_looks_without_progress() {
         let lane = Some((lane, at(idle_since)));
         progress.poll_stall(
             at(now),
+            Rtt::default(),
             when_full,
             Obstacle { lane, unseen_bytes: 0, has_waited: true },
         )
@@ -177,6 +182,7 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     for (feed, number) in [(1, 0), (1, 3), (1, 2), (1, 3), (2, 1), (1, 4)] {
         delivery.publish(feed, number);
+        delivery.1.fire(&mut delivery.0);
     }
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
     for _ in 0..2 {
@@ -186,9 +192,37 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
 }
 
 #[test]
+fn overtaken_publications_are_put_back_in_order_within_a_bound() {
+    let mut delivery = Delivery::new(&[WhenFull::Miss]);
+    delivery.tell(2, &ForwarderMessage::Watermark(stamp(1, 3)));
+    [3, 1, 3, 0, 2].into_iter().for_each(|number| delivery.publish(1, number));
+    assert_eq!(delivery.events(7), [0, 1, 2, 3].map(Message));
+    let long = vec![0_u8; MAX_REORDER_BYTES / 3];
+    for (number, delivered) in [(5, 0), (6, 0), (7, 4)] {
+        delivery.put(2, publication(stamp(1, number), &long));
+        assert_eq!(delivery.1.take(7).len(), delivered);
+    }
+}
+
+#[test]
+fn only_a_publication_that_precedes_a_subscription_of_its_topic_may_be_missed() {
+    let mut audiences = Audiences::default();
+    audiences.set(process(2, 1), topic("known"), Some(Serial(9)));
+    for name in ["known", "unknown"] {
+        audiences.begin(&topic(name), CHANNEL, &mut Draft::default());
+    }
+    for (node, name) in [(3, "other"), (4, "known"), (5, "unknown")] {
+        audiences.set(process(node, 1), topic(name), Some(Serial(9)));
+    }
+    let missed = [2, 3, 4, 5].map(|node| audiences.may_have_missed(process(node, 1)));
+    assert_eq!(missed, [false, false, true, true]);
+}
+
+#[test]
 fn late_publications_of_a_server_that_is_gone_are_dropped_until_many_more_are_gone() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     [0, 4].into_iter().for_each(|number| delivery.publish(1, number));
+    delivery.1.fire(&mut delivery.0);
     delivery.tell(1, &ForwarderMessage::Gone(Run::default()));
     assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
     for run in (1..=MAX_GONE as u64).map(Run) {
@@ -281,7 +315,7 @@ fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause
     assert_eq!((forwarder, first.number), (process(2, 9), 0));
     let mut tick = |audiences: &mut Audiences| {
         audiences.begin_sweep();
-        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         watermarks(&mut bench)
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
@@ -303,10 +337,10 @@ fn the_watermarks_of_many_topics_are_sent_in_steps() {
     }
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
         audiences.begin_sweep();
-        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         let first = watermarks(&mut bench).len();
         assert_eq!(audiences.unconfirmed()[&process(2, 1)].len(), SWEEP_STEP + 5);
-        bench.step(|cx| audiences.sweep(cx, |_| CopyWay::Direct));
+        bench.step(|cx| audiences.sweep(cx, |_| true));
         assert_eq!(
             ([first, watermarks(&mut bench).len()], audiences.is_sweeping()),
             (expected, false)
@@ -578,7 +612,11 @@ fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
     for millis in (0..1_000).step_by(50) {
         let now = Instant::ZERO + Duration::from_millis(millis);
         if peer.is_due(now, &interests) {
-            assert_eq!(peer.next_batch(now, &interests), None, "it does not know the link");
+            assert_eq!(
+                peer.next_batch(now, Rtt::default(), &interests),
+                None,
+                "it does not know the link"
+            );
             sent.push((millis, peer.is_silent));
         }
     }

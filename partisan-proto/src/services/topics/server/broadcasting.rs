@@ -66,7 +66,9 @@ impl TopicServer {
             let opening = self.directory.opening_since(server.node);
             let is_new = self.peers.get(server).is_some_and(|peer| peer.confirmed.is_none());
             // The lanes of a new session may still be opening, and a relay would flood the sync.
-            if !is_new || opening.is_none_or(|since| cx.now().since(since) >= HOLD_TIMEOUT) {
+            if !is_new
+                || opening.is_none_or(|since| cx.now().since(since) >= cx.rtt().scale(HOLD_TIMEOUT))
+            {
                 self.sync(cx, *server);
             }
         }
@@ -75,7 +77,7 @@ impl TopicServer {
         for (_, server) in asked {
             let Some(peer) = self.peers.get_mut(server) else { continue };
             is_repeat &= peer.round_state.attempts() > 0;
-            peer.round_state.on_asked(cx.now());
+            peer.round_state.on_asked(cx.now(), cx.rtt());
         }
         let is_selective = is_repeat || SELECTIVE_ROUND_RATIO * asked.len() <= self.peers.len();
         let only = asked.iter().filter(|_| is_selective).map(|(_, server)| server.node).collect();
@@ -87,12 +89,17 @@ impl TopicServer {
 
     /// Sends the search, if it is due.
     pub(super) fn send_search(&mut self, cx: &mut ActorContext<'_>) {
-        if !self.search.is_due() || self.directory.is_alone() {
+        // The search must not time out while the first session is still opening its lanes.
+        let is_opening = || {
+            self.directory.direct_peers().next().is_none()
+                && self.directory.is_awaited(cx.now(), cx.rtt())
+        };
+        if !self.search.is_due() || self.directory.is_alone() || is_opening() {
             return;
         }
         for (server, peer) in &mut self.peers {
             if peer.can_use_round() && !self.directory.is_direct(server.node) {
-                peer.round_state.on_asked(cx.now());
+                peer.round_state.on_asked(cx.now(), cx.rtt());
             }
         }
         self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
@@ -102,7 +109,7 @@ impl TopicServer {
 
     /// Confirms the offers that no later round has confirmed.
     pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
-        if self.rounds.is_receipt_due(cx.now()) {
+        if self.rounds.is_receipt_due(cx.now(), cx.rtt()) {
             self.send_round(cx, None, Vec::new());
         }
     }
@@ -192,7 +199,7 @@ impl TopicServer {
         let is_first = answers.iter().any(|it| it.offer.is_some());
         // Bypass the aggregation if few servers answer, or if the sender may not know this server
         // yet and so would not retry after a lost answer.
-        if !only.is_empty() || (is_first && self.search.may_be_unlisted(cx.now())) {
+        if !only.is_empty() || (is_first && self.search.may_be_unlisted(cx.now(), cx.rtt())) {
             let report = Report { to: from, round: number, answers: mem::take(&mut answers) };
             cx.relay(&from.into(), ServerMessage::Report(report).write());
         }
@@ -210,7 +217,8 @@ impl TopicServer {
             if peer.round_state.offered.is_none() {
                 peer.round_state.offered = Some((round, changes.last));
                 let can_wait = !self.subscriptions.has_unconfirmed();
-                peer.round_state.held_until = can_wait.then(|| cx.now() + HOLD_TIMEOUT);
+                peer.round_state.held_until =
+                    can_wait.then(|| cx.now() + cx.rtt().scale(HOLD_TIMEOUT));
             }
             Offer {
                 changes,
@@ -218,7 +226,7 @@ impl TopicServer {
                 address: self.dialing.address.clone(),
             }
         });
-        let link = peer.link(cx.me(), self.audiences.has_published());
+        let link = peer.link(cx.me(), self.audiences.may_have_missed(to));
         Some(Answer { link, digest: self.audiences.digest(to), offer })
     }
 
@@ -249,7 +257,9 @@ impl TopicServer {
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
         // A child's answer may arrive before the round itself reaches this server.
         let may_begin = heard.is_some_and(|(round, _)| round < report.round);
-        if may_begin || heard.is_none_or(|(_, at)| cx.now().since(at) < HOLD_TIMEOUT) {
+        if may_begin
+            || heard.is_none_or(|(_, at)| cx.now().since(at) < cx.rtt().scale(HOLD_TIMEOUT))
+        {
             self.aggregate(cx, Arrival { from, report, bytes, may_begin });
         }
     }
@@ -306,7 +316,7 @@ impl TopicServer {
     }
 
     fn aggregate(&mut self, cx: &mut ActorContext<'_>, arrival: Arrival) {
-        if let Some(report) = self.aggregation.add(cx.now(), cx.me().node, arrival) {
+        if let Some(report) = self.aggregation.add(cx.now(), cx.rtt(), cx.me().node, arrival) {
             self.forward_report(cx, report);
         }
     }

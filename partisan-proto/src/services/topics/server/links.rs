@@ -2,7 +2,7 @@
 //!
 //! Sequence numbers cannot reveal publications that were never addressed to this node. One rule
 //! covers those: if another server learns of a topic after the subscription has returned, and its
-//! node has published anything, the subscribers get a gap. This applies to a node that was
+//! node may have published to it, the subscribers get a gap. This applies to a node that was
 //! unreachable, and to one that a subscription did not wait for. A server that disappears without a
 //! goodbye causes a gap in every topic, and so does the return of its node: see
 //! [`Absent`](super::Absent).
@@ -57,11 +57,12 @@ impl TopicServer {
             && (self.peers.len() < MAX_SERVERS || self.directory.is_connected(server.node));
         if has_room && !self.peers.contains_key(&server) && !self.absent.has_stopped(server) {
             if self.departed.len() >= MAX_SERVERS {
-                self.report_departed(cx, cx.now() + TICK);
+                self.report_departed(cx, Instant::FAR_FUTURE);
             }
             let mut peer = Peer::new(self.epochs.current());
             if !self.directory.is_connected(server.node) {
-                peer.round_state.held_until = Some(self.rounds.on_peer_added(cx.now(), server));
+                peer.round_state.held_until =
+                    Some(self.rounds.on_peer_added(cx.now(), cx.rtt(), server));
             }
             self.peers.insert(server, peer);
             self.on_returned(cx, server.node, Some(server));
@@ -102,7 +103,7 @@ impl TopicServer {
             self.directory.start_check(now, Self::on(server.node));
             let departed = Departed {
                 peer_epoch: peer.peer_epoch,
-                due: now + TICK,
+                due: now + self.rtt.dial(TICK),
                 confirmed: peer.confirmed.unwrap_or(0),
                 gaps: (0, self.subscriptions.interests.version),
                 watermarks: None,
@@ -180,8 +181,8 @@ impl TopicServer {
         let interests = &self.subscriptions.interests;
         let is_due = peer.is_due(cx.now(), interests);
         let (batch, policies) =
-            is_due.then(|| peer.next_batch(cx.now(), interests)).flatten().unzip();
-        let link = peer.link(cx.me(), self.audiences.has_published());
+            is_due.then(|| peer.next_batch(cx.now(), cx.rtt(), interests)).flatten().unzip();
+        let link = peer.link(cx.me(), self.audiences.may_have_missed(server));
         let message = if peer.has_details() {
             let policies = policies.unwrap_or_default();
             let digest = self.audiences.digest(server);
@@ -304,7 +305,8 @@ impl TopicServer {
             });
         // Servers that this one does not know may have seen its search. Only a broadcast reaches
         // those.
-        let may_have_unknown_peers = self.search.may_be_unlisted(cx.now()) && !self.search.is_due();
+        let may_have_unknown_peers =
+            self.search.may_be_unlisted(cx.now(), cx.rtt()) && !self.search.is_due();
         if indirect.len() < MIN_ROUND_SIZE && !may_have_unknown_peers {
             pairwise.append(&mut indirect);
         } else {
@@ -341,9 +343,9 @@ impl TopicServer {
             && departed.peer_epoch == link.epoch
         {
             // The watermarks cover the topics that the server knew. Later topics get a gap if it
-            // has ever published.
+            // has ever published, unless their subscriptions are still waiting.
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
-            departed.gaps.1 = self.subscriptions.interests.version;
+            departed.gaps.1 = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
             // The server's last syncs may have arrived after the group reported its end, and opened
             // new links. It never knew of those links, so they must not cause a gap.

@@ -12,11 +12,12 @@ use crate::services::topics::audiences::Receiver;
 use crate::services::topics::directory::Directory;
 use crate::services::topics::messages::Stamp;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::progress::{DISCONNECTED_TIMEOUT, Obstacle, POLL_INTERVAL};
+use crate::services::topics::progress::{Obstacle, POLL_INTERVAL, RELAY_TIMEOUT};
 use crate::services::topics::{
     CopyWay, Draft, MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
     WaitingCopy, WhenFull,
 };
+use crate::types::rtt::Rtt;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, ProcessId};
 use crate::wire::Destination;
 
@@ -94,6 +95,7 @@ impl TopicServer {
     ) -> CopyWay {
         let WaitingCopy { topic, forwarder, lane, since } = *copy;
         let node = copy.forwarder.node;
+        let rtt = self.rtt;
         // The forwarder may have stopped while the copy waited.
         let receiver = self.audiences.receivers(topic).iter().find(|it| it.process() == forwarder);
         let Some(receiver) = receiver else { return CopyWay::PassedOver };
@@ -113,28 +115,30 @@ impl TopicServer {
             }
             Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
                 // A dial shows no progress, so its time must not count as a stall.
-                if when_full != Some(WhenFull::Miss) || !peer.progress.is_dial_slow(now, since) {
+                if when_full != Some(WhenFull::Miss)
+                    || !(routes.is_crowded(node) || peer.progress.is_dial_slow(now, rtt, since))
+                {
                     return CopyWay::Direct;
                 }
-                (peer.progress.relay(now, when_full), None)
+                (peer.progress.relay(now, rtt, when_full), None)
             }
             // The driver has seen the session end, but the server's `NodeDown` is still in its
             // mailbox.
             Err(_)
                 if routes.peer(node).is_none()
                     && self.directory.is_connected(node)
-                    && now.since(since) < DISCONNECTED_TIMEOUT =>
+                    && now.since(since) < RELAY_TIMEOUT =>
             {
                 return CopyWay::Later;
             }
-            Err(_) => (peer.progress.relay(now, when_full), None),
+            Err(_) => (peer.progress.relay(now, rtt, when_full), None),
         };
         let obstacle =
             Obstacle { lane, unseen_bytes: 0, has_waited: now.since(since) >= POLL_INTERVAL };
         peer.progress.on_copy(way);
         match way {
             CopyWay::Direct | CopyWay::Relayed
-                if peer.progress.poll_stall(now, when_full, obstacle) =>
+                if peer.progress.poll_stall(now, rtt, when_full, obstacle) =>
             {
                 CopyWay::PassedOver
             }
@@ -142,12 +146,27 @@ impl TopicServer {
         }
     }
 
+    /// Whether a [`CopyWay::Direct`] copy waits for a session that it can do without. The driver then
+    /// reports [`Event::SessionPreferred`](crate::Event::SessionPreferred), waits for new routes, and
+    /// asks [`TopicServer::way_of`] again. Sending the copy instead might evict another session.
+    #[must_use]
+    pub fn prefers_session(&self, copy: &WaitingCopy<'_>, routes: &Routes) -> bool {
+        // A subscriber that applies backpressure needs a session for it.
+        let can_relay =
+            |it: &Receiver| it.process() == copy.forwarder && it.when_full == WhenFull::Miss;
+        routes.session(copy.forwarder.node).is_none()
+            && routes.awaits_session(copy.forwarder.node)
+            && self.audiences.receivers(copy.topic).iter().any(can_relay)
+    }
+
     /// Whether the server may send the next publication of a topic.
     pub(super) fn can_publish(&mut self, cx: &ActorContext<'_>, topic: &TopicName) -> bool {
         let mut can_publish = self.is_ready;
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
         for receiver in self.audiences.receivers(topic) {
-            if way_to(cx.now(), &mut self.peers, &self.directory, receiver) == CopyWay::Later {
+            if way_to(cx.now(), self.rtt, &mut self.peers, &self.directory, receiver)
+                == CopyWay::Later
+            {
                 can_publish = false;
                 self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
                     policy(receiver, peer) == Some(WhenFull::Miss) || peer.progress.is_probing()
@@ -160,7 +179,7 @@ impl TopicServer {
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
-            let way = way_to(now, &mut self.peers, &self.directory, receiver);
+            let way = way_to(now, self.rtt, &mut self.peers, &self.directory, receiver);
             let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
             peer.progress.on_copy(way);
             (way, peer.progress.can_dial())
@@ -209,12 +228,10 @@ impl TopicServer {
     /// Runs a step of the sweep for watermarks.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        self.audiences.sweep(cx, |server| match self.peers.get_mut(&server) {
-            Some(peer) if peer.progress.can_dial() => CopyWay::Direct,
-            Some(peer) if !self.directory.is_connected(server.node) => {
-                peer.progress.relay(now, None)
-            }
-            _ => CopyWay::Relayed,
+        self.audiences.sweep(cx, |server| {
+            let indirect =
+                self.peers.get_mut(&server).filter(|_| !self.directory.is_connected(server.node));
+            indirect.is_none_or(|peer| peer.progress.relay(now, self.rtt, None) == CopyWay::Relayed)
         });
     }
 }
@@ -223,6 +240,7 @@ impl TopicServer {
 /// it goes by the feed's window. Relayed copies ignore the window.
 fn way_to(
     now: Instant,
+    rtt: Rtt,
     peers: &mut BTreeMap<ProcessId, Peer>,
     directory: &Directory,
     receiver: &Receiver,
@@ -233,11 +251,11 @@ fn way_to(
     };
     let when_full = policy(receiver, peer);
     if !peer.progress.can_dial() && !directory.is_connected(receiver.server.node) {
-        return peer.progress.relay(now, when_full);
+        return peer.progress.relay(now, rtt, when_full);
     }
     let Some(unseen_bytes) = window else { return CopyWay::Direct };
     let obstacle = Obstacle { lane: None, unseen_bytes, has_waited: true };
-    match peer.progress.poll_stall(now, when_full, obstacle) {
+    match peer.progress.poll_stall(now, rtt, when_full, obstacle) {
         true => CopyWay::PassedOver,
         false => CopyWay::Later,
     }
