@@ -49,6 +49,7 @@ mod memory;
 mod on_demand;
 mod overload;
 mod production;
+mod reach;
 mod reports;
 mod retire;
 mod runner;

@@ -94,7 +94,7 @@ fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
 }
 
 #[test]
-fn a_publication_is_relayed_while_its_session_opens_slowly() {
+fn a_publication_arrives_although_its_session_opens_slowly() {
     Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let latency = Duration::from_millis(75);
         _ = simulation.network().clone().latency(latency, latency);

@@ -17,8 +17,12 @@ const NODES: usize = 12;
 /// Node 1 has a subscriber of topic 0. Returns a node that is no neighbor of it. Sessions on demand end
 /// between two publications.
 fn cluster() -> (World, Trial, usize) {
+    bounded_cluster(NODES)
+}
+
+fn bounded_cluster(max_sessions: usize) -> (World, Trial, usize) {
     let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
-    let on_demand = OnDemandConfig { idle: SECOND / 10, ..OnDemandConfig::enabled() };
+    let on_demand = OnDemandConfig { max_sessions, idle: SECOND / 10, ..OnDemandConfig::enabled() };
     let (world, trial) = subscribed_with(Config { manager, on_demand, ..Config::default() }, NODES);
     let far = (2..NODES).find(|node| !world.is_connected(1, *node)).unwrap();
     (world, trial, far)
@@ -81,4 +85,15 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
     world.run_for(15 * SECOND);
     assert_eq!((relayed.get(), events(&trial).pop()), (0, Some(Message(69))));
     assert_eq!(trial.problem(&mut world), None);
+}
+
+#[test]
+fn the_server_relays_publications_whose_session_has_no_room() {
+    let (mut world, trial, far) = bounded_cluster(1);
+    let relayed = count(&mut world, is_relayed_publication);
+    publish(&mut world, &trial, far, 6);
+    world.run_for(5 * SECOND);
+    assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
+    assert!(relayed.get() >= 6);
+    assert_eq!(world.hosts()[far].node().unwrap().counters().on_demand.opened, 0);
 }

@@ -1,0 +1,193 @@
+//! Topics and sessions on demand without any fault: at high latency, and at the bound on sessions.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::iter;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::try_join_all;
+use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{
+    Config, LeaseOptions, LocalCluster, Node, NodeId, SendOptions, SpawnOptions, Subscriber,
+    TopicEvent,
+};
+use tokio::task::unconstrained;
+
+use crate::{MINUTE, pass};
+
+const SECOND: Duration = Duration::from_secs(1);
+const LAN: Duration = Duration::from_millis(1);
+const WAN: Duration = Duration::from_millis(150);
+const NODES: usize = 12;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+fn sweep() -> Sweep {
+    Sweep::new(tier::pick(0..1, 0..2)).once()
+}
+
+fn partial_view(max_sessions: usize) -> Config {
+    let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+    let on_demand = OnDemandConfig { max_sessions, idle: 10 * MINUTE, ..OnDemandConfig::enabled() };
+    Config { manager, on_demand, ..Config::default() }
+}
+
+/// Joins so many nodes, and starts one more that stays alone.
+async fn start(
+    simulation: &Simulation,
+    nodes: usize,
+    config: Config,
+    latency: Duration,
+) -> Outcome<LocalCluster> {
+    _ = simulation.network().clone().latency(latency * 9 / 10, latency);
+    let cluster =
+        LocalCluster::builder(nodes + 1).config(config).driver(simulation.driver()).start().await?;
+    for node in 1..nodes {
+        cluster.node(node).join(cluster.contact(node / 2)).await?;
+        pass(SECOND / 10).await;
+    }
+    pass(15 * SECOND).await;
+    Ok(cluster)
+}
+
+async fn subscribe(nodes: &[Node], topic: &str) -> Outcome<Vec<Subscriber<usize>>> {
+    let subscribe = async |node: &Node| node.topic(topic).await?.subscribe().await;
+    Ok(try_join_all(nodes.iter().map(subscribe)).await?)
+}
+
+async fn publish(node: &Node, topic: &str, count: usize) -> Outcome {
+    let topic = node.topic(topic).await?;
+    for number in 0..count {
+        topic.publish(&number).await?;
+        pass(SECOND / 10).await;
+    }
+    Ok(())
+}
+
+/// Checks that each subscriber gets so many messages in order, and no other event.
+async fn assert_received(subscribers: &mut [Subscriber<usize>], count: usize) {
+    pass(10 * SECOND).await;
+    for subscriber in subscribers {
+        let events: Vec<_> =
+            iter::from_fn(|| unconstrained(subscriber.recv()).now_or_never()?).collect();
+        assert_eq!(events, Vec::from_iter((0..count).map(TopicEvent::Message)));
+    }
+}
+
+fn sessions_on_demand(node: &Node) -> BTreeSet<NodeId> {
+    node.connections().iter().map(|it| it.peer).filter(|peer| !node.is_connected(*peer)).collect()
+}
+
+async fn send_to_all(from: &Node, nodes: &[Node]) -> Outcome {
+    for to in nodes {
+        from.send(to.id(), &(), &SendOptions::default()).await?;
+        pass(SECOND / 10).await;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_publisher_without_sessions_loses_nothing_at_high_latency() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(NODES), WAN).await?;
+        let mut subscribers = subscribe(&cluster.nodes()[..NODES], "news").await?;
+        publish(cluster.node(5), "news", 30).await?;
+        assert_received(&mut subscribers, 30).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_subscription_at_high_latency_gets_no_gap() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(NODES), WAN).await?;
+        let nodes = &cluster.nodes()[..NODES];
+        try_join_all(nodes.iter().map(|node| publish(node, "news", 1))).await?;
+        pass(10 * SECOND).await;
+        let mut subscribers = subscribe(&nodes[..3], "news").await?;
+        publish(&nodes[NODES - 1], "news", 1).await?;
+        assert_received(&mut subscribers, 1).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
+    for config in [Config::default(), partial_view(NODES)] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = start(&simulation, 7, config.clone(), WAN).await?;
+            // The job's contact runs no topic server, so it cannot name the subscribers.
+            let mut subscribers = subscribe(&cluster.nodes()[1..7], "news").await?;
+            let job = cluster.node(7);
+            job.discover(vec![cluster.contact(0)]).detach();
+            while job.ready().await.is_err() {
+                pass(10 * LAN).await;
+            }
+            job.topic::<usize>("news").await?.publish(&0).await?;
+            job.retire().await?;
+            assert_received(&mut subscribers, 1).await;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn only_sessions_with_voters_are_exempt_from_the_bound() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(2), LAN).await?;
+        let nodes = &cluster.nodes()[..NODES];
+        for node in nodes {
+            node.leases(LeaseOptions::new(&[nodes[0].name()])).await?;
+        }
+        send_to_all(&nodes[5], nodes).await?;
+        let mut sessions = sessions_on_demand(&nodes[5]);
+        sessions.remove(&nodes[0].id());
+        assert_eq!(sessions.len(), 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let nodes = &cluster.nodes()[..NODES];
+        let mut subscribers = subscribe(nodes, "news").await?;
+        publish(&nodes[5], "news", 60).await?;
+        assert_received(&mut subscribers, 60).await;
+        assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
+        tokio::try_join!(publish(&nodes[5], "news", 20), send_to_all(&nodes[5], nodes))?;
+        assert_received(&mut subscribers, 20).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn an_idle_session_is_pinged_rarely_until_a_monitor_needs_it() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, 8, partial_view(NODES), LAN).await?;
+        let nodes = &cluster.nodes()[..8];
+        let pings_in_a_minute = async || {
+            let pings = || nodes.iter().map(|it| it.counters().protocol.pings).sum::<u64>();
+            let before = pings();
+            pass(MINUTE).await;
+            pings() - before
+        };
+        let overlay = pings_in_a_minute().await;
+        try_join_all(nodes.iter().map(|node| send_to_all(node, nodes))).await?;
+        pass(5 * SECOND).await;
+        let sessions = nodes.iter().flat_map(sessions_on_demand).count() as u64 / 2;
+        let per_session = (pings_in_a_minute().await - overlay) / sessions;
+        assert!(per_session <= 6, "{per_session} pings on two connections");
+
+        let peer = nodes[1..].iter().find(|it| !nodes[0].is_connected(it.id())).unwrap();
+        let process = peer.attach(SpawnOptions::default()).await?;
+        simulation.network().cut(nodes[0].id(), peer.id());
+        let mut monitor = nodes[0].monitor(process.id()).await?;
+        tokio::time::timeout(9 * SECOND, monitor.down()).await?;
+        Ok(())
+    });
+}
