@@ -50,6 +50,7 @@ mod memory;
 mod on_demand;
 mod overload;
 mod production;
+mod reach;
 mod reports;
 mod retire;
 mod runner;
