@@ -137,17 +137,17 @@ impl CatchUp {
             || (is_partial && self.has_had_peer)
     }
 
-    fn is_over(&self, now: Instant) -> bool {
+    fn is_over(&self, cx: &ActorContext<'_>) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             NAME_PATIENCE
         } else if !self.awaited.is_empty() {
-            NO_SERVER_TIMEOUT
+            cx.rtt().dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
         } else if self.expects_peer && !self.has_compared {
             NAME_PATIENCE
         } else {
             Duration::ZERO
         };
-        self.has_begun && now.since(self.since) >= timeout
+        self.has_begun && cx.now().since(self.since) >= timeout
     }
 }
 
@@ -196,7 +196,7 @@ impl GroupServer {
                 mutual: peer.is_full_request,
             };
             let server = Self::on(*node);
-            peer.due = Some(now + RETRY_INTERVAL);
+            peer.due = Some(now + cx.rtt().exchange(RETRY_INTERVAL));
             peer.is_asked = true;
             if is_first {
                 cx.send(server.target(), request.write());
@@ -210,7 +210,7 @@ impl GroupServer {
 
     /// Serves the requests that waited, as soon as the server knows the names of its cluster.
     pub(super) fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx.now())) else { return };
+        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx)) else { return };
         let monitors = catch_up.awaited.into_values().filter_map(|peer| peer.monitor);
         monitors.for_each(|monitor| cx.demonitor(monitor));
         for (call, caller) in catch_up.waiting {

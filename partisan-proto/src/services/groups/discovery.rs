@@ -31,8 +31,8 @@ pub(super) const MAX_RESPONDERS: usize = 3;
 /// meanwhile, so fewer of them take themselves for the successor.
 const INVITATION_DELAY: Duration = Duration::from_millis(50);
 /// The age at which a session with a member counts as [settled](GroupServer::is_settled).
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// The age at which any session counts as settled.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// How much longer a session with any other peer takes to count as settled.
 const MAX_SETTLE_TIME: Duration = Duration::from_secs(6);
 /// How long an unknown peer has to greet. Servers before 0.1.3 take 500 ms.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(600);
@@ -68,21 +68,24 @@ impl GroupServer {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.on_node_up(cx.now(), node);
         }
-        self.connected.insert(node, cx.now());
+        self.connected.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
         match self.records.state(node) {
             // The scheduled greeting will reach this peer too.
             _ if self.is_scheduled(Task::Greet) => {}
             Some(_) => self.schedule(cx, SETTLE_TIME, Task::SendHeartbeat(node)),
-            None => self.schedule(cx, GREETING_TIMEOUT, Task::InviteUnknown(node)),
+            None => {
+                self.schedule(cx, cx.rtt().overlay(GREETING_TIMEOUT), Task::InviteUnknown(node))
+            }
         }
     }
 
     /// Whether a session is old enough that its lanes are probably open. An overlay has many short
     /// sessions that never open one, and a relay would flood a message for such a peer.
     pub(super) fn is_settled(&self, now: Instant, node: NodeId) -> bool {
-        self.connected.get(&node).map(|began| now.since(*began)).is_some_and(|age| {
-            age >= MAX_SETTLE_TIME || (age >= SETTLE_TIME && self.discovery.is_member(node))
+        self.connected.get(&node).is_some_and(|&settles_at| {
+            now >= settles_at + MAX_SETTLE_TIME
+                || (now >= settles_at && self.discovery.is_member(node))
         })
     }
 
@@ -92,7 +95,7 @@ impl GroupServer {
         self.discovery.is_searching = self.connected_servers().count() < self.connected.len();
         if self.discovery.is_searching {
             self.search(cx, 1);
-            self.schedule(cx, SEARCH_TIMEOUT, Task::RepeatSearch);
+            self.schedule(cx, cx.rtt().overlay(SEARCH_TIMEOUT), Task::RepeatSearch);
         }
     }
 

@@ -86,7 +86,7 @@ impl GroupServer {
         for node in self.sizes.nodes(&group).filter(needs_probe).collect::<Vec<_>>() {
             self.probes.suspected.entry(node).and_modify(|(_, probe)| *probe = Probe::InFlight);
             self.request_records(cx, node, &[node]);
-            self.schedule(cx, PROBE_TIMEOUT, Task::ProbeTimeout(node));
+            self.schedule(cx, cx.rtt().overlay(PROBE_TIMEOUT), Task::ProbeTimeout(node));
         }
         self.probes.waiting.push((MemberRequest::Reachable { group, is_offer }, caller));
     }

@@ -95,7 +95,7 @@ impl GroupServer {
 
     /// Asks the requests that are due. `source` is a server that has just shown that it knows more.
     pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, source: Option<NodeId>) {
-        for (to, requests) in self.due_requests(cx.me().node, cx.now(), source) {
+        for (to, requests) in self.due_requests(cx, source) {
             self.send_requests(cx, to, &requests);
         }
         if !self.gaps.by_node.is_empty() {
@@ -105,10 +105,11 @@ impl GroupServer {
 
     fn due_requests(
         &mut self,
-        me: NodeId,
-        now: Instant,
+        cx: &ActorContext<'_>,
         source: Option<NodeId>,
     ) -> BTreeMap<NodeId, Requests> {
+        let me = cx.me().node;
+        let now = cx.now();
         let due = self.gaps.by_node.iter().filter(|(_, gap)| gap.due <= now).map(|(node, _)| *node);
         let due: Vec<_> = due.collect();
         let mut all = BTreeMap::<NodeId, Requests>::new();
@@ -123,7 +124,7 @@ impl GroupServer {
         let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
         self.gaps.asked = neighbor;
         for node in due {
-            let Some((lacks_changes, values, attempts)) = self.next_attempt(now, node) else {
+            let Some((lacks_changes, values, attempts)) = self.next_attempt(cx, node) else {
                 continue;
             };
             let can_others_serve = lacks_changes || self.records.can_gossip(node);
@@ -154,7 +155,7 @@ impl GroupServer {
     /// the gap if nothing is missing.
     fn next_attempt(
         &mut self,
-        now: Instant,
+        cx: &ActorContext<'_>,
         node: NodeId,
     ) -> Option<(bool, Option<ValuesRequest>, u32)> {
         let gap = self.gaps.by_node.get_mut(&node)?;
@@ -168,7 +169,8 @@ impl GroupServer {
             return None;
         }
         let attempts = gap.attempts;
-        gap.due = now + (MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts)).min(MAX_BACKOFF);
+        let backoff = MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts);
+        gap.due = cx.now() + cx.rtt().exchange(backoff.min(MAX_BACKOFF));
         gap.attempts = attempts.wrapping_add(1);
         Some((lacks_changes, values, attempts))
     }

@@ -59,7 +59,7 @@ pub struct GroupServer {
     /// The number of entries that processes of this node have in groups.
     entries: usize,
     pub(super) watchers: OrderedSet<(ProcessName, Serial)>,
-    /// The peers, each with the beginning of its session.
+    /// The peers, each with the time by which the lanes of its session should be open.
     pub(super) connected: OrderedMap<NodeId, Instant>,
     /// The version of the last local change that was broadcast.
     pub(super) broadcast_version: u64,

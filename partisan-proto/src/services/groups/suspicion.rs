@@ -2,7 +2,8 @@
 //!
 //! A closed session does not prove that the peer has crashed. As in SWIM, the peer becomes
 //! *suspected*. It is declared dead unless it refutes the suspicion with a higher heartbeat within
-//! [`SUSPICION_TIMEOUT`]. Suspicion is mutual, so this node must raise its own heartbeat too.
+//! two seconds, or longer on a slow network. Suspicion is mutual, so this node must raise its own
+//! heartbeat too.
 //!
 //! - HyParView and SCAMP routinely disconnect healthy neighbors, so a graceful disconnect raises no
 //!   suspicion: the peer's other neighbors would detect a crash. Other managers may leave the peer
@@ -27,7 +28,6 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::discovery::SETTLE_TIME;
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
 use super::records::is_no_fresher;
@@ -39,13 +39,13 @@ use crate::types::{CloseReason, Duration, Instance, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
-/// How long a suspected node has to refute the suspicion.
-const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a suspect has to answer the last challenge.
+const CHALLENGE_TIMEOUT: Duration = Duration::from_millis(400);
 /// When a server challenges a suspect that nobody has challenged yet. By then its own heartbeat has
 /// repaired the broadcast tree, so the challenge needs no Plumtree announcements.
 const LAST_CHALLENGE_DELAY: Duration = Duration::from_millis(1_600);
-/// How long a connected node has to refute its death, after another server has declared it.
-const CONNECTED_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node has to refute its death if this server has not seen its session end.
+const REFUTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The length of a time slot. Servers that suspect the same node act in different slots, so that
 /// usually only the first has to broadcast.
 const SLOT: Duration = Duration::from_millis(50);
@@ -103,7 +103,7 @@ impl GroupServer {
         node: NodeId,
         reason: CloseReason,
     ) {
-        let began = self.connected.remove(&node);
+        let settles_at = self.connected.remove(&node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }
@@ -121,25 +121,36 @@ impl GroupServer {
             && self.has_neighbor_churn
             && self.records.can_gossip(node)
         {
-            if began.is_some_and(|began| cx.now().since(began) >= SETTLE_TIME) {
+            if settles_at.is_some_and(|at| at <= cx.now()) {
                 self.schedule(cx, RECONNECT_DELAY, Task::RefreshNeighbor);
             }
             return;
         }
         self.probes.on_node_down(state);
         self.suspicions.0.insert(node, Suspicion::new(state, false));
-        let stagger = SLOT * time_slot(rank(cx.me().node, node), self.connected.len());
+        let stagger = self.stagger(cx, node);
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
         self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
-        self.schedule(cx, LAST_CHALLENGE_DELAY + stagger, Task::LastChallenge(state));
-        self.schedule(cx, SUSPICION_TIMEOUT + stagger, Task::SuspicionTimeout(state));
+        self.schedule(
+            cx,
+            cx.rtt().overlay(LAST_CHALLENGE_DELAY) + stagger,
+            Task::LastChallenge(state),
+        );
+        self.schedule(cx, suspicion_timeout(cx) + stagger, Task::SuspicionTimeout(state));
+    }
+
+    /// How long this server lets others that suspect the same node act first.
+    fn stagger(&self, cx: &ActorContext<'_>, node: NodeId) -> Duration {
+        // A slot lasts at least one hop, which is a quarter of the timeout of an exchange.
+        let slot = cx.rtt().exchange(4 * SLOT) / 4;
+        slot * time_slot(rank(cx.me().node, node), self.connected.len())
     }
 
     /// Handles the failure of a session on demand. The node's neighbors get time to declare its death
     /// first, so this matters only if none of them is left.
     pub(super) fn on_unreachable(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if self.records.state(node).is_some() {
-            self.schedule(cx, 2 * SUSPICION_TIMEOUT, Task::Suspect(node));
+            self.schedule(cx, 2 * suspicion_timeout(cx), Task::Suspect(node));
         }
     }
 
@@ -159,9 +170,13 @@ impl GroupServer {
             return;
         }
         self.suspicions.0.insert(node, Suspicion::new(state, true));
-        let stagger = SLOT * time_slot(rank(cx.me().node, node), self.connected.len());
+        let stagger = self.stagger(cx, node);
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
-        self.schedule(cx, delay + stagger + CONNECTED_TIMEOUT, Task::SuspicionTimeout(state));
+        self.schedule(
+            cx,
+            delay + stagger + cx.rtt().overlay(REFUTE_TIMEOUT),
+            Task::SuspicionTimeout(state),
+        );
     }
 
     /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
@@ -282,13 +297,13 @@ impl GroupServer {
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
             if self.records.state(node).is_some_and(|state| state.server == lost.server) {
-                self.suspect_indirectly(cx, node, CONNECTED_TIMEOUT / 2);
+                self.suspect_indirectly(cx, node, cx.rtt().overlay(REFUTE_TIMEOUT) / 2);
             }
         } else if !self.records.has_fresher(&lost) {
             // The notice may come from a node that was itself isolated. Let the peer refute it
             // first.
-            self.schedule(cx, CONNECTED_TIMEOUT / 2, Task::ForwardDeathNotice(lost));
-            self.schedule(cx, CONNECTED_TIMEOUT, Task::AcceptDeath(lost));
+            self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT) / 2, Task::ForwardDeathNotice(lost));
+            self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT), Task::AcceptDeath(lost));
         }
     }
 
@@ -313,6 +328,11 @@ impl GroupServer {
         let state = self.records.state(suspected.node);
         state.is_some_and(|state| (state.server, state.beat) == (suspected.server, suspected.beat))
     }
+}
+
+/// How long a former neighbor has to refute a suspicion.
+fn suspicion_timeout(cx: &ActorContext<'_>) -> Duration {
+    cx.rtt().overlay(LAST_CHALLENGE_DELAY) + cx.rtt().overlay(CHALLENGE_TIMEOUT)
 }
 
 /// Maps a server's pseudorandom rank to its time slot. The number of servers per slot doubles every

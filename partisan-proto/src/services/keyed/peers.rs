@@ -100,6 +100,11 @@ impl Peers {
         matches!(self.neighbors.get(&node), Some(Some(_)))
     }
 
+    /// Whether callers may open a session on demand to reach this node.
+    pub(super) const fn can_be_dialed(&self) -> bool {
+        self.host_list.is_some()
+    }
+
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
         self.presence_of(node).is_some_and(|presence| presence.role == Role::Leaving)
     }

@@ -274,8 +274,11 @@ impl KeyRouter {
     /// Whether a router without shards needs its peers no more, or has waited for them long enough.
     fn can_go(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
         let Some(placement) = &self.placement else { return true };
-        let latest = since + PEERS_TIMEOUT;
-        let known = placement.peers.settled().map_or(latest, |at| latest.min(at + LINGER));
+        let rtt = cx.rtt();
+        let latest = since + rtt.dial(PEERS_TIMEOUT).min(CALLS_TIMEOUT);
+        let linger =
+            if placement.peers.can_be_dialed() { rtt.dial(LINGER) } else { rtt.exchange(LINGER) };
+        let known = placement.peers.settled().map_or(latest, |at| latest.min(at + linger));
         let has_restarts = self.restarts.count() + self.requests.restarts() > 0;
         let for_calls = match (self.requests.has_calls(), placement.has_hosts()) {
             (_, true) if has_restarts => CALLS_TIMEOUT,

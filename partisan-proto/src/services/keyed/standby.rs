@@ -79,7 +79,8 @@ impl Standby {
     ) -> bool {
         let now = cx.now();
         self.has_started.take_if(|has_started| has_started());
-        let knows_hosts = self.first_session_at.is_none_or(|at| now.since(at) >= DISCOVERY_TIME);
+        let knows_hosts =
+            self.first_session_at.is_none_or(|at| now.since(at) >= cx.rtt().dial(DISCOVERY_TIME));
         self.is_hosting =
             self.is_hosting || self.is_ready(now) || (knows_hosts && !has_ready_host());
         if !self.is_hosting {

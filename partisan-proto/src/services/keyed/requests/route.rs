@@ -128,6 +128,10 @@ pub(super) fn ask(
     if is_nested && peers.takes_nested(process.node) {
         request = nested_request(&request);
     }
-    let timeout = if peers.is_dead(process) { DEAD_HOST_TIMEOUT } else { QUESTION_TIMEOUT };
+    let timeout = if peers.is_dead(process) {
+        cx.rtt().exchange(DEAD_HOST_TIMEOUT)
+    } else {
+        QUESTION_TIMEOUT
+    };
     cx.call(Server::Process(process.into()), request, Some(timeout))
 }
