@@ -3,7 +3,8 @@
 //! ```text
 //! client                typed requests to all of them
 //! keyed   -> leases     the owner of a shard holds a lease on it
-//! topics  -> groups     topic servers discover each other through a group
+//! keyed   -> groups     the directory of groups says which routers are alive
+//! topics  -> groups     and which topic servers are
 //! ```
 //!
 //! The runtime knows a service only through its entry in [`DECLARATIONS`]. The public paths of the

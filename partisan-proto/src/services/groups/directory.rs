@@ -93,6 +93,10 @@ impl Directory {
         self.servers.contains(&server)
     }
 
+    pub(in crate::services) fn has_node(&self, node: NodeId) -> bool {
+        self.servers.iter().any(|server| server.node == node)
+    }
+
     /// Handles a monitor that has fired. Returns whether it says that no group server runs.
     pub(in crate::services) fn on_down(&mut self, monitor: u64) -> bool {
         self.monitor.take_if(|own| *own == monitor).is_some()

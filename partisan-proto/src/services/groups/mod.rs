@@ -145,7 +145,7 @@ pub const GROUP_HANDLER: &str = "partisan-groups";
 pub(crate) const NEWS_HANDLER: &str = "partisan-news";
 
 /// The group that all topic servers join. It is hidden from the lists and counts of groups.
-pub(super) const TOPIC_GROUP: &str = "partisan.topics";
+const TOPIC_GROUP: &str = "partisan.topics";
 
 /// Keeps the application's groups apart from the library's.
 const GROUP_NAMES: Namespace = Namespace::reserving(|name| name == TOPIC_GROUP);

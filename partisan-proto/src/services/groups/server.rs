@@ -33,7 +33,6 @@ use crate::processes::behaviour::{
 };
 use crate::processes::overview::{Groups, Overview};
 use crate::processes::{ActorContext, Offer};
-use crate::services::library_call::read_library_call;
 use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
@@ -542,11 +541,6 @@ impl GenServer for GroupServer {
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
-        if let Some(call) = read_library_call::<Self>(call) {
-            let reply = self.serve(cx, call);
-            Caller::new(from).reply(cx, &reply);
-            return true;
-        }
         if let Some(request) = MemberCall::read(call) {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;

@@ -99,7 +99,7 @@ mod aggregation;
 mod audiences;
 mod declaration;
 mod dialing;
-mod directory;
+mod discovery;
 mod draft;
 mod forwarder;
 mod interests;

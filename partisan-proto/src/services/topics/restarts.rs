@@ -12,7 +12,7 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::TopicServer;
-use super::directory::{Directory, is_transient};
+use super::discovery::{Discovery, is_transient};
 use super::messages::ServerMessage;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
@@ -58,11 +58,11 @@ impl Restarts {
     }
 
     /// Sends the requests that are due. Returns `true` if one has timed out, which requires a gap.
-    pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>, directory: &Directory) -> bool {
+    pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>, discovery: &Discovery) -> bool {
         let before = self.checks.len();
         self.checks.retain(|_, check| cx.now().since(check.since) < cx.rtt().scale(CHECK_TIMEOUT));
         for (node, check) in &mut self.checks {
-            if directory.is_connected(*node) {
+            if discovery.is_connected(*node) {
                 check.call.get_or_insert_with(|| call(cx, *node));
             } else if check.relay_at <= cx.now() {
                 check.relay_at = cx.now() + cx.rtt().overlay(RETRY_INTERVAL);

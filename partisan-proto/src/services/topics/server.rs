@@ -15,7 +15,7 @@ use super::absent::Absent;
 use super::aggregation::Aggregation;
 use super::audiences::Audiences;
 use super::dialing::{Dial, Dialing};
-use super::directory::Directory;
+use super::discovery::Discovery;
 use super::messages::{Epochs, Run, ServerMessage};
 use super::peer::Peer;
 use super::restarts::Restarts;
@@ -32,6 +32,7 @@ use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
 use crate::processes::overview::{Losses, Overview, Topics};
+use crate::services::groups::directory::Service;
 use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::rtt::Rtt;
 use crate::types::{
@@ -56,7 +57,7 @@ const TOPIC_RESERVE: usize = 1 << 6;
 pub struct TopicServer {
     audiences: Audiences,
     subscriptions: Subscriptions,
-    directory: Directory,
+    discovery: Discovery,
     peers: BTreeMap<ProcessId, Peer>,
     epochs: Epochs,
     rounds: Rounds,
@@ -203,8 +204,8 @@ impl TopicServer {
                 self.losses.note(cx.now(), topic.as_str(), missed, gaps);
             }
             None if is_local => {
-                if let Some(found) = self.directory.on_message(payload) {
-                    self.on_found(cx, found);
+                if let Some(update) = self.discovery.directory.on_message(cx.me(), from, payload) {
+                    self.on_directory_update(cx, update);
                 }
             }
             _ => {}
@@ -221,7 +222,7 @@ impl TopicServer {
                 self.on_fast_tick(cx);
             }
             Signal::Down { number, .. } => {
-                self.directory.on_down(*number);
+                self.discovery.directory.on_down(*number);
                 self.subscriptions.on_down(cx, &mut self.audiences, *number);
                 self.sync_all(cx);
             }
@@ -235,7 +236,7 @@ impl TopicServer {
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
-                if self.directory.is_alone() {
+                if self.discovery.is_alone() {
                     self.catch_up_since = self.catch_up_since.map(|_| now);
                 }
                 self.on_node_up(cx, *instance);
@@ -258,8 +259,8 @@ impl TopicServer {
 
     fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.subscriptions.report_gap_if(cx, self.restarts.on_answer(signal));
-        if let Some(found) = self.directory.on_answer(cx, signal) {
-            self.on_found(cx, found);
+        if let Some((node, server)) = self.discovery.on_answer(signal) {
+            self.on_identified(cx, node, server);
         }
         if let Some(peer) = self.dialing.on_answer(signal).and_then(|it| self.peers.get_mut(&it)) {
             peer.progress.dial = Dial::Possible;
@@ -277,17 +278,17 @@ impl TopicServer {
             .take_due(cx.now())
             .into_iter()
             .for_each(|report| self.forward_report(cx, report));
-        self.directory.ask(cx);
+        self.discovery.ask(cx);
         self.sweep(cx);
         if self.queue.needs_polling {
             self.publish_all_queued(cx);
         }
-        let has_gap = self.restarts.ask(cx, &self.directory);
+        let has_gap = self.restarts.ask(cx, &self.discovery);
         self.subscriptions.report_gap_if(cx, has_gap);
     }
 
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
-        self.directory.join(cx);
+        self.discovery.directory.enlist(cx, Service::Topics);
         if !self.audiences.is_sweeping() {
             self.audiences.begin_sweep();
             self.sweep(cx);
@@ -323,14 +324,14 @@ impl TopicServer {
         let is_joining_mesh = matches!(self.search, Search::NotNeeded)
             && elapsed < cx.rtt().scale(NODE_PATIENCE)
             && self.absent.has_unreached();
-        let directory = &self.directory;
+        let discovery = &self.discovery;
         let may_find_more = is_joining_mesh
-            || directory.is_awaited(cx.now(), cx.rtt())
-            || (self.search.is_awaited(cx.now(), cx.rtt()) && !directory.is_alone());
+            || discovery.is_awaited(cx.now(), cx.rtt())
+            || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
         if self.subscriptions.has_unconfirmed() && !may_find_more {
             let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now(), cx.rtt()));
             let awaited =
-                awaited.filter(|(it, peer)| directory.is_connected(it.node) || !peer.is_silent);
+                awaited.filter(|(it, peer)| discovery.is_connected(it.node) || !peer.is_silent);
             let confirmed = awaited.map(|(_, peer)| peer.confirmed.unwrap_or(0)).min();
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
@@ -341,7 +342,7 @@ impl TopicServer {
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known
                 && !peer.is_late(cx.now(), cx.rtt())
-                && (is_asked || directory.is_connected(server.node))
+                && (is_asked || discovery.is_connected(server.node))
         };
         let is_ready = elapsed >= cx.rtt().scale(CATCH_UP_TIMEOUT)
             || !(may_find_more || self.peers.iter().any(is_awaited));
@@ -362,8 +363,8 @@ impl TopicServer {
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
         if self.fast_tick.is_none()
             && (!self.is_ready
-                || (self.search.is_awaited(cx.now(), cx.rtt()) && !self.directory.is_alone())
-                || !self.directory.is_complete()
+                || (self.search.is_awaited(cx.now(), cx.rtt()) && !self.discovery.is_alone())
+                || !self.discovery.is_complete()
                 || self.audiences.is_sweeping()
                 || self.restarts.has_checks()
                 || self.queue.needs_polling
@@ -384,8 +385,8 @@ impl TopicServer {
             && self.departed.is_empty()
             && self.queue.count == 0
             && self.subscriptions.interests.excess_tombstone(0).is_none()
-            && !self.directory.has_provisional()
-            && self.directory.has_joined();
+            && !self.discovery.has_provisional()
+            && self.discovery.directory.is_enlisted();
         let needs_tick = |peer: &Peer| peer.is_corrupt || peer.is_held();
         if self.tick.is_none() && (!is_idle || self.peers.values().any(needs_tick)) {
             self.tick = Some(cx.send_after(TICK, cx.me(), Bytes::new()));
@@ -407,7 +408,7 @@ impl GenServer for TopicServer {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
         cx.subscribe(broadcasting::handler());
-        self.directory.join(cx);
+        self.discovery.directory.enlist(cx, Service::Topics);
         Init::Run(Next::Wait)
     }
 

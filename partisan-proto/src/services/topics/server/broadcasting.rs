@@ -63,7 +63,7 @@ impl TopicServer {
         let (pairwise, asked) =
             due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));
         for (_, server) in pairwise {
-            let opening = self.directory.opening_since(server.node);
+            let opening = self.discovery.opening_since(server.node);
             let is_new = self.peers.get(server).is_some_and(|peer| peer.confirmed.is_none());
             // The lanes of a new session may still be opening, and a relay would flood the sync.
             if !is_new
@@ -91,14 +91,14 @@ impl TopicServer {
     pub(super) fn send_search(&mut self, cx: &mut ActorContext<'_>) {
         // The search must not time out while the first session is still opening its lanes.
         let is_opening = || {
-            self.directory.direct_peers().next().is_none()
-                && self.directory.is_awaited(cx.now(), cx.rtt())
+            self.discovery.direct_peers().next().is_none()
+                && self.discovery.is_awaited(cx.now(), cx.rtt())
         };
-        if !self.search.is_due() || self.directory.is_alone() || is_opening() {
+        if !self.search.is_due() || self.discovery.is_alone() || is_opening() {
             return;
         }
         for (server, peer) in &mut self.peers {
-            if peer.can_use_round() && !self.directory.is_direct(server.node) {
+            if peer.can_use_round() && !self.discovery.is_direct(server.node) {
                 peer.round_state.on_asked(cx.now(), cx.rtt());
             }
         }
@@ -251,7 +251,7 @@ impl TopicServer {
             report.answers.into_iter().for_each(|it| self.on_answer(cx, report.round, it));
             return self.sync_all(cx);
         }
-        if self.directory.is_connected(from) {
+        if self.discovery.is_connected(from) {
             self.aggregation.add_child(from);
         }
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
@@ -324,7 +324,7 @@ impl TopicServer {
     /// Sends answers to the parent, or else to the sender of their round.
     pub(super) fn forward_report(&self, cx: &mut ActorContext<'_>, report: Report) {
         let me = cx.me().node;
-        let smaller = self.directory.direct_peers().take_while(|node| *node < me);
+        let smaller = self.discovery.direct_peers().take_while(|node| *node < me);
         let mut servers = smaller.flat_map(|node| self.peers.range(links::processes_of(node)));
         let parent = servers.find(|(_, peer)| peer.has_details() && !peer.is_silent);
         // The round's sender may have died meanwhile, and a relay would then flood the cluster.

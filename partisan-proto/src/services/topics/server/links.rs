@@ -15,9 +15,10 @@ use super::{TICK, TopicServer, broadcasting};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
+use crate::services::groups::directory::Update;
 use crate::services::topics::absent::{Absence, Loss};
 use crate::services::topics::dialing::{Dial, NodeAddress};
-use crate::services::topics::directory::{Directory, Found};
+use crate::services::topics::discovery::Discovery;
 use crate::services::topics::messages::{
     Batch, Details, ForwarderMessage, Link, Run, ServerMessage, Stamp,
 };
@@ -54,13 +55,13 @@ impl TopicServer {
     /// too many.
     fn add_peer(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let has_room = self.peers.range(processes_of(server.node)).count() < MAX_SERVERS_PER_NODE
-            && (self.peers.len() < MAX_SERVERS || self.directory.is_connected(server.node));
+            && (self.peers.len() < MAX_SERVERS || self.discovery.is_connected(server.node));
         if has_room && !self.peers.contains_key(&server) && !self.absent.has_stopped(server) {
             if self.departed.len() >= MAX_SERVERS {
                 self.report_departed(cx, Instant::FAR_FUTURE);
             }
             let mut peer = Peer::new(self.epochs.current());
-            if !self.directory.is_connected(server.node) {
+            if !self.discovery.is_connected(server.node) {
                 peer.round_state.held_until =
                     Some(self.rounds.on_peer_added(cx.now(), cx.rtt(), server));
             }
@@ -71,7 +72,7 @@ impl TopicServer {
 
     fn on_returned(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
         let started_in = server.map(|it| it.birth);
-        let Some(run) = self.directory.incarnation_of(node).or(started_in) else { return };
+        let Some(run) = self.discovery.incarnation_of(node).or(started_in) else { return };
         let has_gap = match self.absent.on_returned(node, run, server) {
             Loss::UnlessItFollows(last) => self.restarts.start_check(cx.now(), node, last),
             loss => loss == Loss::Gap,
@@ -83,24 +84,24 @@ impl TopicServer {
         let members = members.iter().map(|it| (it.spec.id(), it.incarnation)).collect();
         let is_reachable = |node| {
             node == cx.me().node
-                || self.directory.is_connected(node)
+                || self.discovery.is_connected(node)
                 || peer_on(&self.peers, node).is_some()
         };
         self.subscriptions.report_gap_if(cx, self.absent.on_members(&members, is_reachable));
     }
 
     /// Moves the servers that match a predicate from `peers` to `departed`.
-    fn remove_peers(&mut self, now: Instant, is_gone: impl Fn(ProcessId, &Directory) -> bool) {
+    fn remove_peers(&mut self, now: Instant, is_gone: impl Fn(ProcessId, &Discovery) -> bool) {
         self.peers.retain(|server, peer| {
-            if !is_gone(*server, &self.directory) {
+            if !is_gone(*server, &self.discovery) {
                 return true;
             }
             self.audiences.forget(*server);
             self.epochs.advance();
             self.rounds.on_declared_dead(*server);
-            self.directory.remove_provisional(*server);
+            self.discovery.remove_provisional(*server);
             // The node may already run a new server.
-            self.directory.start_check(now, Self::on(server.node));
+            self.discovery.start_check(now, Self::on(server.node));
             let departed = Departed {
                 peer_epoch: peer.peer_epoch,
                 due: now + self.rtt.dial(TICK),
@@ -115,7 +116,7 @@ impl TopicServer {
 
     /// Removes the provisional servers that the group has not listed in time.
     pub(super) fn remove_unlisted(&mut self, now: Instant) {
-        let gone = self.directory.expire_provisional(now);
+        let gone = self.discovery.expire_provisional(now);
         if !gone.is_empty() {
             self.remove_peers(now, |server, _| gone.contains(&server));
         }
@@ -153,7 +154,7 @@ impl TopicServer {
         for (server, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_held()) {
             if peer.is_overdue(now) {
                 // The server may have stopped while its node stays connected.
-                self.directory.start_check(now, ServerRef::new(*server));
+                self.discovery.start_check(now, ServerRef::new(*server));
             }
             peer.progress.probe_if_due(now);
             if peer.progress.is_probing() {
@@ -163,7 +164,7 @@ impl TopicServer {
             peer.round_state.end_wait_if_due(now);
             is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
-                match peer.can_use_round() && !self.directory.is_direct(server.node) {
+                match peer.can_use_round() && !self.discovery.is_direct(server.node) {
                     true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
                     false => pairwise.push(*server),
                 }
@@ -227,7 +228,7 @@ impl TopicServer {
             self.on_unknown_server(cx, server);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return false };
-        self.directory.on_heard(server);
+        self.discovery.on_heard(server);
         let later = peer.epoch + 1..=self.epochs.current();
         if link.epoch >= peer.peer_epoch && later.contains(&link.peer_epoch) {
             // The peer has taken this server's epoch from a round, which was sent after this link
@@ -276,16 +277,16 @@ impl TopicServer {
         let node = server.node;
         // This is either a restart or a late message from an old server. The node can tell which.
         if peer_on(&self.peers, node).is_some() || self.absent.has_stopped(server) {
-            self.directory.identify(cx, node);
+            self.discovery.identify(cx, node);
         }
-        if self.directory.is_connected(node) || self.directory.is_listed(server) {
+        if self.discovery.is_connected(node) || self.discovery.is_listed(server) {
             self.add_peer(cx, server);
         } else if !self.rounds.is_declared_dead(server) && peer_on(&self.peers, node).is_none() {
             self.add_peer(cx, server);
             // The message has overtaken the server's join of the group. If the server dies now,
             // nothing would report that, so its entry must expire.
             if self.peers.contains_key(&server) {
-                self.directory.add_provisional(cx.now(), server);
+                self.discovery.add_provisional(cx.now(), server);
             }
         }
     }
@@ -300,7 +301,7 @@ impl TopicServer {
         let (mut indirect, mut pairwise): (Vec<_>, Vec<_>) =
             self.peers.iter().partition(|(it, peer)| {
                 peer.has_details()
-                    && !self.directory.is_connected(it.node)
+                    && !self.discovery.is_connected(it.node)
                     && !unconfirmed.contains_key(*it)
             });
         // Servers that this one does not know may have seen its search. Only a broadcast reaches
@@ -335,7 +336,7 @@ impl TopicServer {
     ) {
         watermarks.truncate(MAX_WATERMARKS);
         watermarks.shrink_to_fit();
-        self.directory.on_goodbye(link.from.node);
+        self.discovery.on_goodbye(link.from.node);
         self.remove_peers(cx.now(), |server, _| server == link.from);
         // The goodbye counts only if both epochs match. Otherwise the link was reset, and the gap
         // stands.
@@ -352,7 +353,7 @@ impl TopicServer {
             self.departed
                 .retain(|(server, epoch), _| *server != link.from || *epoch <= link.peer_epoch);
             let ProcessId { node, birth, .. } = link.from;
-            let run = self.directory.incarnation_of(node).unwrap_or(birth);
+            let run = self.discovery.incarnation_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
             self.subscriptions.report_gap_if(cx, has_gap);
             // A relayed goodbye may arrive after the node's next incarnation was discovered.
@@ -360,39 +361,45 @@ impl TopicServer {
         }
     }
 
-    pub(super) fn on_found(&mut self, cx: &mut ActorContext<'_>, found: Found) {
-        match found {
-            Found::OnNode(node, present) => {
-                self.remove_peers(cx.now(), |server, _| {
-                    server.node == node && Some(server) != present
-                });
-                if let Some(server) = present {
-                    if self.absent.has_stopped(server) {
-                        // The server has answered a call made after its goodbye, so the goodbye was
-                        // not genuine.
-                        self.on_returned(cx, node, present);
-                    }
-                    self.add_peer(cx, server);
-                    // Probe the server, to check that both sides still agree on the link.
-                    self.peers.entry(server).and_modify(|peer| peer.progress.probe(cx.now()));
-                }
-                self.on_returned(cx, node, None);
+    /// Handles a connected node's answer to the question which server it runs.
+    pub(super) fn on_identified(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        present: Option<ProcessId>,
+    ) {
+        self.remove_peers(cx.now(), |server, _| server.node == node && Some(server) != present);
+        if let Some(server) = present {
+            if self.absent.has_stopped(server) {
+                // The server has answered a call made after its goodbye, so the goodbye was
+                // not genuine.
+                self.on_returned(cx, node, present);
             }
-            Found::Listed(joined, left) => {
-                self.remove_peers(cx.now(), |server, _| left.contains(&server));
-                for server in joined {
-                    if server.node != cx.me().node && !self.peers.contains_key(&server) {
-                        self.directory.identify(cx, server.node);
-                        self.add_peer(cx, server);
-                    }
-                }
+            self.add_peer(cx, server);
+            // Probe the server, to check that both sides still agree on the link.
+            self.peers.entry(server).and_modify(|peer| peer.progress.probe(cx.now()));
+        }
+        self.on_returned(cx, node, None);
+        self.sync_all(cx);
+    }
+
+    pub(super) fn on_directory_update(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        Update { joined, left }: Update,
+    ) {
+        self.remove_peers(cx.now(), |server, _| left.contains(&server));
+        for server in joined {
+            if server.node != cx.me().node && !self.peers.contains_key(&server) {
+                self.discovery.identify(cx, server.node);
+                self.add_peer(cx, server);
             }
         }
         self.sync_all(cx);
     }
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
-        self.directory.on_node_up(cx, instance);
+        self.discovery.on_node_up(cx, instance);
         self.peers
             .range_mut(processes_of(instance.node))
             .for_each(|(_, peer)| peer.on_route_changed());
@@ -404,9 +411,9 @@ impl TopicServer {
             let has_gap = self.absent.add(node, Absence::WithoutTopics(incarnation));
             self.subscriptions.report_gap_if(cx, has_gap);
         }
-        self.directory.on_node_down(node);
+        self.discovery.on_node_down(node);
         self.aggregation.remove_child(node);
-        self.remove_peers(cx.now(), |it, directory| it.node == node && !directory.is_listed(it));
+        self.remove_peers(cx.now(), |it, discovery| it.node == node && !discovery.is_listed(it));
         for (server, peer) in self.peers.range_mut(processes_of(node)) {
             if self.audiences.digest(*server) != 0 {
                 peer.progress.on_disconnected(cx.now());

@@ -9,7 +9,7 @@ use crate::interface::{Lane, Routes};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::services::topics::audiences::Receiver;
-use crate::services::topics::directory::Directory;
+use crate::services::topics::discovery::Discovery;
 use crate::services::topics::messages::Stamp;
 use crate::services::topics::peer::Peer;
 use crate::services::topics::progress::{Obstacle, POLL_INTERVAL, RELAY_TIMEOUT};
@@ -126,7 +126,7 @@ impl TopicServer {
             // mailbox.
             Err(_)
                 if routes.peer(node).is_none()
-                    && self.directory.is_connected(node)
+                    && self.discovery.is_connected(node)
                     && now.since(since) < RELAY_TIMEOUT =>
             {
                 return CopyWay::Later;
@@ -164,7 +164,7 @@ impl TopicServer {
         let mut can_publish = self.is_ready;
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
         for receiver in self.audiences.receivers(topic) {
-            if way_to(cx.now(), self.rtt, &mut self.peers, &self.directory, receiver)
+            if way_to(cx.now(), self.rtt, &mut self.peers, &self.discovery, receiver)
                 == CopyWay::Later
             {
                 can_publish = false;
@@ -179,7 +179,7 @@ impl TopicServer {
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
-            let way = way_to(now, self.rtt, &mut self.peers, &self.directory, receiver);
+            let way = way_to(now, self.rtt, &mut self.peers, &self.discovery, receiver);
             let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
             peer.progress.on_copy(way);
             (way, peer.progress.can_dial())
@@ -230,7 +230,7 @@ impl TopicServer {
         let now = cx.now();
         self.audiences.sweep(cx, |server| {
             let indirect =
-                self.peers.get_mut(&server).filter(|_| !self.directory.is_connected(server.node));
+                self.peers.get_mut(&server).filter(|_| !self.discovery.is_connected(server.node));
             indirect.is_none_or(|peer| peer.progress.relay(now, self.rtt, None) == CopyWay::Relayed)
         });
     }
@@ -242,7 +242,7 @@ fn way_to(
     now: Instant,
     rtt: Rtt,
     peers: &mut BTreeMap<ProcessId, Peer>,
-    directory: &Directory,
+    discovery: &Discovery,
     receiver: &Receiver,
 ) -> CopyWay {
     let window = receiver.full_window();
@@ -250,7 +250,7 @@ fn way_to(
         return window.map_or(CopyWay::Direct, |_| CopyWay::Later);
     };
     let when_full = policy(receiver, peer);
-    if !peer.progress.can_dial() && !directory.is_connected(receiver.server.node) {
+    if !peer.progress.can_dial() && !discovery.is_connected(receiver.server.node) {
         return peer.progress.relay(now, rtt, when_full);
     }
     let Some(unseen_bytes) = window else { return CopyWay::Direct };

@@ -2,29 +2,26 @@
 //!
 //! It asks each connected node directly, because a subscription must wait for exactly those that
 //! run a server. A node without one answers that there is no such process, whatever its release.
-//! All servers also join a process group, which reports the starts and deaths of those that are not
-//! directly connected. The group may lag seconds behind a new server's first message, so that
-//! server is *provisional* until the group lists it.
+//! All servers also enlist in the [`Directory`], which reports the starts and deaths of those that
+//! are not directly connected. It may lag seconds behind a new server's first message, so that
+//! server is *provisional* until the directory lists it.
 //!
 //! An application process must not be able to block subscriptions by looking like a server. On a
-//! node before 0.1.3 any process can join the group, so a connected node is always asked to
+//! node before 0.1.3 any process can enlist, so a connected node is always asked to
 //! identify its server. On any node a process can take the server's name, so subscriptions wait
 //! only [`NODE_PATIENCE`] for that answer.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{NODE_PATIENCE, TopicCall, TopicReply, TopicServer};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
-use crate::services::groups::{GroupCall, GroupChange, GroupReply, GroupServer, TOPIC_GROUP};
-use crate::services::library_call::call_as_library;
+use crate::services::groups::directory::Directory;
 use crate::types::rtt::Rtt;
 use crate::types::{
     CallError, CommandError, Duration, Failure, Incarnation, Instance, Instant, NodeId, ProcessId,
-    ProcessName, read_flat,
 };
 
 /// How long a server waits for an answer before it asks again.
@@ -33,21 +30,15 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 /// server.
 const PROVISIONAL_TTL: Duration = Duration::from_secs(25);
 
-/// The connected nodes, and the group of servers.
+/// The connected nodes, and the known servers.
 #[derive(Debug, Default)]
-pub(super) struct Directory {
+pub(super) struct Discovery {
     connected: BTreeMap<NodeId, Incarnation>,
     /// The connected nodes that must say whether they have a server.
     unidentified: BTreeMap<NodeId, Check>,
-    /// The members of the group of all topic servers.
-    listed: BTreeSet<ProcessId>,
+    pub(super) directory: Directory,
     /// The provisional servers, each with the time at which it expires.
     provisional: BTreeMap<ProcessId, Instant>,
-    /// The monitor on the group server. It is set from the request to join until that server ends
-    /// or refuses.
-    monitor: Option<u64>,
-    /// The calls that join and watch the group.
-    calls: Vec<Pending<GroupReply>>,
 }
 
 #[derive(Debug)]
@@ -58,16 +49,7 @@ struct Check {
     call: Option<Pending<TopicReply>>,
 }
 
-/// What a server has learned about the others.
-#[derive(Debug)]
-pub(super) enum Found {
-    /// A connected node has this server, or none.
-    OnNode(NodeId, Option<ProcessId>),
-    /// The servers that have joined the group, followed by those that have left it.
-    Listed(Vec<ProcessId>, Vec<ProcessId>),
-}
-
-impl Directory {
+impl Discovery {
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.connected.contains_key(&node)
     }
@@ -83,7 +65,7 @@ impl Directory {
     }
 
     pub(super) fn is_listed(&self, server: ProcessId) -> bool {
-        self.listed.contains(&server) || self.provisional.contains_key(&server)
+        self.directory.contains(server) || self.provisional.contains_key(&server)
     }
 
     pub(super) fn add_provisional(&mut self, now: Instant, server: ProcessId) {
@@ -98,13 +80,13 @@ impl Directory {
         self.provisional.remove(&server);
     }
 
-    /// Returns the provisional servers that the group has not listed in time. Connected ones are
+    /// Returns the provisional servers that the directory has not listed in time. Connected ones are
     /// exempt, because the end of their session will report their death.
     pub(super) fn expire_provisional(&mut self, now: Instant) -> Vec<ProcessId> {
         let mut gone = Vec::new();
         self.provisional.retain(|server, end| {
             let is_known =
-                self.listed.contains(server) || self.connected.contains_key(&server.node);
+                self.directory.contains(*server) || self.connected.contains_key(&server.node);
             if *end <= now && !is_known {
                 gone.push(*server);
             }
@@ -138,10 +120,6 @@ impl Directory {
     /// Whether a node is connected, and its lanes are open.
     pub(super) fn is_direct(&self, node: NodeId) -> bool {
         self.is_connected(node) && self.opening_since(node).is_none()
-    }
-
-    pub(super) const fn has_joined(&self) -> bool {
-        self.monitor.is_some()
     }
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
@@ -196,74 +174,24 @@ impl Directory {
         }
     }
 
-    /// Joins and watches the group, unless that is done.
-    pub(super) fn join(&mut self, cx: &mut ActorContext<'_>) {
-        let Ok(group) = ProcessName::new(TOPIC_GROUP) else { return };
-        if !self.has_joined() {
-            let me = cx.me();
-            let server = GroupServer::on(cx.me().node);
-            self.monitor = Some(cx.monitor(server.target().clone()));
-            let calls = [GroupCall::Join(group.clone(), me), GroupCall::Watch(group, me)];
-            let ask = |call| call_as_library(cx, &server, call, None).ok();
-            self.calls = calls.into_iter().filter_map(ask).collect();
-        }
-    }
-
-    /// Handles a message of the same node, which may be from its group server.
-    pub(super) fn on_message(&mut self, payload: &[u8]) -> Option<Found> {
-        let GroupChange { group, process, joined } = read_flat(payload).ok()?;
-        match joined {
-            _ if group.as_str() != TOPIC_GROUP => None,
-            true => self.listed.insert(process).then(|| Found::Listed(vec![process], vec![])),
-            false => self.listed.remove(&process).then(|| Found::Listed(vec![], vec![process])),
-        }
-    }
-
-    pub(super) fn on_down(&mut self, monitor: u64) {
-        self.monitor.take_if(|own| *own == monitor);
-    }
-
-    pub(super) fn on_answer(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        signal: &Signal,
-    ) -> Option<Found> {
-        if let Some(answer) = self.calls.iter().find_map(|call| call.answer(signal)) {
-            match answer {
-                Ok(GroupReply::Processes(servers)) => {
-                    let old =
-                        core::mem::replace(&mut self.listed, servers.iter().copied().collect());
-                    let left = old.difference(&self.listed).copied().collect();
-                    return Some(Found::Listed(servers, left));
-                }
-                Ok(GroupReply::Done) => {}
-                // The group server has refused. Without the monitor, the next tick joins again.
-                _ => cx.demonitor(self.monitor.take()?),
-            }
-            return None;
-        }
+    /// Handles the answer to a check. Returns the node and its server, if the answer says which it has.
+    pub(super) fn on_answer(&mut self, signal: &Signal) -> Option<(NodeId, Option<ProcessId>)> {
         let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, check)| {
             let answer = check.call?.answer(signal)?;
             Some((*node, &mut check.call, answer))
         })?;
         let found = match answer {
-            Ok(TopicReply::Server(server)) if server.node == node => {
-                Some(Found::OnNode(node, Some(server)))
-            }
-            // The group lists no server there, so an application process may hold the name. Stop
+            Ok(TopicReply::Server(server)) if server.node == node => Some((node, Some(server))),
+            // The directory lists no server there, so an application process may hold the name. Stop
             // asking.
-            Err(AnswerError::Call(CallError::Timeout))
-                if self.listed.iter().all(|server| server.node != node) =>
-            {
-                None
-            }
+            Err(AnswerError::Call(CallError::Timeout)) if !self.directory.has_node(node) => None,
             Err(AnswerError::Call(error)) if is_transient(&error) => {
                 *call = None;
                 return None;
             }
-            // The node cannot be asked, so only the group can tell.
+            // The node cannot be asked, so only the directory can tell.
             Err(AnswerError::Call(CallError::NotSent(_))) => None,
-            _ => Some(Found::OnNode(node, None)),
+            _ => Some((node, None)),
         };
         self.unidentified.remove(&node);
         found
