@@ -165,6 +165,8 @@ pub(super) struct Limit {
     changed_at: Instant,
     /// The limit and the latency from before a trial of a higher limit.
     trial: Option<(usize, Duration)>,
+    /// The end of a shutdown's grace, counted from when a stop first had to wait.
+    deadline: Option<Instant>,
     saturation: Saturation,
 }
 
@@ -206,6 +208,7 @@ impl Limit {
             finished_at: Instant::ZERO,
             changed_at: Instant::ZERO,
             trial: None,
+            deadline: None,
             saturation: Saturation::default(),
         };
         limit.reset(0);
@@ -252,6 +255,7 @@ impl Limit {
     pub(super) fn set_deadline(&mut self, has_deadline: bool) {
         let grace = self.policy.budget;
         self.policy = if has_deadline { Policy::shutdown(grace) } else { Policy::stops(grace) };
+        self.deadline = None;
         self.reset(0);
     }
 
@@ -296,9 +300,7 @@ impl Limit {
                 self.change(now, limit + limit / 2);
                 self.trial = Some((limit, latency));
             }
-            Some((_, before))
-                if latency.abs_diff(before) <= before / 32 && !self.are_most_late() =>
-            {
+            Some((_, before)) if self.is_no_slower_than(before) && !self.are_most_late() => {
                 self.base = latency;
                 self.change(now, limit);
             }
@@ -306,9 +308,21 @@ impl Limit {
         }
     }
 
+    /// Whether a trial has left the latency as it was. In a queue, a lower latency only means that
+    /// another host has backed off. But where jobs differ widely, two medians are rarely equal.
+    fn is_no_slower_than(&self, before: Duration) -> bool {
+        let latency = self.median_latency();
+        latency.abs_diff(before) <= before / 32 || (latency < before && !self.are_jobs_queueing())
+    }
+
     /// Admits more stops of a shutdown, unless they are seen to queue.
     fn meet_deadline(&mut self, now: Instant, limit: usize, counted: usize, age: Duration) {
         let grace = self.policy.budget;
+        let deadline = *self.deadline.get_or_insert(now + grace);
+        if deadline.since(now) < 2 * self.median_latency() + QUEUEING_DELAY / 2 {
+            // A stop that waits any longer is killed anyway, and the database may have room after all.
+            return self.change(now, usize::MAX);
+        }
         // A shutdown with a long grace has no need to hurry.
         if !self.is_eager || now.since(self.changed_at) < grace / 32 {
             return;

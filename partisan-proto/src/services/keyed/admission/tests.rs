@@ -89,6 +89,14 @@ fn stops_speed_up_again_if_the_database_stays_slower() {
 }
 
 #[test]
+fn a_shutdown_meets_its_deadline_if_the_database_gets_slower_but_has_room() {
+    let mut limit = Limit::of_stops(GRACE);
+    limit.set_deadline(true);
+    let run = run(limit, 2_000, 1 << 20, UNLIMITED, |job| if job < 40 { 20 } else { 280 });
+    assert!(run.took < GRACE, "{run:?}");
+}
+
+#[test]
 fn servers_with_nothing_to_save_do_not_open_the_window_of_stops() {
     let mut window = Window::new(Limit::of_stops(GRACE));
     for id in 0..1_000 {
@@ -125,6 +133,16 @@ fn a_limit_that_is_itself_the_bottleneck_lifts() {
     // Latency that climbs to a second by itself looks like a queue at first.
     let run = run(Limit::of_handlers(), 9_000, 300, UNLIMITED, |job| (20 + 4 * job).min(1_000));
     assert!(run.delayed > 0 && run.took < ms(31_500), "{run:?}");
+}
+
+#[test]
+fn a_limit_that_is_the_bottleneck_also_lifts_if_latencies_vary() {
+    for seed in 0..8 {
+        let percent = |job| 50 + crate::services::keyed::mix(job + (seed << 32)) % 100;
+        let query = |job: u64| (20 + 3 * job).min(1_500) * percent(job) / 100;
+        let run = run(Limit::of_handlers(), 12_000, 200, UNLIMITED, query);
+        assert!(run.took < ms(63_000), "seed {seed}: {run:?}");
+    }
 }
 
 #[test]
