@@ -296,7 +296,7 @@ impl Sending<'_> {
             if way == CopyWay::Direct
                 && self.server.read().prefers_session(&copy, driver.published.load().view.routes())
             {
-                driver.prefer_session(courier.node);
+                driver.prefer_session(forwarder.node);
                 _ = timeout(way.pause(), version.changed()).await;
                 way = look();
                 continue;
