@@ -24,6 +24,13 @@ impl Endpoint {
         now: Instant,
         service: Service,
     ) -> Result<ProcessId, CommandError> {
+        // Keyed servers may have started this one already.
+        if matches!(service, Service::Groups)
+            && KeyRouter::needs_groups(self.node.config())
+            && let Some(server) = self.node.whereis(&service.name())
+        {
+            return Ok(server);
+        }
         let (mut actor, spawn) = service.clone().program();
         let Service::Leases(options) = service else { return self.spawn_boxed(now, actor, spawn) };
         if options.is_voter(self.id()) {
@@ -118,9 +125,7 @@ impl Endpoint {
         name: ProcessName,
         router: KeyRouter,
     ) -> Result<Keyed<P>, CommandError> {
-        if KeyRouter::needs_groups(self.node.config())
-            && self.node.whereis(&Service::Groups.name()).is_none()
-        {
+        if KeyRouter::needs_groups(self.node.config()) {
             self.start_service(now, Service::Groups)?;
         }
         let options = SpawnOptions { name: Some(name), trap_exit: true, ..SpawnOptions::default() };

@@ -297,12 +297,10 @@ impl Parts<'_> {
             if is_news && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
                 self.services.processes(cx).tell_of_loss(cx, node);
-                if matches!(
-                    reason,
-                    ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_)
-                ) {
-                    self.services.processes(cx).tell_services(cx, ReachNews::Unreachable(node));
-                }
+            }
+            if matches!(reason, ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_))
+            {
+                self.services.processes(cx).tell_services(cx, ReachNews::Unreachable(node));
             }
             if let Some(parts) = self.services.get_mut() {
                 parts.processes.on_unreachable(cx, &mut self.transport, node);

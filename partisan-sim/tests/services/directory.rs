@@ -5,12 +5,13 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use partisan_proto::config::StaticConfig;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, NodeName, Process, Settings,
-    SpawnOptions,
+    Config, Contact, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId, NodeName,
+    Process, Settings, SpawnOptions,
 };
 
 use crate::{MINUTE, pass};
@@ -151,6 +152,52 @@ fn a_client_with_cut_links_moves_no_shard() {
             assert_eq!(locate(&hosts[0], SECOND).await?, before);
         }
         assert!(hosts.iter().all(|rooms| rooms.counts().moves() == 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn clients_that_were_cut_off_together_move_no_shard_when_they_return() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let mut nodes = start_all(&simulation, HYPARVIEW, tier::pick(10, 20)).await?;
+        let first = nodes.pop().unwrap();
+        let neighbor = nodes.iter().rposition(|node| node.is_connected(first.id()));
+        let second = nodes.remove(neighbor.unwrap());
+        let client = Keyed::client(&first, KeyedOptions::new("rooms")?).await?;
+        second.group("users").await?;
+        let hosts = host_all(&nodes).await?;
+        let before = locate(&client, SECOND).await?;
+        pass(5 * SECOND).await;
+        let links =
+            nodes.iter().flat_map(|node| [(node.id(), first.id()), (node.id(), second.id())]);
+        links.for_each(|(one, other)| simulation.network().cut(one, other));
+        let (located, ()) = tokio::join!(locate(&client, 12 * SECOND), pass(13 * SECOND));
+        assert!(located.is_err());
+        simulation.network().heal();
+        pass(25 * SECOND).await;
+        assert_eq!(locate(&client, 5 * SECOND).await?, before);
+        assert!(hosts.iter().all(|rooms| rooms.counts().moves() == 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn servers_behind_nodes_without_one_do_not_expire() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let config = Config { manager: StaticConfig::default().into(), ..Config::default() };
+        let line =
+            LocalCluster::builder(5).config(config).driver(simulation.driver()).start().await?;
+        for number in 1..5 {
+            line.node(number).join(line.contact(number - 1)).await?;
+            line.node(number - 1).join(line.contact(number)).await?;
+        }
+        pass(2 * SECOND).await;
+        let pairs = [0, 1, 3, 4].map(|number| line.node(number).clone());
+        let _members = join_users(&pairs).await?;
+        pass(4 * MINUTE).await;
+        for node in &pairs {
+            assert_eq!(node.group("users").await?.count().await?, 4);
+        }
         Ok(())
     });
 }

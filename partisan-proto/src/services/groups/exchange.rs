@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::messages::{MemberMessage, NodeValues};
 use super::records::Outcome;
+use super::suspicion::Cause;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
 use crate::interface::{Broadcast, Spread};
 use crate::processes::ActorContext;
@@ -95,7 +96,9 @@ impl GroupServer {
             Task::SendHeartbeat(node) => self.send_heartbeat(cx, node),
             Task::InviteUnknown(node) => self.invite_unknown(cx, node),
             Task::RefreshNeighbor => self.refresh_neighbor(cx),
-            Task::Suspect(node) => self.suspect_indirectly(cx, node, Duration::ZERO),
+            Task::Suspect(node) => {
+                self.suspect_indirectly(cx, node, Cause::Unreachable, Duration::ZERO)
+            }
             Task::Refute => self.refute(cx),
             Task::Challenge(state) => self.challenge(cx, state),
             Task::LastChallenge(state) => self.last_challenge(cx, state),
@@ -268,9 +271,24 @@ impl GroupServer {
         let next = next_in_turn(me, self.compared, self.neighbors(cx.now()));
         let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
         self.compared = Some(next);
-        match self.records.can_gossip(next) {
-            true => self.send_heartbeats(cx, next, false),
-            false => self.request_all(cx, next, true),
+        self.compare_with(cx, next);
+        // Gossip between neighbors stops at nodes without a server, so live servers behind them would
+        // expire.
+        if self.connected_servers().count() < self.connected.len() {
+            let overdue: Vec<_> = self.records.overdue(cx.now()).collect();
+            let round = self.records.state(me).map_or(0, |own| own.beat);
+            if let Some(index) =
+                rank(me, next).wrapping_add(round).checked_rem(overdue.len() as u64)
+            {
+                self.compare_with(cx, overdue[index as usize]);
+            }
+        }
+    }
+
+    fn compare_with(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+        match self.records.can_gossip(node) {
+            true => self.send_heartbeats(cx, node, false),
+            false => self.request_all(cx, node, true),
         }
     }
 

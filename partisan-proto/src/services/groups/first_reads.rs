@@ -1,7 +1,8 @@
 //! Holds back the reads of a new server until it has fetched the groups of its cluster.
 //!
 //! A node starts its server when it first uses a group, so without this wait its first read would
-//! always be empty. Later reads never wait, not even after a network partition.
+//! always be empty. The wait happens once, when the server first has a peer, and not again after a
+//! network partition.
 
 use alloc::vec::Vec;
 use core::mem;

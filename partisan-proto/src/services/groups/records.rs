@@ -45,6 +45,8 @@ struct Record {
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
+    /// Whether other servers must verify that death before they believe it.
+    is_unconfirmed: bool,
 }
 
 /// A process joined or left.
@@ -66,7 +68,14 @@ pub(super) struct Outcome {
 impl Record {
     const fn new(state: RecordState, now: Instant) -> Self {
         let changes = OrderedMap::new();
-        Self { state, changes, expired_version: 0, heartbeat_at: now, is_dead: false }
+        Self {
+            state,
+            changes,
+            expired_version: 0,
+            heartbeat_at: now,
+            is_dead: false,
+            is_unconfirmed: false,
+        }
     }
 
     /// The changes that a replica in the state `known` lacks, limited to `room` changes.
@@ -230,15 +239,31 @@ impl Records {
         if let Some(record) = self.by_node.get_mut(&lost.node) {
             record.state = beginning;
             record.is_dead = true;
+            record.is_unconfirmed = false;
         }
         left
+    }
+
+    pub(super) fn mark_unconfirmed(&mut self, node: NodeId) {
+        if let Some(record) = self.by_node.get_mut(&node) {
+            record.is_unconfirmed = true;
+        }
+    }
+
+    /// The live nodes whose heartbeats have stood still for a third of [`MAX_SILENCE`].
+    pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        let live = self.by_node.values().filter(|record| !record.is_dead);
+        live.filter(move |record| now.since(record.heartbeat_at) > MAX_SILENCE / 3)
+            .map(|record| record.state.node)
     }
 
     /// The dead nodes in another server's list, except those for which it has a higher heartbeat.
     pub(super) fn dead_among(&self, theirs: &[RecordState]) -> Vec<RecordState> {
         let lost = theirs.iter().filter_map(|known| {
             let record = self.by_node.get(&known.node).filter(|record| record.is_dead)?;
-            is_no_fresher(known, &record.state).then_some(record.state)
+            let notice =
+                if record.is_unconfirmed { unconfirmed(record.state) } else { record.state };
+            is_no_fresher(known, &record.state).then_some(notice)
         });
         lost.collect()
     }
@@ -425,6 +450,11 @@ impl Records {
         here.extend(there);
         here
     }
+}
+
+/// A death notice that only raises a suspicion. Heartbeats begin at one, so no release believes it.
+pub(super) const fn unconfirmed(state: RecordState) -> RecordState {
+    RecordState { beat: 0, ..state }
 }
 
 /// Whether `state` has neither a newer server nor a higher heartbeat than `than`.

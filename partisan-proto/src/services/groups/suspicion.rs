@@ -21,6 +21,9 @@
 //! *indirect* suspicion, of a node that was not its neighbor, in two cases: the node was declared
 //! dead at an older heartbeat than the server has, or a session on demand with it has failed.
 //!
+//! In the second case the server itself may be cut off, and the suspect knows nothing of it. So its
+//! verdict is [`unconfirmed`]: every other server verifies it with a suspicion of its own.
+//!
 //! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
 //! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
 //! believe the death of a node to which it is connected.
@@ -30,7 +33,7 @@ use alloc::vec::Vec;
 
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
-use super::records::is_no_fresher;
+use super::records::{is_no_fresher, unconfirmed};
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
@@ -68,25 +71,39 @@ struct Suspicion {
     is_declared_dead: bool,
     /// Whether the node itself has sent a higher heartbeat.
     is_refuted: bool,
-    /// Whether the node was not a neighbor, so that it does not suspect this one in turn.
-    is_indirect: bool,
+    cause: Cause,
+}
+
+/// Why a node is suspected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// It was a neighbor, and so suspects this node in turn.
+    SessionEnded,
+    /// A neighbor of the node has suspected it, but at an older heartbeat.
+    LateHeartbeat,
+    /// Some node could not reach it on demand.
+    Unreachable,
 }
 
 impl Suspicion {
-    const fn new(state: RecordState, is_indirect: bool) -> Self {
+    const fn new(state: RecordState, cause: Cause) -> Self {
         Self {
             state,
             is_challenged: false,
             has_sent_heartbeat: false,
             is_declared_dead: false,
             is_refuted: false,
-            is_indirect,
+            cause,
         }
+    }
+
+    const fn is_indirect(&self) -> bool {
+        !matches!(self.cause, Cause::SessionEnded)
     }
 
     /// Whether the node suspects this one, and still needs its heartbeat.
     const fn is_heartbeat_owed(&self) -> bool {
-        !self.is_indirect && !self.has_sent_heartbeat
+        !self.is_indirect() && !self.has_sent_heartbeat
     }
 }
 
@@ -127,8 +144,8 @@ impl GroupServer {
             return;
         }
         self.probes.on_node_down(state);
-        self.suspicions.0.insert(node, Suspicion::new(state, false));
-        let stagger = self.stagger(cx, node);
+        self.suspicions.0.insert(node, Suspicion::new(state, Cause::SessionEnded));
+        let stagger = stagger(cx, node, self.connected.len());
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
         self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
         self.schedule(
@@ -137,13 +154,6 @@ impl GroupServer {
             Task::LastChallenge(state),
         );
         self.schedule(cx, suspicion_timeout(cx) + stagger, Task::SuspicionTimeout(state));
-    }
-
-    /// How long this server lets others that suspect the same node act first.
-    fn stagger(&self, cx: &ActorContext<'_>, node: NodeId) -> Duration {
-        // A slot lasts at least one hop, which is a quarter of the timeout of an exchange.
-        let slot = cx.rtt().exchange(4 * SLOT) / 4;
-        slot * time_slot(rank(cx.me().node, node), self.connected.len())
     }
 
     /// Handles the failure of a session on demand. The node's neighbors get time to declare its death
@@ -159,6 +169,7 @@ impl GroupServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         node: NodeId,
+        cause: Cause,
         delay: Duration,
     ) {
         let Some(state) = self.records.state(node) else { return };
@@ -169,8 +180,8 @@ impl GroupServer {
         if node == cx.me().node || is_covered || !can_challenge {
             return;
         }
-        self.suspicions.0.insert(node, Suspicion::new(state, true));
-        let stagger = self.stagger(cx, node);
+        self.suspicions.0.insert(node, Suspicion::new(state, cause));
+        let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
         self.schedule(
             cx,
@@ -203,7 +214,7 @@ impl GroupServer {
         let is_indirect = |node| {
             node != me
                 && !self.connected.contains_key(&node)
-                && self.suspicions.0.get(&node).is_none_or(|suspicion| suspicion.is_indirect)
+                && self.suspicions.0.get(&node).is_none_or(|suspicion| suspicion.is_indirect())
         };
         if self.records.states().any(|state| is_indirect(state.node)) {
             return self.broadcast_heartbeat(cx, Spread::Thorough);
@@ -230,7 +241,7 @@ impl GroupServer {
         let Some(suspicion) = self.suspicions.0.get(&state.node) else { return };
         if !suspicion.is_challenged && self.is_silent(&state) {
             // Only in a direct suspicion has this server's heartbeat repaired the broadcast tree.
-            let spread = if suspicion.is_indirect { Spread::Usual } else { Spread::Unannounced };
+            let spread = if suspicion.is_indirect() { Spread::Usual } else { Spread::Unannounced };
             self.broadcast_extension(cx, &MemberMessage::Challenge(state), spread);
         }
     }
@@ -243,7 +254,7 @@ impl GroupServer {
             // An indirect suspicion may have begun with the answer to an older challenge, which has
             // overtaken that challenge. No further answer to it will come.
             suspicion.is_challenged |=
-                !suspicion.is_indirect || is_no_fresher(&suspicion.state, state);
+                !suspicion.is_indirect() || is_no_fresher(&suspicion.state, state);
         }
     }
 
@@ -266,15 +277,26 @@ impl GroupServer {
         let is_current =
             self.suspicions.0.get(&state.node).is_some_and(|suspicion| suspicion.state == state);
         let suspicion = is_current.then(|| self.suspicions.0.remove(&state.node)).flatten();
+        let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
+        let cause = match &suspicion {
+            Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
+            _ => Cause::LateHeartbeat,
+        };
         if !self.is_silent(&state) {
             // The higher heartbeat has only come by gossip, so it may be from before the crash.
             if suspicion.is_some_and(|suspicion| !suspicion.is_refuted) {
-                self.suspect_indirectly(cx, state.node, Duration::ZERO);
+                self.suspect_indirectly(cx, state.node, cause, Duration::ZERO);
+            }
+            return;
+        }
+        self.mark_dead(cx, &state);
+        if cause == Cause::Unreachable {
+            self.records.mark_unconfirmed(state.node);
+            if is_first {
+                self.broadcast(cx, &GroupNews::Lost(unconfirmed(state)), Spread::Usual);
             }
         } else {
-            self.mark_dead(cx, &state);
             // If another server has declared the death, its broadcast has just repaired the tree.
-            let is_first = suspicion.is_none_or(|suspicion| !suspicion.is_declared_dead);
             let spread = if is_first { Spread::Usual } else { Spread::Unannounced };
             self.broadcast(cx, &GroupNews::Lost(state), spread);
         }
@@ -283,7 +305,6 @@ impl GroupServer {
     /// Handles another server's declaration that a node is dead.
     pub(super) fn on_death_notice(&mut self, cx: &mut ActorContext<'_>, lost: RecordState) {
         let node = lost.node;
-        self.suspicions.0.entry(node).and_modify(|suspicion| suspicion.is_declared_dead = true);
         if node == cx.me().node {
             self.on_own_state(cx, &lost);
             if self.records.state(node).is_some_and(|own| own.server == lost.server) {
@@ -297,7 +318,12 @@ impl GroupServer {
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
             if self.records.state(node).is_some_and(|state| state.server == lost.server) {
-                self.suspect_indirectly(cx, node, cx.rtt().overlay(REFUTE_TIMEOUT) / 2);
+                let cause = if lost == unconfirmed(lost) {
+                    Cause::Unreachable
+                } else {
+                    Cause::LateHeartbeat
+                };
+                self.suspect_indirectly(cx, node, cause, cx.rtt().overlay(REFUTE_TIMEOUT) / 2);
             }
         } else if !self.records.has_fresher(&lost) {
             // The notice may come from a node that was itself isolated. Let the peer refute it
@@ -305,6 +331,7 @@ impl GroupServer {
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT) / 2, Task::ForwardDeathNotice(lost));
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT), Task::AcceptDeath(lost));
         }
+        self.suspicions.0.entry(node).and_modify(|suspicion| suspicion.is_declared_dead = true);
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never
@@ -328,6 +355,13 @@ impl GroupServer {
         let state = self.records.state(suspected.node);
         state.is_some_and(|state| (state.server, state.beat) == (suspected.server, suspected.beat))
     }
+}
+
+/// How long this server lets others act first, if up to `servers` suspect the same node.
+fn stagger(cx: &ActorContext<'_>, node: NodeId, servers: usize) -> Duration {
+    // A slot lasts at least one hop, which is a quarter of the timeout of an exchange.
+    let slot = cx.rtt().exchange(4 * SLOT) / 4;
+    slot * time_slot(rank(cx.me().node, node), servers)
 }
 
 /// How long a former neighbor has to refute a suspicion.

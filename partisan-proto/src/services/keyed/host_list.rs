@@ -42,8 +42,10 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(300);
 pub(super) struct HostList {
     name: ProcessName,
     pub(super) directory: Directory,
-    /// When this router next announces itself, because its group server has ended.
-    announce_at: Option<Instant>,
+    /// When this router next tries to enlist, because its node runs no group server.
+    enlist_at: Option<Instant>,
+    /// Whether this router has ever been in the directory.
+    was_enlisted: bool,
     /// The router of each node, with the time at which its listing last changed.
     listed: BTreeMap<NodeId, (Listing, Instant)>,
     /// The changes for the next broadcast.
@@ -108,7 +110,8 @@ impl HostList {
         Self {
             name,
             directory: Directory::default(),
-            announce_at: None,
+            enlist_at: None,
+            was_enlisted: false,
             listed: BTreeMap::new(),
             news: Vec::new(),
             listed_at: None,
@@ -150,9 +153,10 @@ impl HostList {
 
     /// Handles a monitor of the router `me` that has fired.
     pub(super) fn on_down(&mut self, now: Instant, me: ProcessId, monitor: u64) {
-        if self.directory.on_down(monitor) && mem::take(&mut self.directory).contains(me) {
-            // Only the group server has ended, but others will take that for the death of this router.
-            self.announce_at = Some(now);
+        if self.directory.on_down(monitor) {
+            let has_just_ended = mem::take(&mut self.directory).contains(me);
+            self.was_enlisted |= has_just_ended;
+            self.enlist_at = Some(if has_just_ended { now } else { now + LIST_INTERVAL });
         }
     }
 
@@ -240,10 +244,13 @@ impl HostList {
     /// Sends the broadcasts that are due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, me: &mut Presence) {
         let now = cx.now();
-        while self.announce_at.is_some_and(|at| self.alarm.is_due(cx, at)) {
-            self.announce_at = Some(now + LIST_INTERVAL);
-            me.version = me.version.saturating_add(1);
-            self.on_own_change(now, *me);
+        if self.enlist_at.take_if(|at| self.alarm.is_due(cx, *at)).is_some() {
+            self.directory.enlist(cx, Service::Keyed);
+            // Only the group server has ended, but others take that for the death of this router.
+            if self.was_enlisted {
+                me.version = me.version.saturating_add(1);
+                self.on_own_change(now, *me);
+            }
         }
         let is_asking = self.ask_at.take_if(|at| self.alarm.is_due(cx, *at)).is_some();
         if is_asking {

@@ -47,6 +47,7 @@ fn keyed_servers_and_fencing_numbers_keep_their_payloads() {
     outcomes(&mut lines);
     hosting(&mut lines);
     fencing(&mut lines);
+    probation(&mut lines);
     let file = super::folder().with_file_name("keyed.txt");
     if std::env::var_os("UPDATE_VECTORS").is_some() {
         fs::write(&file, &lines.0).unwrap();
@@ -114,6 +115,15 @@ fn outcomes(lines: &mut Lines) {
         let name = format!("{error:?}");
         lines.add(name.split('(').next().unwrap(), &write(&Err::<ProcessId, _>(error)));
     }
+}
+
+fn probation(lines: &mut Lines) {
+    let create = |_| -> ServerProcess<LeaseServer> { unreachable!("no key is located") };
+    let mut router = Solo::start(KeyRouter::new(options(), create));
+    answer_call(&mut router, &write(&LeaseReply::Free));
+    lines.add("the presence of a ready host", &ask(&mut router, Bytes::new()));
+    ask(&mut router, Bytes::from_static(&[5]));
+    lines.add("its presence after the request 05, on probation", &ask(&mut router, Bytes::new()));
 }
 
 fn hosting(lines: &mut Lines) {
