@@ -151,6 +151,8 @@ impl GroupServer {
         groups
     }
 
+    /// Picks the member after `last`, round-robin. If the group has local members, it picks only
+    /// among them.
     fn pick(&self, group: &ProcessName, last: Option<ProcessId>) -> Option<ProcessId> {
         let place = Place::Group(group.clone());
         let me = self.node?;

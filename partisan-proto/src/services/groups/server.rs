@@ -313,6 +313,7 @@ impl GroupServer {
         }
     }
 
+    /// Tells the group's local watchers that `process` has joined or left.
     fn notify(
         &self,
         cx: &mut ActorContext<'_>,

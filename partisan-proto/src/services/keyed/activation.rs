@@ -1,4 +1,5 @@
-//! The process of one keyed server: the behavior of the application, and the rules around it.
+//! The process of one keyed server. It wraps the application's behavior, and enforces the lease,
+//! admission control and graceful stops.
 
 mod pacing;
 
@@ -31,19 +32,20 @@ use crate::wire::Destination;
 
 /// How often a server checks unfinished work.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// As [`CHECK_INTERVAL`], while its shard waits for that work, or the server for a renewal.
+/// Replaces [`CHECK_INTERVAL`] while the shard waits for the server's work, or the server waits for
+/// a lease renewal.
 pub(super) const SHORT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// For this long after the check of its lease, a server begins handlers in the same step.
+/// How long one lease check stays valid for starting further handlers in the same step.
 const STEP_TIME: Duration = Duration::from_millis(1);
 
 /// Runs a behavior while the lease of its shard lasts, and until the shard stops it.
 ///
-/// Callers reach the process directly, so some requests are in its mailbox when it ends. The process answers
-/// those that the behavior has begun, and then ends with the reason [`unserved`]. The callers that get that
-/// reason repeat their requests at the next server.
+/// Callers reach the process directly, so some requests are in its mailbox when it ends. The
+/// process answers those that the behavior has begun, and then ends with the reason [`unserved`].
+/// The callers that get that reason retry their requests on the next server.
 ///
-/// A server that is asked to stop begins no further request, and ends when those that it has begun are
-/// answered. So a hand-over does not wait for a queue, however long it is.
+/// A server that is asked to stop begins no further request, and ends when those that it has begun
+/// are answered. So a handover does not wait for a queue, however long it is.
 #[derive(Debug)]
 pub(super) struct KeyedProcess {
     kind: Arc<Kind>,
@@ -61,12 +63,12 @@ pub(super) struct KeyedProcess {
     timer: Option<(Instant, u64)>,
     /// The call that asks the node which of the begun requests have ended.
     question: Option<u64>,
-    /// The inputs that wait for a renewal, after a suspend of the machine. They are one message or request at
-    /// most, and signals. `None` while the server runs.
+    /// The inputs that wait for a lease renewal after the machine was suspended: signals, and at
+    /// most one message or request. `None` while the server runs.
     suspended: Option<VecDeque<Input>>,
-    /// The steady clock at the last check of the lease, in nanoseconds.
+    /// The monotonic clock at the last check of the lease, in nanoseconds.
     checked_at: u64,
-    /// The context of the call that starts the server, until the start begins.
+    /// The trace context of the call that starts the server, until the start begins.
     trace: Option<Box<TraceParent>>,
     _permit: Permit,
 }
@@ -145,8 +147,8 @@ impl KeyedProcess {
         true
     }
 
-    /// Lets the behavior handle what it has put aside. A handler may take long, so the next one begins in the
-    /// same step only if the clocks show that the check of the lease is still good.
+    /// Lets the behavior handle its deferred inputs. A handler may take long, so the next one
+    /// begins in the same step only if the clocks show that the last lease check is still valid.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
         while self.can_take_input(cx) {
@@ -180,8 +182,8 @@ impl KeyedProcess {
         if let Some(trace) = self.trace.take() {
             cx.set_trace(Some(*trace));
         }
-        // A behavior answers this when its `init` or `started` has returned. The request is no call of the
-        // node, so the limits of calls cannot fail a start.
+        // A behavior answers this when its `init` or `started` has returned. The request bypasses
+        // the node's call table, so the limits on calls cannot fail a start.
         let ProcessId { node, birth, serial: owner } = self.shard;
         let reply_to = ReplyTo { node, birth, request: RequestId { owner, number: 0 } };
         let payload = SystemRequest::Start.write().unwrap_or_default();
@@ -191,7 +193,8 @@ impl KeyedProcess {
         });
     }
 
-    /// Does what has waited for a renewal.
+    /// Resumes after a lease renewal: creates the server if needed, and handles the buffered
+    /// inputs.
     #[cold]
     fn catch_up(&mut self, cx: &mut ActorContext<'_>) {
         if self.server.is_none() {
@@ -201,7 +204,8 @@ impl KeyedProcess {
         self.replay(cx, inputs, Self::take);
     }
 
-    /// Passes on inputs that have waited here, except those that an earlier one revokes.
+    /// Passes buffered inputs to `take`. Skips an input if the handler of an earlier one has
+    /// revoked it, for example by canceling its timer.
     fn replay(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -219,12 +223,15 @@ impl KeyedProcess {
         }
     }
 
+    /// Handles one input: applies the gate, consumes internal messages, and passes the rest to the
+    /// behavior.
     #[inline]
     fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input) {
         match &mut input {
             Input::Request { reply_to, payload } => {
                 let nested = as_nested(payload).map(|it| payload.slice_ref(it));
-                // Also for a refused request: its caller locates the key again, so the shard need not wait for it.
+                // Record the arrival even if the request is refused: its caller locates the key
+                // again, so the shard need not wait for it.
                 self.activity().on_arrival(reply_to.node);
                 if !self.activity().gate().admits(nested.is_some()) {
                     return cx.refuse_request(*reply_to, Failure::NoProcess);
@@ -237,7 +244,7 @@ impl KeyedProcess {
             {
                 return self.check_work(cx);
             }
-            // The end of each step checks whether a wait is over.
+            // This is only a wakeup: `settle` checks for admission after each step.
             Input::Message { payload, .. } if ADMITTED.read::<u64>(payload).is_some() => return,
             Input::Message { .. } => self.activity().set_used(cx.now()),
             Input::Signal(Signal::Answer { number, result }) if self.question == Some(*number) => {
@@ -269,7 +276,8 @@ impl KeyedProcess {
         self.step_with(cx, None, run);
     }
 
-    /// As [`KeyedProcess::step`]. If the step begins a handler, that gets the ticket.
+    /// As [`KeyedProcess::step`]. If the step begins a handler, that handler holds the admission
+    /// ticket.
     #[inline]
     fn step_with(
         &mut self,
@@ -283,13 +291,13 @@ impl KeyedProcess {
         let now = cx.now();
         run(&mut **server, cx);
         let (handler, held) = server.progress();
-        // A timer that `terminate` sets is no reason for a restart.
+        // A timer that `terminate` sets must not cause a restart.
         if !server.is_ending() && (self.phase != Phase::Ending || server.due_input().is_some()) {
             self.activation.activity.set_kept(now, server.is_kept());
         }
         let end = self.read_effects(cx.me(), now, cx.effects_since(mark));
         if let Some((place, _)) = end {
-            // Effects behind the first end are ignored.
+            // Effects after the first `Effect::End` are ignored.
             cx.drop_effects_since(mark + place);
         }
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
@@ -310,12 +318,14 @@ impl KeyedProcess {
         } else {
             self.close(cx);
             self.phase = Phase::Crashed(Box::new(reason));
-            // A timer of zero comes behind what is in the mailbox.
+            // An immediate timer queues behind the requests in the mailbox, so they are refused
+            // before the exit.
             self.set_timer(cx, now);
         }
     }
 
-    /// Returns the place and the reason of the first end among the effects of the behavior.
+    /// Scans the behavior's effects to track its replies and mark its nested calls. Returns the
+    /// index and reason of the first [`Effect::End`].
     #[inline]
     fn read_effects(
         &mut self,
@@ -351,17 +361,18 @@ impl KeyedProcess {
         None
     }
 
-    /// Tells the shard what is unfinished.
+    /// Publishes the state of unfinished work to the shard, through [`Activity`].
     #[inline]
     fn publish(&self, now: Instant) {
         self.activity().set_work(self.work.oldest(), self.work.handler.is_some());
         self.activity().set_awaited(now, self.work.is_awaited());
     }
 
-    /// Asks which callers still wait, and judges a handler for which none does.
+    /// Asks the node which callers still wait. Reports or aborts a handler that has run too long
+    /// without a caller.
     fn check_work(&mut self, cx: &mut ActorContext<'_>) {
         if self.is_preempted() {
-            // The router may have been killed.
+            // The router normally polls admission control, but it may have been killed.
             self.kind.admission.poll(cx);
         }
         if self.work.is_awaited() && self.question.is_none() {
@@ -369,9 +380,9 @@ impl KeyedProcess {
         }
         let Activation { key, activity, .. } = &self.activation;
         let options = &self.kind.options;
-        // The shard limits a start and a stop.
+        // The shard enforces the timeouts for starting and stopping.
         let is_running = self.phase == Phase::Running && activity.stop_cause().is_none();
-        // A server that ends by itself gets the grace too.
+        // A server that ends by itself gets the grace period too.
         let is_ending = self.server.as_ref().is_some_and(|server| server.is_ending());
         let limit = if is_ending { Some(options.grace) } else { options.hang_limit };
         let handler = self.work.handler.as_mut().filter(|_| is_running);
@@ -384,12 +395,13 @@ impl KeyedProcess {
         }
     }
 
-    /// Does what follows from a step: ends the server if it is time, and watches unfinished work.
+    /// Runs after each step: handles deferred inputs, stops the server if that is due, and
+    /// schedules the next check of unfinished work.
     #[inline]
     fn settle(&mut self, cx: &mut ActorContext<'_>) {
         self.update_wait(cx);
         if self.activity().stop_cause().is_some() && self.activity().is_overdue() {
-            // They would use up the grace of the final write.
+            // Deferred timers would use up the grace period that the final write needs.
             self.server.iter_mut().for_each(|server| server.drop_held_timers());
         }
         self.take_due_inputs(cx);
@@ -400,7 +412,8 @@ impl KeyedProcess {
         {
             self.close(cx);
             self.phase = Phase::Ending;
-            // A behavior ends gracefully when its node asks, behind the messages that it holds.
+            // An exit signal from its own node makes a behavior stop gracefully, after its deferred
+            // messages.
             let from = ProcessId { serial: Serial::NODE, ..cx.me() };
             let exit = Input::Signal(Signal::Exit { from, reason: ExitReason::Shutdown });
             self.step(cx, |server, cx| server.handle(cx, exit));
@@ -436,8 +449,8 @@ impl KeyedProcess {
         }
     }
 
-    /// Tells the callers of the requests that wait behind a handler to locate the key again, unless the gate
-    /// admits them.
+    /// Refuses the deferred requests that the gate no longer admits, so that their callers locate
+    /// the key again.
     #[inline]
     fn refuse_held(&mut self, cx: &mut ActorContext<'_>) {
         let gate = self.activity().gate();
@@ -453,7 +466,8 @@ impl KeyedProcess {
         self.refuse_held(cx);
     }
 
-    /// Fails the requests that may have been carried out, and ends. The callers of all others repeat them.
+    /// Fails the requests that may have run, and exits. All other requests are retried by their
+    /// callers.
     fn end(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         self.close(cx);
         for request in [self.work.begun(), self.work.queued(|_| true)].concat() {
@@ -553,7 +567,7 @@ impl Actor for KeyedProcess {
         if self.server.is_none() {
             return cx.end(reason);
         }
-        // The effects from before the panic have not been looked at.
+        // The effects from before the panic have not been scanned yet.
         _ = self.read_effects(cx.me(), cx.now(), cx.effects_since(0));
         self.step(cx, |server, cx| server.panicked(cx, reason));
         self.settle(cx);

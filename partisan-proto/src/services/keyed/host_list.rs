@@ -34,7 +34,8 @@ const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two lists, and between two requests for one. Each host waits this much longer
 /// than the one before it.
 const STAGGER: Duration = Duration::from_millis(250);
-/// How long a router that is no host stays in the list, so that late news does not bring it back.
+/// How long a router that is not a host stays in the list, so that late news does not bring it
+/// back.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(300);
 
 /// What one router knows of all hosts.

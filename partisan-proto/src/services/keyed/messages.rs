@@ -1,4 +1,5 @@
-//! What callers, routers, shards and servers say to each other. All encodings are a part of the wire format.
+//! The messages between callers, routers, shards and servers. All encodings are part of the wire
+//! format.
 //!
 //! ```text
 //! request = nothing                         "does this node run a router?"; the answer is a `Presence`
@@ -41,7 +42,7 @@ const RESTART: u8 = 4;
 const PROBATION: u8 = 5;
 /// The encoding of [`Request::Probation`].
 pub(super) const PROBATION_REQUEST: &[u8] = &[PROBATION];
-/// The most keys in one request to restart them.
+/// The maximum number of keys in a [`Request::Restart`].
 pub(super) const MAX_RESTART_BATCH: usize = 128;
 /// The first byte of an `Ok`.
 const OK: u8 = 0;
@@ -50,7 +51,7 @@ pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks the message with which a shard stops a server. Nothing follows.
 pub(super) const STOP: Mark = Mark::new(*b"kx");
-/// Marks the message with which a server tells its shard that it has started. Its number follows.
+/// Marks the message with which a server tells its shard that it has started. Its serial follows.
 pub(super) const STARTED: Mark = Mark::new(*b"ks");
 
 /// The protocol of a [`KeyRouter`](super::KeyRouter) whose servers have the protocol `P`.
@@ -61,20 +62,20 @@ pub struct KeyedProtocol<P>(PhantomData<fn() -> P>);
 pub struct KeyedCall<C> {
     /// The key, of at most [`MAX_KEY`](super::MAX_KEY) bytes.
     pub key: String,
-    /// The router answers within this time. Give the call to the router no timeout of its own, or a longer
-    /// one: only the router knows whether the request has left.
+    /// The router answers within this time. Give the call to the router no timeout of its own, or a
+    /// longer one: only the router knows whether the request was forwarded, and so may have run.
     pub timeout: Duration,
     /// The call for the server.
     pub call: C,
 }
 
-/// A request of an operator to a [`KeyRouter`](super::KeyRouter). The answer is a `bool` in the postcard
-/// format: whether the node is drained.
+/// An operator's request to a [`KeyRouter`](super::KeyRouter). The answer is a `bool` in the
+/// postcard format: whether the node is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum HostRequest {
-    /// Move all shards to the other hosts, as for a join, and take no more. The answer comes when none is
-    /// left, or with [`HostRequest::Undrain`].
+    /// Move all shards to the other hosts, as for a join, and take no more. The answer comes when
+    /// none is left, or when [`HostRequest::Undrain`] cancels the drain.
     Drain,
     /// Take shards again.
     Undrain,
@@ -94,19 +95,20 @@ pub(super) enum Request {
     Probation,
 }
 
+/// A control request from a router to another router or to a shard.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Question {
-    /// The answer is the `Presence` of the receiver.
+    /// Announces the sender's [`Presence`]. The answer is the receiver's.
     Tell(Presence),
     /// The answer is a [`Found`]: the process to ask next. A shard that serves names itself.
     Find(ShardId),
-    /// The answer is a [`Found`]: the server of this key, which runs.
+    /// The answer is a [`Found`]: the key's running server.
     Locate(String),
 }
 
 pub(super) type Found = Result<ProcessId, KeyedError>;
 
-/// What a router says about itself.
+/// The state that a router announces to its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Presence {
     pub(super) router: ProcessId,
@@ -124,18 +126,18 @@ impl HostRequest {
 }
 
 impl Presence {
-    /// Routers of 0.1.2 count from 0, and only compare versions. So the version tells of which release a
-    /// router is, with no new message.
+    /// Routers of 0.1.2 count from 0, and only compare versions. Later routers start here, so the
+    /// version reveals a router's release without a new message.
     pub(super) const FIRST_VERSION: u64 = 1 << 32;
 
-    /// Whether the router proposes owners with bounded loads, and knows nested requests.
+    /// Whether the router proposes owners with bounded loads, and supports nested requests.
     pub(super) const fn is_since_0_1_3(&self) -> bool {
         self.version >= Self::FIRST_VERSION
     }
 
-    /// Whether a host is [ready](super::standby). This struct cannot grow, so a router adds
-    /// [`Presence::FIRST_VERSION`] to its version whenever the answer changes. Routers before 0.1.4
-    /// never do, and so count as ready.
+    /// Whether a host is [ready](super::standby). This struct's wire format is frozen, so a router
+    /// adds [`Presence::FIRST_VERSION`] to its version whenever its readiness changes. Routers
+    /// before 0.1.4 never do, and so count as ready.
     pub(super) const fn is_ready(&self) -> bool {
         let changes = (self.version / Self::FIRST_VERSION).saturating_sub(1);
         changes.is_multiple_of(2)
@@ -200,13 +202,13 @@ impl Question {
         write_behind(&[QUESTION], self).unwrap_or_default()
     }
 
-    /// Returns the number of the call.
+    /// Sends the question to `process`, and returns the number of the call.
     pub(super) fn ask(&self, cx: &mut ActorContext<'_>, process: ProcessId) -> u64 {
         cx.call(Server::Process(process.into()), self.write(), Some(QUESTION_TIMEOUT))
     }
 }
 
-/// Whether a request of a router is its own, and no call of the application that it passes on.
+/// Whether a router's request is internal, as opposed to an application call that it forwards.
 #[inline]
 pub(crate) fn is_question(request: &[u8]) -> bool {
     matches!(
@@ -236,7 +238,8 @@ pub(super) fn answer_call(
     }
 }
 
-/// Finds the error in the answer of a router to a [`KeyedCall`]. Reports show other calls at their servers.
+/// Decodes the error in a router's answer to a [`KeyedCall`], for reports. Successful calls are
+/// skipped, because reports show them at their servers.
 pub(super) fn unpack_error(payload: Payload<'_>) -> Vec<Meaning<'_>> {
     let Payload::Reply { request: [CALL, call @ ..], reply } = payload else { return Vec::new() };
     let key = postcard::from_bytes::<&str>(call).ok().filter(|_| reply.first() != Some(&OK));
@@ -250,8 +253,8 @@ pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {
     found.unwrap_or(Err(KeyedError::NotRunning))
 }
 
-/// The reason with which a server says that it has not begun any request that it leaves unanswered. It names
-/// the server, because a link passes a reason on to other processes.
+/// The exit reason that tells callers that their unanswered requests have not run, and are safe to
+/// retry. It names the server, because links propagate exit reasons to other processes.
 pub(super) fn unserved(server: ProcessId) -> ExitReason {
     let bytes = write_behind(b"keyed", &server).unwrap_or_default();
     ExitReason::shutdown_with(&bytes).unwrap_or(ExitReason::Kill)

@@ -1,4 +1,4 @@
-//! Keyed servers: one server for each key, somewhere in the cluster.
+//! Keyed servers (virtual actors): one server per key, somewhere in the cluster.
 //!
 //! A call names a key, such as a room or a user. The server of that key starts on demand, and stops when it
 //! is idle. Each node runs a [`LeaseServer`](super::leases::LeaseServer), and one [`KeyRouter`] for each kind
@@ -45,51 +45,55 @@
 //! }
 //! ```
 //!
-//! **Promised**, whatever happens to nodes and connections:
-//! 1. At most one server of a key takes inputs at a time. This rests on [leases](super::leases), and each
-//!    server compares the time with its lease before each step. After a suspend of its machine, it waits for a
+//! **Guarantees**, under any node or network failure:
+//! 1. At most one server of a key handles inputs at a time. This relies on [leases](super::leases):
+//!    a server checks its lease before each step. After its machine was suspended, it waits for a
 //!    renewal, and is killed if the lease may have expired ([`KeyedOptions::clocks`]).
 //! 2. Each [`Activation`] of a key has a greater fencing token than all before it.
-//! 3. A request is carried out at most once, and an error says whether it may have been
+//! 3. A request runs at most once, and an error says whether it may have run
 //!    ([`KeyedError::may_have_run`]).
-//! 4. A node that shuts down gracefully hands its shards over before it says goodbye, and no request fails because
-//!    of that. Within its [grace](KeyedOptions::grace), each server answers the requests that it has begun and
-//!    runs its `terminate`. All other requests go to the next server, which starts after that.
-//! 5. A move to a host that has joined ends no work for which a caller waits.
+//! 4. A node that shuts down gracefully hands its shards over before it disconnects, and no request
+//!    fails because of that. Within its [grace period](KeyedOptions::grace), each server answers
+//!    the requests that it has begun and runs its `terminate`. All other requests go to the next
+//!    server, which starts after that.
+//! 5. Rebalancing after a join never kills work whose caller still waits.
 //!
-//! **Not promised.**
+//! **Limits.**
 //! - The state and the timers of a server do not move with its shard, but see
 //!   [`KeyedOptions::restart_for_timers`].
-//! - A step that has begun may end after the lease. Guard the database with the fencing token.
-//! - A server that crashes or loses its lease gets no time for a last write.
-//! - A shard that stops or moves still serves the calls that handlers of keyed servers make themselves. A call by
-//!   way of another process, a task or a node of 0.1.2 waits for the next host. If the move waits for that very
-//!   handler, the handler is killed after the grace.
+//! - A step that has begun may finish after the lease has expired. Guard the database with the
+//!   fencing token.
+//! - A server that crashes or loses its lease gets no time for a final write.
+//! - A shard that stops or moves still serves calls made directly by the handlers of keyed servers.
+//!   A call made through another process, a task or a node of 0.1.2 waits for the next host. If the
+//!   move is itself waiting for the calling handler, that handler is killed after the grace period.
 //! - Nothing is relayed: callers, hosts and voters must be connected to each other, or reach each other
 //!   [on demand](crate::config::OnDemandConfig).
 //!
-//! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed, because nodes
-//! that disagreed about it would run a key twice. A rendezvous hash with bounded loads proposes the owner of a
-//! shard, and one lease for each shard decides. So there is no coordinator, and nodes that see different hosts
-//! only cause a delay. A shard is taken when a request needs it, and given up when it has no servers or another
-//! host is proposed.
+//! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed,
+//! because nodes that disagreed about it would run a key twice. Rendezvous hashing with bounded
+//! loads *proposes* a host for each shard, and that host owns the shard once it holds the shard's
+//! lease. So there is no coordinator, and nodes that see different hosts only cause a delay. A host
+//! acquires a shard when a request needs it, and releases it when the shard has no servers or
+//! another host is proposed.
 //!
 //! ```text
 //! router of the caller       router of the owner       process of the shard       server
-//! | Find(shard) -----------> | spawns ---------------> | gets lease and number
+//! | Find(shard) -----------> | spawns ---------------> | gets lease and token
 //! | Find(shard) --------------------------------------> |
 //! | Locate(key) --------------------------------------> | spawns ---------------> |
 //! | the call --------------------------------------------------------------------> |
 //! ```
 //!
-//! The router notes the server in its [`Locations`], so later calls take only the last step. A driver may
-//! share them, and call the server without the router.
+//! The router caches the server in its [`Locations`], so later calls take only the last step. A
+//! driver may share that cache, and call the server without the router.
 //!
 //! **Admission control.** The servers of a kind share a database and a few threads. So each host limits how
 //! many of them start, work and stop at once, and adapts those limits to their latency.
 //!
-//! **There are no casts.** A location may be out of date, and only the answer to a call tells the caller so. A
-//! cast to a server that has stopped would be lost silently. The price is an answer for each request.
+//! **There are no casts.** A location may be out of date, and only the answer to a call tells the
+//! caller so. A cast to a server that has stopped would be lost silently. So every request costs a
+//! reply.
 
 mod activation;
 mod admission;
@@ -144,17 +148,17 @@ use self::shared::{Activity, Tenure};
 use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
 use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
 
-/// The name of each router begins with this, and so does the name of the lease of each shard.
+/// The prefix of router names and of the names of shard leases.
 pub const KEYED_PREFIX: &str = "partisan-keyed-";
 /// The number of shards of each kind of server.
 pub const SHARDS: usize = 1 << u8::BITS;
 /// The longest key, in bytes.
 pub const MAX_KEY: usize = 255;
-/// The most requests that one router has taken and not answered.
+/// The maximum number of unanswered requests in one router.
 pub const MAX_WAITING: usize = 1 << 14;
-/// As [`MAX_WAITING`], in bytes. A single request may be longer.
+/// The maximum total size of a router's unanswered requests. A lone request may exceed it.
 pub const MAX_WAITING_BYTES: usize = 16 << 20;
-/// A server whose start takes this long from its admission is killed.
+/// A server is killed if it has not started this long after admission control let it begin.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`KeyedOptions::grace`].
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -179,7 +183,7 @@ pub struct KeyedOptions {
     clocks: ReadClocks,
 }
 
-/// Reads the clocks of a machine that can be suspended. It is no part of the comparison of options.
+/// Reads the clocks of a machine that can be suspended. Ignored when options are compared.
 #[derive(Clone, Default)]
 struct ReadClocks(Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>);
 
@@ -206,8 +210,9 @@ where
 pub struct Activation {
     /// The key.
     pub key: String,
-    /// Greater than the numbers of all earlier activations of this key, and less than 2⁶³. Pass it with each
-    /// write, and let the database refuse a lower number than it has seen for this key.
+    /// The fencing token. It is greater than the tokens of all earlier activations of this key, and
+    /// less than 2⁶³. Pass it with each write, and let the database reject a lower token than it
+    /// has seen for this key.
     pub fence: u64,
     activity: Arc<Activity>,
 }
@@ -241,8 +246,8 @@ impl Activation {
         activation
     }
 
-    /// Returns why the server is asked to end, once it is. Its `terminate` then gets the reason
-    /// [`Shutdown`](crate::ExitReason::Shutdown).
+    /// Returns why the server was asked to stop, or `None` if it was not. Its `terminate` then gets
+    /// the reason [`Shutdown`](crate::ExitReason::Shutdown).
     #[must_use]
     pub fn stop_cause(&self) -> Option<StopCause> {
         self.activity.stop_cause()
@@ -254,7 +259,8 @@ impl KeyedOptions {
     /// 131,072 of them.
     ///
     /// # Errors
-    /// If the name is no [`ProcessName`], or leaves no room for [`KEYED_PREFIX`] and four more bytes.
+    /// If the name is not a valid [`ProcessName`], or leaves no room for [`KEYED_PREFIX`] and four
+    /// more bytes.
     pub fn new(kind: &str) -> Result<Self, NameError> {
         ProcessName::new(kind)?;
         let router = ProcessName::new(&format!("{KEYED_PREFIX}{kind}"))?;
@@ -282,21 +288,22 @@ impl KeyedOptions {
         self
     }
 
-    /// Sets how long a server may take to end, at least 10 ms: for the requests that it has begun, and for its
-    /// `terminate`. Then it is killed. The default is [`STOP_TIMEOUT`].
+    /// Sets the grace period, at least 10 ms: how long a stopping server has to finish its running
+    /// requests and its `terminate` before it is killed. The default is [`STOP_TIMEOUT`].
     ///
-    /// When the node stops or leaves, all servers share one grace, which counts from then. So it must cover the
-    /// final writes of all of them. Otherwise stops are paced, and each server has a grace of its own. That counts
-    /// from its turn, or from when the caller of its last begun request has gone.
+    /// When the node stops or leaves, all servers share one grace period, counted from the start of
+    /// the shutdown. So it must cover the final writes of all of them. In other cases servers stop
+    /// a few at a time, and each has its own grace period. It begins at the server's turn to stop,
+    /// or when the last caller of a running request stops waiting.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));
         self
     }
 
-    /// Restarts a key on its next host if it had a timer set when its shard moved, so that `before_start` can
-    /// set the timer again. This covers joins, drains and graceful shutdowns, but no crash. Background timers
-    /// do not count.
+    /// Restarts a key on its next host if it had a timer set when its shard moved, so that
+    /// `before_start` can set the timer again. This covers joins, drains and graceful shutdowns,
+    /// but not crashes. Background timers do not count.
     ///
     /// Without this option, such a key starts again only at its next call.
     #[doc(alias("reminder", "remember_entities"))]
@@ -306,8 +313,9 @@ impl KeyedOptions {
         self
     }
 
-    /// Kills a server whose handler goes on for this long after its caller has gone. A handler of a message or a
-    /// timer has no caller from its beginning. The next call starts another server.
+    /// Kills a server whose handler goes on for this long after its caller has gone. A message or
+    /// timer has no caller, so the limit counts from the start of its handler. The next call starts
+    /// another server.
     ///
     /// By default there is no limit, and such a handler is only [reported](crate::processes::behaviour::Report::KeyHangs).
     #[must_use]
@@ -316,10 +324,10 @@ impl KeyedOptions {
         self
     }
 
-    /// Lets the servers notice a suspend of their machine; for drivers. `read` returns a reading for
-    /// [`Clocks`](super::leases::Clocks).
-    /// After a suspend, a server takes no step until the lease of its shard is renewed. The servers also time
-    /// their steps with these clocks, so that handlers that block their thread leave time for the node.
+    /// Lets a driver supply the clocks with which servers detect that their machine was suspended.
+    /// `read` returns a reading for [`Clocks`](super::leases::Clocks). After a suspend, a server
+    /// takes no step until the lease of its shard is renewed. The servers also time their steps
+    /// with these clocks, so that handlers that block their thread leave time for the node.
     #[must_use]
     pub fn clocks(
         mut self,
@@ -330,14 +338,16 @@ impl KeyedOptions {
     }
 
     /// Sets how many servers of this kind one node runs at most. Each counts as a process in the
-    /// node's [limits](crate::config::ProcessConfig), and takes none of its monitors and timers.
+    /// node's [limits](crate::config::ProcessConfig), but does not count toward the limits on
+    /// monitors and timers.
     #[must_use]
     pub const fn max_servers(mut self, servers: usize) -> Self {
         self.max_servers = servers;
         self
     }
 
-    /// Keeps the server of this key running, also without calls. That makes it a singleton of the cluster.
+    /// Keeps the server of this key running, even without calls, which makes it a cluster
+    /// singleton.
     ///
     /// # Errors
     /// [`KeyedError::KeyTooLong`].
@@ -363,8 +373,9 @@ impl KeyedOptions {
         &self.router.as_str()[KEYED_PREFIX.len()..]
     }
 
-    /// For how long after the start of a shutdown a shard may serve while it waits for its turn. In the last
-    /// [`STOP_TIMEOUT`] all callers wait for the next host, which the default timeout of a call outlasts.
+    /// How long into a shutdown a shard may keep serving while it waits for its turn to stop.
+    /// During the final [`STOP_TIMEOUT`] of the grace period, callers wait for the next host. That
+    /// wait is shorter than the default call timeout.
     const fn serving_time(&self) -> Duration {
         self.grace.saturating_sub(STOP_TIMEOUT)
     }

@@ -264,6 +264,8 @@ impl Peers {
         }
     }
 
+    /// Returns what another node's router has announced: directly if it is a neighbor, or else
+    /// through the host list.
     fn presence_of(&self, node: NodeId) -> Option<Presence> {
         match self.neighbors.get(&node) {
             Some(Some(peer)) => Some(peer.presence),

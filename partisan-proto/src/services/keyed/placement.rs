@@ -1,10 +1,12 @@
-//! The shards of this node: which ones it takes, and when it gives them up.
+//! Shard placement: which shards this node acquires, and when it hands them over.
 //!
-//! Nodes may disagree about the owner of a shard, because they see other hosts or run another version. Three
-//! rules keep such a shard available and in one place:
-//! - A host passes a question on only to a host with a lower score, so questions never go in a circle.
-//! - A host that is asked for a shard for [`AGREEMENT_TIMEOUT`] takes it, whichever host it proposes itself.
-//! - A host gives up shards only when the hosts change.
+//! Nodes may disagree about the owner of a shard, because they see different hosts or run different
+//! versions. Three rules keep such a shard available and in one place:
+//! - A host redirects a lookup only to a host with a lower rendezvous [`score`], so redirects
+//!   cannot loop.
+//! - A host that keeps getting lookups for a shard for [`AGREEMENT_TIMEOUT`] acquires it, even if
+//!   its own view assigns the shard elsewhere.
+//! - A host rebalances only when the set of hosts changes.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -27,7 +29,8 @@ use crate::processes::ActorContext;
 use crate::processes::overview::{Role, Router};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
-/// How long nodes may take to agree on the hosts. Questions with a longer pause between them count anew.
+/// How long nodes may take to agree on the hosts. A longer gap between two lookups restarts the
+/// wait.
 pub(super) const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts the shards for which this node is proposed, and hands over the others.
@@ -44,7 +47,8 @@ pub(super) struct Placement {
     asked: BTreeMap<ShardId, (Instant, Instant)>,
     is_drained: bool,
     is_leaving: bool,
-    /// In a shutdown, until when the shards that wait for their turn take calls.
+    /// In a shutdown, the time until which shards keep serving while they wait for their turn to
+    /// stop.
     serves_until: Option<Instant>,
     alarm: Alarm,
 }
@@ -93,7 +97,7 @@ impl Placement {
         self.shards.keys().copied().collect()
     }
 
-    /// Describes the routers of this node, of the connected ones, and of the listed hosts.
+    /// Describes the routers of this node, of connected nodes, and of the listed hosts.
     pub(super) fn routers(&self) -> Vec<Router> {
         let describe = |Presence { router, role, .. }| {
             let shards = (0..=ShardId::MAX).filter(|it| self.shares.owner(*it) == Some(router));
@@ -106,7 +110,7 @@ impl Placement {
         self.is_drained = is_drained && self.kind.is_some();
     }
 
-    /// Gives up all shards within their grace, and takes no more.
+    /// Hands over all shards within the grace period, and acquires no new ones.
     pub(super) fn leave(&mut self, cx: &mut ActorContext<'_>) {
         if !mem::replace(&mut self.is_leaving, true)
             && let Some(kind) = &self.kind
@@ -117,7 +121,8 @@ impl Placement {
         }
     }
 
-    /// Takes shards again as soon as the voters answer.
+    /// Resets the shutdown state after the node has left its cluster, because it may join again. It
+    /// becomes a host once it reaches a quorum of voters.
     pub(super) fn on_left(&mut self) {
         self.is_leaving = false;
         self.serves_until = None;
@@ -130,7 +135,7 @@ impl Placement {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }
-        // Without a host, a node that is cut off knows why.
+        // If there is no host, ask a router that lacks a quorum, because its error names the cause.
         let mut cut_off = self.peers.all().filter(|it| it.role == Role::CutOff).map(|it| it.router);
         let router = self.shares.owner(shard).or_else(|| match self.peers.me.role {
             Role::CutOff => Some(cx.me()),
@@ -143,7 +148,8 @@ impl Placement {
         }
     }
 
-    /// Returns the process of a shard on this node, which it may start, or the router to ask instead.
+    /// Returns the shard's local process, spawning it if the shard belongs here. Otherwise returns
+    /// the router to ask instead.
     pub(super) fn open(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
@@ -179,7 +185,8 @@ impl Placement {
                 let Some((&shard, _)) = ended else { return };
                 self.shards.remove(&shard);
                 self.standing.suspect();
-                // The node stops, and this router has started after the hand-over.
+                // The node is shutting down, but this router started too late to get the handover
+                // notice.
                 if *reason == ExitReason::Shutdown {
                     self.leave(cx);
                 }
@@ -188,7 +195,8 @@ impl Placement {
         }
     }
 
-    /// Does what follows from the last input.
+    /// Updates and announces this node's role, and tells the shards whether to move if the role or
+    /// the hosts have changed.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
         self.peers.run(cx);
         if let Some(kind) = self.kind.as_ref().filter(|_| !self.is_leaving) {
@@ -208,15 +216,15 @@ impl Placement {
         }
         if (is_new || role != before) && !self.is_leaving {
             for (shard, process) in &self.shards {
-                // Without any host, a shard stays as long as its lease.
+                // Without any host, a shard stays here until it loses its lease.
                 let is_elsewhere = self.shares.owner(*shard).is_some_and(|owner| owner != cx.me());
                 set_moving(cx, *process, is_elsewhere || self.is_drained);
             }
         }
     }
 
-    /// A host that is drained or on standby counts as a client. Unlike a node that leaves, it still gets
-    /// calls for its servers.
+    /// Returns the role to announce. A host that is drained or on standby counts as a client.
+    /// Unlike a node that leaves, it still gets calls for its servers.
     fn role(&mut self, cx: &mut ActorContext<'_>) -> Role {
         let has_ready_host = || self.peers.other_hosts().any(|host| host.is_ready());
         if self.is_leaving && self.serves_until.is_none() {
@@ -232,7 +240,8 @@ impl Placement {
         }
     }
 
-    /// Notes a question for the shard of another host.
+    /// Records a lookup for another host's shard. Returns whether such lookups have persisted for
+    /// [`AGREEMENT_TIMEOUT`].
     fn is_asked_for_long(&mut self, now: Instant, shard: ShardId) -> bool {
         let (first, last) = self.asked.entry(shard).or_insert((now, now));
         if now.since(mem::replace(last, now)) > AGREEMENT_TIMEOUT {

@@ -1,4 +1,5 @@
-//! The requests of a router: they wait until the server of their key is found, and then go there.
+//! A router's pending requests. Each waits until its key's server is located, and is then forwarded
+//! to it.
 
 mod route;
 
@@ -26,26 +27,26 @@ use crate::processes::ActorContext;
 use crate::processes::overview::CallStats;
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
-/// The backoff between two tries doubles from the first to the second of these.
+/// The bounds of the exponential backoff between retries.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
-/// The delay before a key that is kept running is looked for again.
+/// The delay before an always-on key is located again, which restarts its server.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
-/// How often the restart of a key may fail, [`START_PAUSE`] apart.
+/// The maximum number of attempts to restart a key, [`START_PAUSE`] apart.
 const MAX_RESTART_TRIES: u32 = 10;
 
 /// How often the router looks for calls whose callers have gone.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The requests that a router has taken and not answered.
+/// The requests that a router has accepted and not yet answered.
 ///
-/// One question finds a shard, and one the server of a key, however many requests wait for them. A request is
-/// sent again only if it is known that no server has begun it.
+/// Lookups are coalesced: all waiting requests share one [`Question`] per shard and one per key. A
+/// request is sent again only if it is known that no server has begun it.
 #[derive(Debug)]
 pub(super) struct Requests {
     pub(super) locations: Box<dyn SharedLocations>,
     pub(super) stats: CallStats<KeyedError>,
-    /// The caller whose calls the driver counts.
+    /// The caller that is excluded from `stats`, because the driver counts its calls.
     pub(super) uncounted: Option<ProcessId>,
     gauge: Gauge,
     entries: BTreeMap<u64, Entry>,
@@ -58,7 +59,7 @@ pub(super) struct Requests {
     /// What the open calls and monitors are for, by their numbers.
     open: BTreeMap<u64, Open>,
     agenda: Agenda<Task>,
-    /// A shard that has just found no host with a majority.
+    /// A shard whose lookup has just failed for lack of a quorum, until that is reported.
     wait: Option<ShardId>,
     /// Whether the agenda has a [`Task::Sweep`].
     is_sweeping: bool,
@@ -84,7 +85,7 @@ struct Call {
     _permit: Permit,
 }
 
-/// Each with the process that was asked.
+/// The purpose of an outstanding call or monitor, and its target process.
 #[derive(Debug)]
 enum Open {
     Find(ShardId, ProcessId),
@@ -125,7 +126,7 @@ impl Requests {
         self.calls > 0
     }
 
-    /// Reports and counts it if a shard has found no host with a majority.
+    /// Counts and reports a lookup that has failed for lack of a quorum, if there was one.
     pub(super) fn report_wait(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -137,7 +138,7 @@ impl Requests {
         }
     }
 
-    /// Takes a call, or refuses it at once.
+    /// Queues a call, or rejects it if the router is full or the key is too long.
     pub(super) fn on_call(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -219,7 +220,8 @@ impl Requests {
         }
     }
 
-    /// Fails the calls that have not left. The end of the router answers the others.
+    /// Fails the calls that have not been forwarded. The others may have run, so they fail with the
+    /// router's exit instead.
     pub(super) fn fail_waiting(&mut self, cx: &mut ActorContext<'_>) {
         for open in self.open.values() {
             if let Open::Entry(id, _) = open {
@@ -251,8 +253,9 @@ impl Requests {
             }
             (Open::Locate(key, asked), Signal::Answer { result, .. }) => {
                 let mut found = read_answer(asked, &result);
-                // A request to a node that leaves could be lost with its connection. A nested one goes all the
-                // same, because that node may wait for its caller.
+                // A request to a node that leaves could be lost with its connection. A nested
+                // request is sent anyway, because that node's handover may be waiting for its
+                // caller.
                 if peers.is_leaving(asked.node) {
                     if let Ok(server) = found {
                         self.send_nested(cx, peers, &key, server);
@@ -273,7 +276,7 @@ impl Requests {
         }
     }
 
-    /// Does what is due.
+    /// Runs the scheduled tasks that are due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, placement: &mut Placement) {
         while let Some(task) = self.agenda.take(cx) {
             match task {
@@ -321,6 +324,7 @@ impl Requests {
         }
     }
 
+    /// Starts the lookup of a shard, if any key still waits for it.
     fn search(&mut self, cx: &mut ActorContext<'_>, placement: &mut Placement, shard: ShardId) {
         let route = self.routes.entry(shard).or_default();
         if route.keys.is_empty() {
@@ -330,7 +334,8 @@ impl Requests {
         match placement.find(cx, shard) {
             Ok(process) => self.ask_for_shard(cx, &placement.peers, shard, process, cx.me().node),
             Err(error) => {
-                // No host is left, and the handlers that wait have only the grace.
+                // No host is left. Fail nested calls now, or their handlers would wait until they
+                // are killed.
                 let is_hopeless = error == KeyedError::NoHost && placement.is_leaving();
                 let waiting = route.keys.values_mut().filter(|_| is_hopeless);
                 let nested: Vec<_> = waiting.flat_map(|it| it.take_nested(&self.entries)).collect();
@@ -343,7 +348,7 @@ impl Requests {
         }
     }
 
-    /// Asks a process about a shard. The node `named_by` has just named that process.
+    /// Asks a process about a shard. `named_by` is the node that referred this router to it.
     fn ask_for_shard(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -353,7 +358,8 @@ impl Requests {
         named_by: NodeId,
     ) {
         let route = self.routes.entry(shard).or_default();
-        // On a node that answers, only a shard that waits for votes is silent.
+        // Choose the error to report if no answer comes. `named_by` has just answered, so a silent
+        // process there must be a shard that is waiting for votes.
         let cause = match process.node == named_by {
             true => KeyedError::NoMajority,
             false => KeyedError::Unreachable(process.node),
@@ -364,6 +370,8 @@ impl Requests {
         self.open.insert(number, Open::Find(shard, process));
     }
 
+    /// Handles the answer to [`Question::Find`]. A process that names itself is the shard, and any
+    /// other process is a redirect.
     fn on_shard_found(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -388,6 +396,8 @@ impl Requests {
         }
     }
 
+    /// Handles the answer to [`Question::Locate`]: forwards or fails the key's waiting entries, or
+    /// retries after a transient error.
     fn on_located(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -448,11 +458,12 @@ impl Requests {
         }
     }
 
+    /// Forwards an entry's call to `server`. An entry without a call monitors the server instead.
     fn send(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64, server: ProcessId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let number = match &mut entry.call {
             None => cx.monitor(server),
-            // It expires in this step, and is certain not to have run.
+            // Leave it to `Task::Expire`, whose error tells the caller that the call has not run.
             Some(call) if call.deadline <= cx.now() => return,
             Some(call) if cx.has_gone(&call.reply_to) => return self.forget(cx, id),
             Some(Call { reply_to, payload, deadline, sent, .. }) => {
@@ -469,7 +480,8 @@ impl Requests {
         self.open.insert(number, Open::Entry(id, server));
     }
 
-    /// Sends the nested entries that wait for a key, without noting its server for the others.
+    /// Sends the nested entries that wait for a key, without caching the server's location for
+    /// other calls.
     fn send_nested(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, key: &str, to: ProcessId) {
         let waiting = self.routes.get_mut(&shard_of(key)).and_then(|route| route.keys.get_mut(key));
         for id in waiting.map(|it| it.take_nested(&self.entries)).unwrap_or_default() {
@@ -502,7 +514,7 @@ impl Requests {
         }
     }
 
-    /// Fails a call that has not left, with the reason why it had to wait.
+    /// Fails a call that timed out before it was forwarded, with the reason why it had to wait.
     fn expire(&mut self, cx: &mut ActorContext<'_>, id: u64) {
         let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
         let route = self.routes.get(&shard_of(key));
@@ -520,6 +532,7 @@ impl Requests {
         }
     }
 
+    /// Drops the calls whose callers have stopped waiting.
     fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let calls = self.entries.iter().filter_map(|(id, it)| Some((*id, it.call.as_ref()?)));
         let gone = calls.filter(|(_, call)| cx.has_gone(&call.reply_to));
@@ -539,7 +552,7 @@ impl Requests {
         }
     }
 
-    /// Takes an entry from those that wait for the server of its key.
+    /// Removes an entry from its key's wait list.
     fn stop_waiting(&mut self, id: u64) {
         if let Some(Entry { key, .. }) = self.entries.get(&id)
             && let Some(route) = self.routes.get_mut(&shard_of(key))
@@ -567,6 +580,7 @@ impl Requests {
         Some((key, call))
     }
 
+    /// Counts a canceled call, unless the driver keeps the statistics for its caller.
     fn count_cancel(&mut self, call: ReplyTo) {
         if self.uncounted != Some(call.caller()) {
             self.stats.on_cancel();
@@ -607,7 +621,7 @@ const fn is_transient(error: &KeyedError) -> bool {
     matches!(error, NotRunning | Starting | Stopping | Unreachable(_) | TooManyWaiting | Failed(_))
 }
 
-/// Counts a try, and returns the backoff before the next. The first is repeated at once.
+/// Counts a try, and returns the backoff before the next. The first retry is immediate.
 fn backoff(tries: &mut u32) -> Duration {
     let doublings = tries.checked_sub(1);
     *tries = tries.saturating_add(1);

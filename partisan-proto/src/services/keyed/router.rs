@@ -1,4 +1,5 @@
-//! The process of a node for one kind of keyed servers.
+//! The router: one process per node and kind of keyed servers, which routes calls and manages the
+//! local shards.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -26,19 +27,20 @@ use crate::processes::overview::{self, KeyedDetails, Overview};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo};
 
-/// How long a router that goes waits for its peers to learn of it, and for its calls. A node gives it five
-/// seconds.
+/// How long a leaving router waits for its peers to learn that it is leaving.
 const PEERS_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long a leaving router waits for its calls to finish. The node allows it five seconds.
 const CALLS_TIMEOUT: Duration = Duration::from_millis(4_500);
-/// How long it waits for its calls while no host is left.
+/// Replaces [`CALLS_TIMEOUT`] when no host is left.
 const LAST_CALLS_TIMEOUT: Duration = Duration::from_millis(800);
-/// The most requests that wait for a drain. One more fails the oldest, whose caller has probably gone.
+/// The maximum number of pending drain requests. A further request fails the oldest, whose caller
+/// has probably gone.
 pub(super) const MAX_DRAINS: usize = 64;
 /// How long a router stays after all others know that it leaves. Their callers may have looked up a server
 /// just before. Such a request must find the node, and learn that it was not carried out.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// Routes the calls of one node to the servers of their keys, and runs the share of this node. See the
+/// Routes the calls of one node to the servers of their keys, and runs this node's shards. See the
 /// [module](super).
 ///
 /// Spawn it under [`KeyedOptions::router_name`].
@@ -54,12 +56,13 @@ pub struct KeyRouter {
     placement: Option<Placement>,
     /// When the router was asked to end.
     ending_since: Option<Instant>,
-    /// The notice of the node that the router has yet to confirm, and its time.
+    /// The handover notice that the router has yet to confirm to its node, and when it arrived.
     notice: Option<(Notice, Instant)>,
     /// The requests that wait for the end of a drain.
     drains: VecDeque<ReplyTo>,
     restarts: Restarts,
-    /// The counts of killed servers and of shed requests that reports have covered.
+    /// The counts of killed servers and of shed requests at the last check, so that only increases
+    /// are reported.
     reported_kills: usize,
     reported_shed: usize,
     next_overload_report: Instant,
@@ -109,8 +112,9 @@ impl KeyRouter {
         self
     }
 
-    /// Leaves the calls of this process out of the overview. A driver that calls servers directly counts all its
-    /// calls in its own [`CallStats`](overview::CallStats), because the router sees only some of them.
+    /// Excludes the calls of `caller` from the overview. A driver that calls servers directly
+    /// counts all its calls in its own [`CallStats`](overview::CallStats), because the router sees
+    /// only some of them.
     #[must_use]
     pub const fn not_counting(mut self, caller: ProcessId) -> Self {
         self.requests.uncounted = Some(caller);
@@ -134,7 +138,7 @@ impl KeyRouter {
         config.on_demand.enabled && !config.manager.is_full_mesh()
     }
 
-    /// Returns the counts of this node, which stay up to date.
+    /// Returns a handle to this node's live counters.
     #[must_use]
     pub fn counts(&self) -> KeyedCounts {
         self.counts.clone()
@@ -212,7 +216,8 @@ impl KeyRouter {
         }
     }
 
-    /// Does what follows from the last input.
+    /// Runs after each input: advances placement and requests, then completes a drain or shutdown
+    /// once no shard is left.
     fn run(&mut self, cx: &mut ActorContext<'_>) {
         let Some(placement) = &mut self.placement else { return };
         for node in mem::take(&mut placement.peers.stale) {
@@ -262,7 +267,8 @@ impl KeyRouter {
         }
     }
 
-    /// Sums up the servers that a hand-over has killed, once it is over.
+    /// Reports how many servers were killed since the last report. Deferred during a handover, so
+    /// that it causes only one report.
     fn report_kills(&mut self, cx: &mut ActorContext<'_>) {
         let killed = self.counts.killed();
         let servers = killed.wrapping_sub(mem::replace(&mut self.reported_kills, killed));
@@ -271,7 +277,8 @@ impl KeyRouter {
         }
     }
 
-    /// Whether a router without shards needs its peers no more, or has waited for them long enough.
+    /// Whether a router without shards may leave: its peers know of it and its calls have finished,
+    /// or those waits have timed out. Otherwise sets a timer.
     fn can_go(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
         let Some(placement) = &self.placement else { return true };
         let rtt = cx.rtt();

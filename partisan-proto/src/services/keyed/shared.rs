@@ -1,8 +1,8 @@
-//! What the processes of one kind of keyed servers share within a node.
+//! State that the processes of one kind of keyed servers share within a node.
 //!
-//! The end of a lease, the last use of a server and the counts are atomic numbers. With messages instead, each
-//! renewal would wake every server, each server would need a timer, and a server would learn too late that
-//! its shard has ended.
+//! The lease's expiry, each server's last use and the counters are atomics. With messages instead,
+//! each renewal would wake every server, each server would need a timer, and a server would learn
+//! too late that its shard has ended.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -23,7 +23,7 @@ use crate::types::{Duration, Instant, NodeId, ReplyTo};
 
 /// The shortest time between two reports of a lasting condition, in seconds.
 pub(super) const REPORT_INTERVAL: usize = 10;
-/// Stands for no time, among milliseconds.
+/// Represents `None` in an atomic that holds a time in milliseconds.
 const NO_TIME: usize = usize::MAX;
 
 /// The live counts of one kind of keyed servers on one node. Reading them takes no lock and no call.
@@ -45,7 +45,7 @@ struct Totals {
     crashes: AtomicUsize,
     killed: AtomicUsize,
     shed: AtomicUsize,
-    /// The earliest second for the next report of a wait.
+    /// The earliest time, in seconds, of the next [`Report::ShardWaits`].
     next_wait_report: AtomicUsize,
 }
 
@@ -65,21 +65,23 @@ pub(super) struct Kind {
     pub(super) describe: fn() -> Description,
 }
 
-/// A behavior of any type.
+/// A type-erased [`Behaviour`].
 pub(super) trait Hosted: Actor {
-    /// Returns the number of the handler that waits, and how many requests the behavior has put aside.
+    /// Returns the number of the pending async handler, and how many requests the behavior has
+    /// deferred.
     fn progress(&self) -> (Option<u64>, usize);
 
-    /// Whether the handler that waits is the last one.
+    /// Whether the server exits when its pending handler returns.
     fn is_ending(&self) -> bool;
 
     /// See [`Engine::is_kept`].
     fn is_kept(&self) -> bool;
 
-    /// Removes those of these requests that the behavior has put aside and not begun, and returns them.
+    /// Removes and returns each of `requests` that the behavior has deferred and not yet begun.
     fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
 
-    /// Makes the answer to a request that does not decode prove that the request was not begun.
+    /// Makes the behavior reject an undecodable request with an error that proves that it has not
+    /// run.
     fn mark_refusals(&mut self);
 
     /// See [`Behaviour::pace`].
@@ -91,17 +93,17 @@ pub(super) trait Hosted: Actor {
     /// See [`Behaviour::drop_held_timers`].
     fn drop_held_timers(&mut self);
 
-    /// The first input that the behavior has put aside, if it can handle one now.
+    /// The first deferred input, if the behavior can handle it now.
     fn due_input(&self) -> Option<&Input>;
 
     /// See [`Behaviour::class_of_due_input`].
     fn class_of_due_input(&self) -> Option<CallClass>;
 
-    /// Handles that input.
+    /// Handles the input that [`Self::due_input`] returns.
     fn take_due_input(&mut self, cx: &mut ActorContext<'_>);
 }
 
-/// The time until which the servers of a shard may work.
+/// The validity period of a shard's lease. Its servers may run only within it.
 #[derive(Debug)]
 pub(super) struct Tenure {
     began: Instant,
@@ -113,12 +115,13 @@ pub(super) struct Tenure {
     offset: AtomicUsize,
 }
 
-/// What a server and its shard know of each other. Times are milliseconds of the tenure.
+/// State shared between a server and its shard. Times are milliseconds since the [`Tenure`] began.
 #[derive(Debug)]
 pub(super) struct Activity {
     pub(super) tenure: Arc<Tenure>,
     used_at: AtomicUsize,
-    /// The `used_at` for which the shard has found the idle time to be over. A later use makes it stale.
+    /// The value of `used_at` when the shard saw the idle timeout expire. The server is overdue
+    /// while the two are equal.
     overdue_for: AtomicUsize,
     busy_since: AtomicUsize,
     /// [`NO_TIME`] while the caller of a begun request waits.
@@ -139,7 +142,7 @@ pub(super) enum Gate {
     /// Only [nested](super::local) ones.
     Nested,
     Closed,
-    /// Closed for good.
+    /// Closed permanently.
     Final,
 }
 
@@ -150,7 +153,7 @@ impl KeyedCounts {
         self.shards.get()
     }
 
-    /// Returns how many of those shards wait to move to another host.
+    /// Returns how many of this node's shards wait to move to another host.
     #[must_use]
     pub fn moving(&self) -> usize {
         self.moving.get()
@@ -162,7 +165,7 @@ impl KeyedCounts {
         self.servers.get()
     }
 
-    /// Returns how many requests the router of this node has taken and not answered.
+    /// Returns how many requests the router of this node has accepted and not yet answered.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.get()
@@ -186,8 +189,9 @@ impl KeyedCounts {
         self.totals.crashes.load(Relaxed)
     }
 
-    /// Returns how many of the [crashes](Self::crashes) were kills at the end of the
-    /// [grace](KeyedOptions::grace), in a shutdown, a move or an idle stop. Each may have lost a final write.
+    /// Returns how many of the [crashes](Self::crashes) were kills at the end of the [grace
+    /// period](KeyedOptions::grace), in a shutdown, a move or an idle stop. Each may have lost a
+    /// final write.
     #[must_use]
     pub fn killed(&self) -> usize {
         self.totals.killed.load(Relaxed)
@@ -208,8 +212,8 @@ impl KeyedCounts {
         self.totals.is_alone.store(is_alone, Relaxed);
     }
 
-    /// Reports no wait for a while. At a start the node has yet to meet the voters, and they may give no votes
-    /// for the length of a lease.
+    /// Suppresses [`Report::ShardWaits`] at startup, when waits are normal: the node has yet to
+    /// reach the voters, and they may not vote for one lease length.
     pub(super) fn begin(&self, now: Instant) {
         let second = now.since(Instant::ZERO).as_secs() as usize;
         self.totals.next_wait_report.store(second.saturating_add(2 * REPORT_INTERVAL), Relaxed);
@@ -228,7 +232,8 @@ impl KeyedCounts {
         self.totals.shed.fetch_add(1, Relaxed);
     }
 
-    /// Counts a wait for votes. One report stands for all shards, which try several times a second.
+    /// Counts a wait for votes. The report is rate-limited across all shards, because each retries
+    /// several times a second.
     pub(super) fn note_wait(
         &self,
         cx: &mut ActorContext<'_>,
@@ -249,7 +254,7 @@ impl Gauge {
         self.0.load(Relaxed)
     }
 
-    /// Counts one more, unless there are `max` already.
+    /// Increments the gauge until the permit is dropped. Returns `None` if it has reached `max`.
     pub(super) fn take(&self, max: usize) -> Option<Permit> {
         let before = self.0.fetch_add(1, Relaxed);
         let permit = Permit(self.clone());
@@ -323,7 +328,8 @@ impl Tenure {
         Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
     }
 
-    /// Returns `false` if the time does not fit, which takes 49 days on a machine with 32 bits.
+    /// Extends the tenure to `until`. Returns `false` on overflow, which takes 49 days on a 32-bit
+    /// machine.
     pub(super) fn extend(&self, until: Instant) -> bool {
         let length = usize::try_from(until.since(self.began).as_millis());
         length.map(|length| self.length.store(length, Release)).is_ok()
@@ -338,13 +344,14 @@ impl Tenure {
         self.millis(now) < self.length.load(Acquire)
     }
 
-    /// Says at which offset of the clocks the length holds. With `None` it holds at none.
+    /// Records the offset between the wall and monotonic clocks at a renewal. `None` marks the
+    /// tenure as untrusted, because the machine may have been suspended.
     pub(super) fn trust(&self, offset: Option<Offset>) {
         offset.into_iter().for_each(|Offset(offset)| self.offset.store(offset, Release));
         self.is_trusted.store(offset.is_some(), Release);
     }
 
-    /// Whether the machine was not suspended since the last renewal, if its clocks have this offset now.
+    /// Whether the clocks' current `offset` shows that there was no suspend since the last renewal.
     #[inline]
     pub(super) fn is_trusted(&self, offset: Offset) -> bool {
         self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
@@ -381,7 +388,8 @@ impl Activity {
         }
     }
 
-    /// Returns when the server was last used. `None` while a caller waits for it, or a timer keeps it.
+    /// Returns when the server was last used. `None` while a caller waits for it, or a timer keeps
+    /// it alive.
     pub(super) fn last_used(&self) -> Option<Instant> {
         if self.is_kept() || self.awaited_until().is_none() {
             return None;
@@ -389,7 +397,8 @@ impl Activity {
         self.tenure.time(&self.used_at)
     }
 
-    /// Notes that the idle time after this use is over, while background work goes on.
+    /// Records that the idle timeout since `last_used` has expired while background work is still
+    /// running.
     pub(super) fn set_overdue(&self, last_used: Instant) {
         self.overdue_for.store(self.tenure.millis(last_used), Relaxed);
     }
@@ -405,7 +414,7 @@ impl Activity {
         self.is_kept.load(Acquire)
     }
 
-    /// The idle time begins when no timer keeps the server any more.
+    /// Sets whether a timer keeps the server alive. A change restarts the idle timeout.
     #[inline]
     pub(super) fn set_kept(&self, now: Instant, is_kept: bool) {
         if is_kept != self.is_kept() {
@@ -419,12 +428,13 @@ impl Activity {
         self.tenure.time(&self.busy_since)
     }
 
-    /// Returns when the caller of a begun request last waited. `None` while one does.
+    /// Returns when the last caller of a running request stopped waiting, or `None` if one still
+    /// waits.
     pub(super) fn awaited_until(&self) -> Option<Instant> {
         self.tenure.time(&self.awaited_until)
     }
 
-    /// Whether a handler waits, so that further requests would wait too.
+    /// Whether an async handler is pending, so that further requests would queue behind it.
     pub(super) fn has_handler(&self) -> bool {
         self.has_handler.load(Relaxed)
     }
@@ -449,12 +459,12 @@ impl Activity {
         }
     }
 
-    /// Notes that a node has located the server.
+    /// Records that `node` has located the server, so its call may be in flight.
     pub(super) fn expect(&self, node: NodeId) {
         self.expected.fetch_or(bit_of(node), Relaxed);
     }
 
-    /// Notes that the server has taken a request of a node.
+    /// Records that a request from `node` has arrived.
     #[inline]
     pub(super) fn on_arrival(&self, node: NodeId) {
         if self.expects_callers() {
@@ -473,7 +483,8 @@ impl Activity {
             [usize::from(self.gate.load(Acquire) & 3)]
     }
 
-    /// Sets the gate from the next step of the server on, also for the requests in its mailbox.
+    /// Sets the gate, unless it is [`Gate::Final`]. It applies from the server's next step, even to
+    /// requests already in its mailbox.
     pub(super) fn set_gate(&self, gate: Gate) {
         let change = |before| (before != Gate::Final as u8).then_some(gate as u8);
         _ = self.gate.fetch_update(Release, Relaxed, change);

@@ -1,7 +1,8 @@
-//! Whether the voters would give this node a lease.
+//! A periodic check that this node can reach a quorum of voters, and so can acquire leases.
 //!
-//! A node is a host only while they would. Otherwise it would be proposed for shards that it cannot get, for
-//! example right after its start. The lease server may begin to refuse at any time, so the check repeats.
+//! A node is a host only while the check passes. Otherwise it would be proposed for shards that it
+//! cannot get, for example right after its start. The lease server may begin to refuse at any time,
+//! so the check repeats.
 
 use super::KeyedError;
 use super::agenda::Alarm;
@@ -11,15 +12,17 @@ use crate::processes::behaviour::Pending;
 use crate::services::leases::{LeaseCall, LeaseReply, LeaseServer};
 use crate::types::{Duration, Instant, ProcessName};
 
-/// The time between two checks while the quorum may be lost, and otherwise.
+/// The interval between checks while the quorum may be lost.
 const SHORT_INTERVAL: Duration = Duration::from_millis(200);
+/// The normal interval between checks.
 const LONG_INTERVAL: Duration = Duration::from_millis(800);
 
-/// Asks the lease server of this node about a lease that nobody holds.
+/// Probes the quorum by asking the local lease server for the holder of a lease that nobody holds.
 #[derive(Debug, Default)]
 pub(super) struct Standing {
     is_good: bool,
-    /// Whether the last check has failed. One failure alone moves no shard: it may be one late answer.
+    /// Whether the last check has failed. A single failure moves no shards, because its cause may
+    /// be just one late answer.
     has_failed: bool,
     is_suspected: bool,
     /// The cause of the last failure, if the lease server has named one.

@@ -33,8 +33,8 @@ use crate::types::{
     Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
 };
 
-/// Votes for processes of all nodes, and holds the leases of those of its own. See the
-/// [module](super).
+/// Votes on lease requests from all nodes, and acquires and renews the leases of local processes.
+/// See the [module](super).
 #[derive(Debug)]
 #[doc(alias("lock", "leader election"))]
 pub struct LeaseServer {
@@ -108,7 +108,7 @@ struct Waiter {
 }
 
 impl LeaseServer {
-    /// Creates the lease server of a node. A node that is not a voter can hold leases all the same.
+    /// Creates the lease server of a node. A node that is not a voter can still hold leases.
     #[must_use]
     pub fn new(options: LeaseOptions) -> Self {
         Self {

@@ -167,7 +167,7 @@ impl Admission {
         self.state.lock().window(Stage::Handler).is_slow(class)
     }
 
-    /// Notes that a caller gave up while its job waited, which proves an overload.
+    /// Records that a caller gave up while its job waited, which proves an overload.
     pub(super) fn on_expired(&self, stage: Stage, waited: Duration) {
         let mut state = self.state.lock();
         state.window(stage).queue.on_expired(waited);
@@ -298,7 +298,7 @@ impl State {
             return Some(SLICE_GAP);
         }
         let has_waiters = self.windows.iter().any(|window| !window.queue.is_empty());
-        // That limit must lift even if no further handler comes.
+        // The limit on handlers must lift even if no further handler comes.
         let limits_handlers = self.windows[Stage::Handler as usize].limit.is_set();
         (has_waiters || limits_handlers || self.slice.is_in_use()).then_some(POLL_INTERVAL)
     }

@@ -41,7 +41,7 @@ pub(crate) enum Priority {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiter {
     pub(super) process: Serial,
-    /// `Some` if this is no job itself, but reserves room for so many of [`Priority::High`].
+    /// `Some` if this is not a job, but a reservation for that many jobs of [`Priority::High`].
     pub(super) reservation: Option<usize>,
 }
 
@@ -74,6 +74,8 @@ impl Queue {
         self.waiters.insert(place, waiter);
     }
 
+    /// Removes the next waiter. The order is FIFO, but LIFO during an overload unless a waiter has
+    /// high priority.
     pub(super) fn pop(&mut self) -> Option<(Place, Waiter)> {
         let is_lifo = self.futile_wait.is_some() && self.priority()? != Priority::High;
         let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };

@@ -44,7 +44,7 @@ pub(super) struct Measurement {
 }
 
 impl Saturation {
-    /// Notes a job that has ended while `in_flight` others go on.
+    /// Records a job that has ended while `in_flight` others are still running.
     pub(super) fn on_finished(
         &mut self,
         now: Instant,
@@ -75,6 +75,8 @@ impl Saturation {
         })
     }
 
+    /// Tracks whether the minimum latency rises with concurrency. After [`RISES`] rises, returns
+    /// the latency from before the first.
     fn compare(&mut self, fastest: Sample, in_flight: usize) -> Option<Duration> {
         let latency = fastest.latency;
         let is_piling_up = in_flight > fastest.in_flight + fastest.in_flight / 5;

@@ -9,7 +9,7 @@ use super::saturation::SLOW;
 use crate::processes::call::CallClass;
 use crate::types::{Duration, Instant};
 
-/// A limit under which no job has had to wait for this long is out of date, and starts anew.
+/// A limit under which no job has had to wait for this long is out of date, and is reset.
 const RESET_AFTER: Duration = Duration::from_secs(5);
 /// A class counts as fast again after this many fast jobs in a row.
 const FAST_STREAK: u8 = 16;
@@ -24,7 +24,7 @@ pub(super) struct Window {
     counted: BTreeSet<(Instant, u64)>,
     reservations: BTreeMap<u64, usize>,
     classes: BTreeMap<CallClass, Class>,
-    /// When a job last had to wait or was late, or the limit started anew.
+    /// When a job last had to wait or was late, or the limit was reset.
     needed_at: Instant,
 }
 
