@@ -312,7 +312,8 @@ impl Limit {
     /// another host has backed off. But where jobs differ widely, two medians are rarely equal.
     fn is_no_slower_than(&self, before: Duration) -> bool {
         let latency = self.median_latency();
-        latency.abs_diff(before) <= before / 32 || (latency < before && !self.are_jobs_queueing())
+        latency.abs_diff(before) <= before / 32
+            || (latency < before + before / 8 && !self.are_jobs_queueing())
     }
 
     /// Admits more stops of a shutdown, unless they are seen to queue.

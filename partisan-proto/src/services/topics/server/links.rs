@@ -80,6 +80,7 @@ impl TopicServer {
         self.subscriptions.report_gap_if(cx, has_gap);
     }
 
+    /// Reports a gap if a lost node has left the membership, because it may never return.
     pub(super) fn on_members(&mut self, cx: &mut ActorContext<'_>, members: &[Member]) {
         let members = members.iter().map(|it| (it.spec.id(), it.incarnation)).collect();
         let is_reachable = |node| {
