@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use partisan_proto::config::StaticConfig;
+use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
@@ -184,7 +184,7 @@ fn clients_that_were_cut_off_together_move_no_shard_when_they_return() {
 #[test]
 fn servers_behind_nodes_without_one_do_not_expire() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-        let config = Config { manager: StaticConfig::default().into(), ..Config::default() };
+        let config = Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
         let line =
             LocalCluster::builder(5).config(config).driver(simulation.driver()).start().await?;
         for number in 1..5 {
