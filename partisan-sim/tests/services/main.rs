@@ -42,6 +42,7 @@ mod everything;
 mod faults;
 mod flow;
 mod keyed;
+mod lag;
 mod lanes;
 mod limits;
 mod machines;

@@ -17,6 +17,7 @@ use partisan_proto::processes::host::{
     Dispatcher, Intake, Runner, Scope, Step, catch_panic, caught, is_service,
 };
 use partisan_proto::processes::keyed::KeyedError;
+use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::sync::oneshot;
@@ -33,6 +34,9 @@ use crate::driver::processes::spawn::{Task, task};
 use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
+
+/// How many more inputs the lease server handles in one visit to the event loop.
+const MAX_INPUTS_PER_VISIT: usize = 256;
 
 /// # Actors
 impl Node {
@@ -101,6 +105,7 @@ pub(super) struct ActorTask {
     pub(super) waits: Option<Box<Waits>>,
     /// Whether the actor must visit the event loop before it goes on.
     pub(super) needs_loop: bool,
+    is_lease_server: bool,
     /// Why the task ends, now that the output has left.
     pub(super) end: Option<Box<ExitReason>>,
 }
@@ -134,8 +139,15 @@ pub(crate) fn actor_task(
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
     runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));
-    let mut actor =
-        Box::new(ActorTask { process, runner, effects, waits: None, needs_loop: false, end: None });
+    let mut actor = Box::new(ActorTask {
+        process,
+        runner,
+        effects,
+        waits: None,
+        needs_loop: false,
+        is_lease_server: name.is_some_and(|name| name.as_str() == LEASE_SERVER),
+        end: None,
+    });
     let code = async move {
         actor.step(Runner::start);
         loop {
@@ -266,10 +278,35 @@ impl ActorTask {
         let (back, returned) = oneshot::channel();
         self.process.operations().clone().run(move |event_loop| {
             self.perform_in(event_loop);
+            if self.is_lease_server {
+                self.catch_up_in(event_loop);
+            }
             // If the task was aborted, the actor is dropped here.
             caught(|| drop(back.send(self)));
         });
         returned
+    }
+
+    /// Handles the waiting inputs without leaving the event loop. Under load nearly every step needs a
+    /// visit, and each visit waits twice in the run queue. Behind one request from each of a hundred
+    /// shards, a renewal would come too late.
+    fn catch_up_in(&mut self, event_loop: &mut EventLoop) {
+        for _ in 0..MAX_INPUTS_PER_VISIT {
+            let state = self.process.state();
+            let is_running =
+                !state.is_gone() && !state.must_end() && self.runner.output().is_idle();
+            if !is_running
+                || !matches!(self.runner.intake(), Intake::All)
+                || !self.process.has_entry()
+            {
+                return;
+            }
+            self.handle_next();
+            self.runner.drop_if_ended(&mut self.effects, catch_panic);
+            // The timers of this step must not count from before it began.
+            event_loop.now = event_loop.driver.clock();
+            self.perform_in(event_loop);
+        }
     }
 
     fn perform_in(&mut self, event_loop: &mut EventLoop) {

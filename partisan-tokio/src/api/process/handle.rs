@@ -156,6 +156,14 @@ impl Process {
         if self.taken.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
     }
 
+    /// As [`Process::poll_entry`], without registering a waker.
+    pub(crate) fn has_entry(&mut self) -> bool {
+        if self.taken.is_empty() {
+            self.state.mailbox.take(&mut self.taken, Load::default(), None);
+        }
+        !self.taken.is_empty()
+    }
+
     /// As [`Process::poll_entry`], for an actor that takes no new work.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
         self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)

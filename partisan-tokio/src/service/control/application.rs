@@ -131,7 +131,7 @@ fn refusal(name: &str, error: &RequestError) -> String {
 
 #[cfg(test)]
 mod tests {
-    use partisan_proto::config::{OnDemandConfig, StaticConfig};
+    use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
 
     use super::*;
     use crate::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
@@ -152,7 +152,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_shard_of_a_key_is_found_on_a_host_that_is_not_a_neighbor() {
-        let manager = StaticConfig::default().into();
+        let manager = ManagerConfig::Static(StaticConfig::default());
         let config = Config { manager, on_demand: OnDemandConfig::enabled(), ..Config::default() };
         let cluster = LocalCluster::builder(3).config(config).start().await.unwrap();
         let [host, client, asker] = cluster.nodes() else { unreachable!() };
