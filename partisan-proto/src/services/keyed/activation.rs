@@ -1,5 +1,10 @@
 //! The process of one keyed server. It wraps the application's behavior, and enforces the lease,
 //! admission control and graceful stops.
+//!
+//! A *step* is one run of the behavior, up to its next await. Inputs that cannot be handled yet are
+//! *deferred* (held) inside the behavior, and the first is *due* when no handler runs. The shard
+//! closes the server's *gate* to keep it from beginning requests. A *nested* request comes from the
+//! handler of a keyed server.
 
 mod pacing;
 
@@ -70,6 +75,7 @@ pub(super) struct KeyedProcess {
     checked_at: u64,
     /// The trace context of the call that starts the server, until the start begins.
     trace: Option<Box<TraceParent>>,
+    /// Counts this server toward the node's `max_servers`.
     _permit: Permit,
 }
 
@@ -110,6 +116,7 @@ impl KeyedProcess {
         }
     }
 
+    /// Makes the server's start a part of the trace of the call that caused it.
     pub(super) fn traced(mut self, trace: Option<TraceParent>) -> Self {
         self.trace = trace.map(Box::new);
         self
@@ -165,6 +172,7 @@ impl KeyedProcess {
         }
     }
 
+    /// Whether a deferred input is due, and admission control lets its handler begin now.
     #[inline]
     fn can_take_input(&mut self, cx: &mut ActorContext<'_>) -> bool {
         self.has_due_input() && (!self.is_paced() || self.can_begin(cx))
@@ -175,6 +183,7 @@ impl KeyedProcess {
         !self.is_over() && self.server.as_ref().is_some_and(|server| server.due_input().is_some())
     }
 
+    /// Creates the application's behavior, and begins its initialization.
     fn create(&mut self, cx: &mut ActorContext<'_>) {
         let server = self.server.insert((self.kind.create)(self.activation.clone()));
         server.mark_refusals();
@@ -435,6 +444,7 @@ impl KeyedProcess {
         }
     }
 
+    /// Makes sure that the timer fires within `span`. A timer that fires earlier stays.
     fn check_within(&mut self, cx: &mut ActorContext<'_>, span: Duration) {
         let latest = cx.now() + span;
         if self.timer.is_none_or(|(at, _)| at > latest) {
@@ -461,6 +471,7 @@ impl KeyedProcess {
         }
     }
 
+    /// Stops accepting requests for good, and refuses the deferred ones.
     fn close(&mut self, cx: &mut ActorContext<'_>) {
         self.activity().set_gate(Gate::Final);
         self.refuse_held(cx);

@@ -61,9 +61,11 @@ pub(super) struct HostList {
     alarm: Alarm,
 }
 
-/// The encoding is a part of the wire format. A reader ignores bytes behind it.
+/// A broadcast about hosts. The encoding is a part of the wire format. A reader ignores trailing
+/// bytes.
 #[derive(Debug, Serialize, Deserialize)]
 struct HostNews {
+    /// The name of the routers, which identifies the kind of servers.
     router: ProcessName,
     kind: NewsKind,
     listings: Bounded<Listing, MAX_LISTED>,
@@ -77,6 +79,7 @@ enum NewsKind {
     List,
 }
 
+/// One entry of the list: what a router last announced, and whether it was declared dead since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Listing {
     presence: Presence,
@@ -92,7 +95,7 @@ impl Listing {
         self.presence.role == Role::Host && !self.is_dead
     }
 
-    /// Of two listings of one node, the greater one holds.
+    /// Orders two listings of one node: the greater one wins. At equal versions, death wins.
     fn rank(&self) -> impl Ord + use<> {
         let Presence { router, version, .. } = self.presence;
         (router.birth, router.serial, version, self.is_dead)
@@ -152,7 +155,9 @@ impl HostList {
         }
     }
 
-    /// Handles a monitor of the router `me` that has fired.
+    /// Handles a fired monitor of the router `me`. If the local group server is down, schedules
+    /// another attempt to enlist in the directory: at once if `me` was in it, otherwise after a
+    /// delay.
     pub(super) fn on_down(&mut self, now: Instant, me: ProcessId, monitor: u64) {
         if self.directory.on_down(monitor) {
             let has_just_ended = mem::take(&mut self.directory).contains(me);
@@ -195,6 +200,7 @@ impl HostList {
         }
     }
 
+    /// Marks the router of a node as dead. With `tells_others`, the next broadcast says so.
     pub(super) fn declare_dead(&mut self, now: Instant, node: NodeId, tells_others: bool) {
         let Some(presence) = self.get(node) else { return };
         let listing = Listing { presence, is_dead: true };
@@ -305,6 +311,7 @@ impl HostList {
         }
     }
 
+    /// Records that a whole list was sent or received, and drops expired tombstones.
     fn on_list(&mut self, now: Instant) {
         self.listed_at = Some(now);
         self.asked_at = None;

@@ -21,7 +21,8 @@ use crate::types::{CallError, CommandError, Failure, NodeId, ProcessId};
 
 /// The maximum number of keys in one part. This also bounds the harm of keys whose hashes collide.
 pub(super) const MAX_PER_PART: usize = 1_024;
-/// How many timeouts after a refusal are attributed to overload.
+/// After a server has refused a call as overloaded, this many timeouts are attributed to that
+/// overload, and do not evict it from the cache.
 const TIMEOUTS_PER_REFUSAL: u8 = 8;
 
 /// One of the [`Locations::PARTS`] parts of a node's cache from keys to servers. A part is cleared when it would
@@ -39,6 +40,7 @@ pub struct Locations {
 #[derive(Debug)]
 struct Location {
     server: ProcessId,
+    /// See [`Locations::takes_nested`].
     takes_nested: bool,
     handle: Option<Arc<dyn Any + Send + Sync>>,
 }

@@ -106,6 +106,7 @@ pub(super) enum Question {
     Locate(String),
 }
 
+/// The answer to a lookup of a shard or a key.
 pub(super) type Found = Result<ProcessId, KeyedError>;
 
 /// The state that a router announces to its peers.
@@ -248,6 +249,8 @@ pub(super) fn unpack_error(payload: Payload<'_>) -> Vec<Meaning<'_>> {
     key.map(|key| error.about(key)).into_iter().collect()
 }
 
+/// Decodes the answer to a lookup. A failed call or a malformed answer becomes `NotRunning`, so
+/// that the router retries.
 pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {
     let found = result.as_ref().ok().and_then(|payload| read_whole(payload).ok());
     found.unwrap_or(Err(KeyedError::NotRunning))

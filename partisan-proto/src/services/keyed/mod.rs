@@ -176,6 +176,7 @@ pub struct KeyedOptions {
     router: ProcessName,
     idle: Duration,
     max_servers: usize,
+    /// The always-on keys: see [`KeyedOptions::keep`].
     kept: Vec<String>,
     grace: Duration,
     hang_limit: Option<Duration>,
@@ -386,6 +387,7 @@ impl KeyedOptions {
 }
 
 impl ReadClocks {
+    /// Returns the steady clock and the wall clock, or `None` if the driver supplies no clocks.
     #[inline]
     fn read(&self) -> Option<(Duration, Duration)> {
         self.0.as_ref().map(|read| read())

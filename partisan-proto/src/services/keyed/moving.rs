@@ -25,16 +25,19 @@ const SERVING_FACTOR: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Move {
     pub(super) began: Instant,
+    /// Whether [`Move::plan`] has run, which means that the shard has had a turn to move before.
     pub(super) has_planned: bool,
     /// The start time and the length of the current pause.
     pause: Option<(Instant, Duration)>,
     next_pause: Instant,
+    /// Counts this shard as moving in the node's metrics.
     _permit: Option<Permit>,
 }
 
 /// What a shard does while it cannot move.
 #[derive(Debug)]
 pub(super) struct Plan {
+    /// Which requests its servers may begin.
     pub(super) gate: Gate,
     /// The only server that blocks the move, if it is inside an async handler. It takes no new requests, because
     /// they would queue behind that handler and then block the move again.

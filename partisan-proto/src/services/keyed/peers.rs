@@ -1,4 +1,7 @@
 //! The other routers of one kind, and their roles.
+//!
+//! A *router* is the process that routes a node's calls to keyed servers. Its *presence* is the
+//! versioned role that it announces. A *host* is a router that takes shards.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,7 +21,7 @@ use crate::types::{
     ProcessName, ReachError, read_whole,
 };
 
-/// The delay before a node is asked again whose answer was lost.
+/// The delay before a node is probed again, after a failed call or the exit of its router.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps the [`Presence`] of the other routers.
@@ -274,6 +277,8 @@ impl Peers {
         }
     }
 
+    /// Whether only a probe can detect the death of a node's router, because the directory of live
+    /// routers does not include it.
     fn needs_probes(&self, node: NodeId) -> bool {
         node != self.me.router.node
             && self.host_list.as_ref().is_some_and(|list| list.is_outside_directory(node))
@@ -286,6 +291,8 @@ impl Peers {
         self.calls.insert(call, (node, purpose));
     }
 
+    /// Handles the outcome of a call to another router: records its presence, concludes that it is
+    /// gone, or probes again after a transient error.
     fn on_answer(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -315,6 +322,7 @@ impl Peers {
         }
     }
 
+    /// Declares a listed router dead, unless it is in the directory, which then decides that.
     fn on_probe_failed(&mut self, now: Instant, node: NodeId) {
         if let Some(list) = self.host_list.as_mut().filter(|list| list.is_outside_directory(node)) {
             // A node that is cut off from the voters tells no others: the fault is probably its own.
@@ -330,7 +338,8 @@ impl Peers {
         }
     }
 
-    /// The router of a node has come, gone or changed its role.
+    /// Records that the router of a node has come, gone or changed its role. Cached routes to it
+    /// become stale if it is leaving or gone.
     fn on_changed(&mut self, node: NodeId) {
         self.has_changed = true;
         if self.is_leaving(node) {

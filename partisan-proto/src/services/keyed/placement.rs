@@ -39,12 +39,15 @@ pub(super) struct Placement {
     pub(super) peers: Peers,
     /// `None` on a node that only calls.
     kind: Option<Arc<Kind>>,
+    /// The proposed owner of each shard.
     shares: Shares,
+    /// Whether this node reaches a quorum of voters.
     standing: Standing,
     pub(super) standby: Standby,
     shards: BTreeMap<ShardId, ProcessId>,
     /// For the shards of other hosts: the first and the last time at which this node was asked.
     asked: BTreeMap<ShardId, (Instant, Instant)>,
+    /// Whether an operator has told this node to give up its shards.
     is_drained: bool,
     is_leaving: bool,
     /// In a shutdown, the time until which shards keep serving while they wait for their turn to
@@ -106,6 +109,7 @@ impl Placement {
         self.peers.all().map(describe).collect()
     }
 
+    /// Begins or cancels a drain. A node that only calls never counts as drained.
     pub(super) const fn set_drained(&mut self, is_drained: bool) {
         self.is_drained = is_drained && self.kind.is_some();
     }

@@ -53,7 +53,9 @@ pub(super) struct Requests {
     last_entry: u64,
     /// The entries that only start their server, once.
     restarts: BTreeSet<u64>,
+    /// The number of entries that have a call.
     calls: usize,
+    /// The total size of their payloads.
     bytes: usize,
     routes: BTreeMap<ShardId, Route>,
     /// What the open calls and monitors are for, by their numbers.
@@ -65,16 +67,20 @@ pub(super) struct Requests {
     is_sweeping: bool,
 }
 
+/// A request for the server of one key.
 #[derive(Debug)]
 struct Entry {
     key: String,
     /// `None` if the entry only starts the server, or keeps it running.
     call: Option<Call>,
+    /// The attempts so far. They determine the backoff of a call, and bound the retries of a
+    /// restart.
     tries: u32,
     /// Whether the call is [nested](super::local).
     is_nested: bool,
 }
 
+/// An application's call, kept until it is answered so that it can be sent again.
 #[derive(Debug)]
 struct Call {
     reply_to: ReplyTo,
@@ -96,9 +102,13 @@ enum Open {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
+    /// Fails the entry with this number, whose deadline has passed.
     Expire(u64),
+    /// Tries to forward the entry with this number.
     Dispatch(u64),
+    /// Looks up the process that holds the shard.
     Search(ShardId),
+    /// Drops the calls whose callers have gone.
     Sweep,
 }
 
@@ -446,6 +456,7 @@ impl Requests {
         }
     }
 
+    /// Completes a restart, or schedules another attempt, up to [`MAX_RESTART_TRIES`].
     fn on_restarted(&mut self, now: Instant, id: u64, has_started: bool) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.tries += 1;
@@ -489,6 +500,8 @@ impl Requests {
         }
     }
 
+    /// Passes the outcome of a forwarded call on to its caller. If the call missed its server and
+    /// so has not run, retries it after a backoff instead.
     fn on_answer(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -523,6 +536,8 @@ impl Requests {
         self.finish(cx, id, Err(error.unwrap_or(KeyedError::NotRunning)));
     }
 
+    /// Schedules one [`Task::Sweep`] if calls are pending and the driver can tell which callers
+    /// have gone.
     fn sweep_later(&mut self, cx: &ActorContext<'_>) {
         if self.has_calls()
             && cx.knows_callers()
@@ -571,6 +586,7 @@ impl Requests {
         }
     }
 
+    /// Removes an entry. Returns its key and its call, or `None` if it had no call.
     fn remove(&mut self, id: u64) -> Option<(String, Call)> {
         let Entry { key, call, .. } = self.entries.remove(&id)?;
         let call = call?;

@@ -81,6 +81,7 @@ impl Restarts {
         }
     }
 
+    /// Picks the first host to which no transfer has failed.
     fn transfer_target(&self, placement: &Placement) -> Option<ProcessId> {
         let hosts = placement.peers.all().filter(|peer| peer.role == Role::Host);
         hosts.map(|host| host.router).find(|router| !self.refusing.contains(router))

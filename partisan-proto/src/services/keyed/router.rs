@@ -48,6 +48,7 @@ const LINGER: Duration = Duration::from_millis(100);
 pub struct KeyRouter {
     options: KeyedOptions,
     counts: KeyedCounts,
+    /// `None` on a node that only calls.
     kind: Option<Arc<Kind>>,
     requests: Requests,
     /// Moves into `placement` at the start.
@@ -205,6 +206,8 @@ impl KeyRouter {
         self.requests.on_signal(cx, placement, signal);
     }
 
+    /// Begins the handover when the node is about to stop or leave. Once the node has left, makes
+    /// the router ready to join again, unless it was asked to end.
     fn on_notice(&mut self, cx: &mut ActorContext<'_>, notice: Notice) {
         let Some(placement) = &mut self.placement else { return };
         if notice != Notice::Left {
@@ -252,6 +255,7 @@ impl KeyRouter {
         }
     }
 
+    /// Drives the timers of admission control, and reports load shedding at a limited rate.
     fn poll_admission(&mut self, cx: &mut ActorContext<'_>) {
         let Some(admission) = self.kind.as_ref().map(|kind| &kind.admission) else { return };
         let Some(next_poll) = admission.poll(cx) else { return };

@@ -124,6 +124,7 @@ enum Task {
     CheckServer(Serial),
     /// Tells the routers that wait for this server whether it is starting or stopping.
     Explain(Serial),
+    /// Sheds the queued start of this key if no router waits for it any more.
     CheckPending(String),
     ForgetFailure(String),
     /// Drains without waiting for admission, because the shutdown deadline is near.
@@ -138,6 +139,7 @@ struct QueuedTickets {
     has_dropped: bool,
 }
 
+/// What the shard does once a ticket is admitted.
 #[derive(Debug)]
 enum Queued {
     Start(String),
@@ -194,6 +196,8 @@ impl Shard {
         self.agenda.reschedule(&mut self.lease_due, at, || Task::CheckLease);
     }
 
+    /// Handles the lease server's reply, which is `None` if the call failed. If the first request
+    /// is not granted, the shard ends, and tells the waiting routers the holder or the error.
     fn on_lease_reply(&mut self, cx: &mut ActorContext<'_>, reply: Option<LeaseReply>) {
         let found = match reply {
             Some(LeaseReply::Held(until)) => return self.on_held(cx, until),
@@ -238,6 +242,7 @@ impl Shard {
         }
     }
 
+    /// Begins to serve with the lease's fencing token, or gives the shard up if there is none.
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         let Some(fence) = fence else { return self.abandon(cx, &Err(KeyedError::NoMajority)) };
         self.fence = fence;
@@ -380,6 +385,7 @@ impl QueuedTickets {
         is_admitted
     }
 
+    /// Drops a ticket, if there is one, together with the action that waited for it.
     fn cancel(&mut self, ticket: &mut Option<Ticket>) {
         if let Some(ticket) = ticket.take() {
             self.purposes.remove(&ticket.id());

@@ -49,6 +49,7 @@ struct Totals {
     next_wait_report: AtomicUsize,
 }
 
+/// A shared count of the [`Permit`]s that exist.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Gauge(Arc<AtomicUsize>);
 
@@ -131,6 +132,7 @@ pub(super) struct Activity {
     has_handler: AtomicBool,
     is_kept: AtomicBool,
     gate: AtomicU8,
+    /// Zero until the server is asked to stop, and then its [`StopCause`] plus one.
     cause: AtomicU8,
     is_aborted: AtomicBool,
 }
@@ -204,6 +206,7 @@ impl KeyedCounts {
         self.totals.shed.load(Relaxed)
     }
 
+    /// Whether no other host could take a shard.
     pub(super) fn is_alone(&self) -> bool {
         self.totals.is_alone.load(Relaxed)
     }
@@ -223,6 +226,8 @@ impl KeyedCounts {
         self.totals.moves.fetch_add(1, Relaxed);
     }
 
+    /// Counts a crash. `is_after_grace` says that the server was killed at the end of its grace
+    /// period.
     pub(super) fn note_crash(&self, is_after_grace: bool) {
         self.totals.crashes.fetch_add(1, Relaxed);
         self.totals.killed.fetch_add(usize::from(is_after_grace), Relaxed);
@@ -335,6 +340,7 @@ impl Tenure {
         length.map(|length| self.length.store(length, Release)).is_ok()
     }
 
+    /// Makes the tenure invalid, so that no server takes another step.
     pub(super) fn end(&self) {
         self.length.store(0, Release);
     }
@@ -363,6 +369,7 @@ impl Tenure {
         usize::try_from(millis).unwrap_or(usize::MAX)
     }
 
+    /// Decodes an atomic that holds the milliseconds since the tenure began, or [`NO_TIME`].
     fn time(&self, millis: &AtomicUsize) -> Option<Instant> {
         let millis = millis.load(Relaxed);
         (millis != NO_TIME).then(|| self.began + Duration::from_millis(millis as u64))
@@ -403,6 +410,8 @@ impl Activity {
         self.overdue_for.store(self.tenure.millis(last_used), Relaxed);
     }
 
+    /// Whether the idle timeout has expired during background work, and the server was not used
+    /// since.
     #[inline]
     pub(super) fn is_overdue(&self) -> bool {
         self.overdue_for.load(Relaxed) == self.used_at.load(Relaxed)
@@ -444,12 +453,15 @@ impl Activity {
         self.used_at.store(self.tenure.millis(now), Relaxed);
     }
 
+    /// Publishes when the oldest unfinished work began, and whether an async handler is pending.
     #[inline]
     pub(super) fn set_work(&self, oldest: Option<Instant>, has_handler: bool) {
         self.busy_since.store(oldest.map_or(NO_TIME, |time| self.tenure.millis(time)), Relaxed);
         self.has_handler.store(has_handler, Relaxed);
     }
 
+    /// Publishes whether a caller waits for a running request. When the last one stops waiting,
+    /// records that time, from which the grace period counts.
     #[inline]
     pub(super) fn set_awaited(&self, now: Instant, is_awaited: bool) {
         if is_awaited {
@@ -472,6 +484,7 @@ impl Activity {
         }
     }
 
+    /// Whether a node has located the server, and its call has not arrived yet.
     #[inline]
     pub(super) fn expects_callers(&self) -> bool {
         self.expected.load(Relaxed) != 0
@@ -521,6 +534,7 @@ impl Gate {
     }
 }
 
+/// The bit of a node in [`Activity::expected`].
 fn bit_of(node: NodeId) -> usize {
     1 << (node.as_u64() % u64::from(usize::BITS))
 }

@@ -55,6 +55,7 @@ impl Shares {
         Some(self.hosts[*index])
     }
 
+    /// Computes the owner of each shard, as an index into `hosts`.
     fn assign(&self) -> Vec<usize> {
         let mut free: Vec<usize> = self.hosts.iter().map(|host| self.capacity(*host)).collect();
         let best_pair = |shard, free: &[usize]| {

@@ -42,6 +42,7 @@ pub(super) struct Standby {
 #[derive(Debug, Default)]
 pub(super) struct RecentStarts(BTreeMap<NodeId, Run>);
 
+/// One incarnation of a peer, as this node has seen it.
 #[derive(Debug)]
 struct Run {
     birth: Incarnation,
@@ -71,7 +72,9 @@ impl Standby {
         self.has_started.is_none() && self.probation_ends.is_none_or(|end| end <= now)
     }
 
-    /// Whether a node that could get leases takes shards.
+    /// Whether this node should take shards: it is ready, or it has had time to find a ready host
+    /// and knows none. Once true, that holds until a probation begins. While false, sets a timer to
+    /// check again.
     pub(super) fn can_host(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -108,6 +111,7 @@ impl RecentStarts {
         run.short_runs >= MAX_SHORT_RUNS
     }
 
+    /// Forgets a node's short runs, because a deliberate restart is no crash.
     pub(super) fn on_graceful_shutdown(&mut self, node: NodeId) {
         self.0.remove(&node);
     }

@@ -20,10 +20,12 @@ const LONG_INTERVAL: Duration = Duration::from_millis(800);
 /// Probes the quorum by asking the local lease server for the holder of a lease that nobody holds.
 #[derive(Debug, Default)]
 pub(super) struct Standing {
+    /// Whether the quorum counts as reachable.
     is_good: bool,
     /// Whether the last check has failed. A single failure moves no shards, because its cause may
     /// be just one late answer.
     has_failed: bool,
+    /// Whether something has happened since the last check that may affect the quorum.
     is_suspected: bool,
     /// The cause of the last failure, if the lease server has named one.
     cause: Option<KeyedError>,
@@ -47,6 +49,8 @@ impl Standing {
         self.is_suspected = true;
     }
 
+    /// Handles the answer to a check. The quorum counts as lost after two failures in a row, or at
+    /// once if a voter has other options. A change of connections brings the next check forward.
     pub(super) fn on_signal(&mut self, signal: &Signal) {
         self.is_suspected |= matches!(signal, Signal::NodeUp { .. } | Signal::NodeDown { .. });
         let Some(reply) = self.check.and_then(|check| check.answer(signal)) else { return };
@@ -60,7 +64,7 @@ impl Standing {
         self.check = None;
     }
 
-    /// Begins a check if one is due.
+    /// Begins a check if one is due. `unheld` is the name of a lease that nobody acquires.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, unheld: &ProcessName) {
         let delay =
             if self.is_suspected || self.has_failed { SHORT_INTERVAL } else { LONG_INTERVAL };

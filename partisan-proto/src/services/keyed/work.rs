@@ -35,6 +35,7 @@ pub(super) struct Handler {
     /// Identifies the handler within its server.
     pub(super) number: u64,
     pub(super) began: Instant,
+    /// Whether it has been reported as hanging, which happens only once.
     pub(super) was_reported: bool,
 }
 

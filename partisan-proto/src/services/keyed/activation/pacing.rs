@@ -1,8 +1,9 @@
 //! When a server may run a handler: its side of [admission control](crate::services::keyed::admission).
 //!
 //! Usually nothing is limited, and the server only reports the handlers that await something or
-//! block their thread. Under a limit it leaves its inputs with the behavior's held inputs, and takes
-//! the first of them once it has a ticket and the time slice has room.
+//! block their thread. Under a limit, the behavior defers its inputs. The first of them, the *due*
+//! input, waits for a *ticket* (a slot under the concurrency limit), and then for a turn in the
+//! *time slice* (the thread time that all servers of the kind share).
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -16,12 +17,14 @@ use crate::processes::{ActorContext, Input};
 use crate::services::keyed::admission::{MIN_CHARGE, Outcome, Place, Priority, Stage, Ticket};
 use crate::types::{Duration, Failure, Instant, ReplyTo};
 
-/// One in so many steps is timed while all seem to be short, because reading the clocks costs as much
-/// as a short step. It is a prime, so that it does not always miss the same step of a handler.
+/// While steps are short, only one in this many is timed, because reading the clocks costs as much
+/// as a short step. It is a prime, so that the sampling does not always miss the same step of a
+/// handler.
 const SAMPLING: u8 = 7;
-/// In an overload, a request is shed once it has waited for this part of its timeout.
+/// In an overload, a request may be shed once it has waited for its timeout divided by this.
 const SHED_DIVISOR: u32 = 8;
 
+/// The admission state of one server. Its parts are boxed, because an idle server has neither.
 #[derive(Debug)]
 pub(super) struct Pacing {
     job: Option<Box<Job>>,
@@ -32,23 +35,25 @@ pub(super) struct Pacing {
     countdown: u8,
 }
 
-/// The handler that is in the window.
+/// A running handler that counts toward the concurrency limit.
 #[derive(Debug)]
 struct Job {
     ticket: Ticket,
+    /// The handler's sequence number within its server.
     handler: u64,
     class: CallClass,
+    /// The request that it serves, to tell at its end whether the caller still waits.
     request: Option<ReplyTo>,
 }
 
-/// What the next input waits for, or the handler that wants to go on.
+/// A wait for admission: of the due input, or of a handler that was preempted at an await.
 #[derive(Debug, Default)]
 struct Wait {
     since: Instant,
     ticket: Option<Ticket>,
     /// The place in the queue of the time slice.
     place: Option<Place>,
-    /// The signals that would let the handler go on.
+    /// The signals that the preempted handler awaits, buffered until its turn.
     signals: VecDeque<Input>,
 }
 
@@ -58,6 +63,7 @@ impl Pacing {
         Self { job: None, wait: None, has_turn: false, countdown: (seed % SAMPLING as u64) as u8 }
     }
 
+    /// Returns the current wait, and begins one if there is none.
     fn wait(&mut self, now: Instant) -> &mut Wait {
         self.wait.get_or_insert_with(|| Box::new(Wait { since: now, ..Wait::default() }))
     }
@@ -178,6 +184,7 @@ impl KeyedProcess {
         self.pacing.has_turn
     }
 
+    /// Fails the due request with `Overloaded` without running it, and moves on to the next input.
     fn shed(&mut self, cx: &mut ActorContext<'_>, request: ReplyTo) {
         self.end_wait(cx);
         self.server.iter_mut().for_each(|server| _ = server.take_held_requests(vec![request]));
@@ -228,6 +235,7 @@ impl KeyedProcess {
         }
     }
 
+    /// Leaves the admission queues, and passes an unused ticket on to the next waiter.
     fn end_wait(&mut self, cx: &mut ActorContext<'_>) {
         let Some(wait) = self.pacing.wait.take() else { return };
         let admission = &self.kind.admission;

@@ -1,4 +1,5 @@
-//! The concurrency limit of a window, which follows the latency of its jobs as TCP Vegas does.
+//! An adaptive concurrency limit, which follows the latency of jobs as TCP Vegas does. A *job* is a
+//! start, a handler or a stop of a keyed server, and each of these *stages* has its own limit.
 //!
 //! The *base* is the latency of a job that runs almost alone. The *target* adds a short queueing
 //! delay to it, which keeps the database busy. The limit doubles in each round trip of jobs that
@@ -28,17 +29,18 @@ use crate::types::{Duration, Instant};
 
 /// The delay that jobs may add to each other.
 const QUEUEING_DELAY: Duration = Duration::from_millis(200);
-/// The limit grows only to one job for each such time of latency, which is 50,000 jobs a second.
-/// Otherwise a run of servers with nothing to save would open the window for those that have.
+/// The limit grows to at most the latency divided by this, which allows 50,000 jobs a second.
+/// Otherwise a run of servers with nothing to save would raise it too far for those that do write.
 const MIN_SPACING: Duration = Duration::from_micros(20);
 const MIN_LIMIT: usize = 2;
-/// So few jobs hardly delay each other. It is also the first limit of stops.
+/// Up to this many concurrent jobs hardly delay each other. It is also the first limit of stops.
 const UNCONTENDED: usize = 4;
-/// The first limit of an eager window, and the fewest handlers that can be an overload.
+/// The initial limit under [`FirstLimit::Eager`], and the fewest concurrent handlers that can count
+/// as an overload.
 const CROWD: usize = 16;
 /// How many of the latest jobs a decision looks at.
 const HISTORY: usize = 9;
-/// So many of those are a clear majority.
+/// This many of the last [`HISTORY`] jobs are a clear majority.
 const MOST: usize = 6;
 
 /// What sets the limit of one stage apart from the others.
@@ -69,12 +71,12 @@ enum FirstLimit {
     Unlimited,
     /// [`UNCONTENDED`] jobs.
     Cautious,
-    /// [`CROWD`] jobs, doubled by the clock until jobs are seen to queue. Their deadline runs while
-    /// they wait, so slow jobs that share nothing must run together.
+    /// [`CROWD`] jobs, doubled periodically until their latency shows queueing. Their deadline runs
+    /// while they wait, so slow jobs that share nothing must run together.
     Eager,
 }
 
-/// How the limit changes by the clock while jobs wait.
+/// How periodic polls change the limit while jobs wait.
 #[derive(Clone, Copy, Debug)]
 enum WhileWaiting {
     Hold,
@@ -114,6 +116,7 @@ impl Policy {
         high_priority_factor: 1,
     };
 
+    /// The policy for stops outside a shutdown, each of which has its own `grace` period.
     fn stops(grace: Duration) -> Self {
         Self {
             // A stop that is admitted on a wrong guess is killed, and loses its final write.
@@ -131,7 +134,8 @@ impl Policy {
         }
     }
 
-    /// All stops share one deadline, so a stop that is held back for too long is killed as well.
+    /// The policy for the stops of a shutdown. They share one deadline, so a stop that is held back
+    /// for too long is killed just like a slow one.
     fn shutdown(grace: Duration) -> Self {
         Self {
             first_limit: FirstLimit::Eager,
@@ -142,10 +146,11 @@ impl Policy {
     }
 }
 
+/// The concurrency limit of one stage, and the latency measurements from which it is derived.
 #[derive(Debug)]
 pub(super) struct Limit {
     policy: Policy,
-    /// `None` admits every job.
+    /// The maximum number of concurrent jobs. `None` admits every job.
     jobs: Option<usize>,
     /// Whether the limit began as [`FirstLimit::Eager`], and late jobs have not reduced it since.
     is_eager: bool,
@@ -178,6 +183,7 @@ pub(super) struct Sample {
     pub(super) concurrency: usize,
     /// All jobs in flight at that time.
     pub(super) in_flight: usize,
+    /// Whether the job took too long, for example because its caller had gone when it ended.
     pub(super) is_late: bool,
 }
 
@@ -219,12 +225,14 @@ impl Limit {
         self.jobs.is_some()
     }
 
-    /// Whether a job of this priority may join so many others.
+    /// Whether a job of this priority may begin while `jobs` others count toward the limit.
     pub(super) fn admits(&self, priority: Priority, jobs: usize) -> bool {
         let factor = if priority == Priority::High { self.policy.high_priority_factor } else { 1 };
         self.jobs.is_none_or(|limit| limit.saturating_mul(factor) > jobs)
     }
 
+    /// Whether a long run of jobs has taken almost no time, as with servers that have nothing to
+    /// save. The more recent jobs did take time, the longer that run must be.
     pub(super) fn are_jobs_instant(&self) -> bool {
         self.instant_streak > (self.recent.len() + 1) * CROWD
     }
@@ -259,12 +267,13 @@ impl Limit {
         self.reset(0);
     }
 
-    /// A job has to wait, and none did before.
+    /// Records that a queue has begun to form, which restarts the wait before the limit is raised.
     pub(super) const fn on_full(&mut self, now: Instant) {
         self.changed_at = now;
     }
 
-    /// Jobs are still waiting, while `counted` are in flight, the oldest for this `age`.
+    /// Handles a poll that finds jobs waiting. `counted` jobs count toward the limit, and the
+    /// oldest of them has run for `age`.
     pub(super) fn on_waiting(&mut self, now: Instant, counted: usize, age: Duration) {
         let Some(limit) = self.jobs else { return };
         match self.policy.while_waiting {
@@ -291,8 +300,12 @@ impl Limit {
         }
     }
 
-    /// A limit that holds for long may be the bottleneck itself, because the jobs have become slower
-    /// for another reason. If a higher limit leaves their latency as it is, that is the new base.
+    /// Begins or concludes a *trial*, which raises the limit by half to see whether latency rises.
+    ///
+    ///
+    /// A limit that holds for long may be the bottleneck itself, because the jobs have become
+    /// slower for another reason. If the trial leaves their latency unchanged, that is the new
+    /// base. Otherwise the previous limit is restored.
     fn run_trial(&mut self, now: Instant, limit: usize) {
         let latency = self.median_latency();
         match self.trial.take() {
@@ -342,7 +355,7 @@ impl Limit {
         }
     }
 
-    /// A job has ended while `in_flight` others go on.
+    /// Updates the base and the limit for a job that has ended while `in_flight` others still run.
     pub(super) fn on_finished(&mut self, now: Instant, mut sample: Sample, in_flight: usize) {
         self.finished_at = now;
         if sample.latency < MIN_SPACING * CROWD as u32 {
@@ -388,6 +401,10 @@ impl Limit {
         self.base = if can_rise { median } else { self.base.min(median) };
     }
 
+    /// Cuts the limit by half or more if most jobs are late, and at most doubles it if they meet
+    /// the target.
+    ///
+    ///
     /// Both directions start from the concurrency at which the job was admitted. So the jobs of one
     /// round trip change the limit once, and a limit that is not used does not grow.
     fn adjust(&mut self, now: Instant, limit: usize, sample: Sample) {
@@ -425,6 +442,7 @@ impl Limit {
         self.change(now, (measurement.throughput * latency.as_secs_f64()) as usize);
     }
 
+    /// Sets the limit, and ends any trial.
     fn change(&mut self, now: Instant, limit: usize) {
         self.jobs = Some(limit.max(MIN_LIMIT));
         self.changed_at = now;
@@ -435,8 +453,8 @@ impl Limit {
         self.base + self.policy.queueing_delay
     }
 
-    /// For how long no job may end although the database works. The jobs of one host can sit together in
-    /// its queue, and then end in bursts.
+    /// How long without a finished job counts as a stall. Shorter gaps are normal, because the jobs
+    /// of one host can sit together in the database's queue, and then end in bursts.
     fn stall_timeout(&self) -> Duration {
         let fastest = self.recent.iter().map(|sample| sample.latency).min().unwrap_or_default();
         // A call that waits for its own caller must get through within the default timeout.
@@ -481,7 +499,7 @@ fn remember<T>(history: &mut VecDeque<T>, item: T) {
     history.push_back(item);
 }
 
-/// The lower median of at most [`HISTORY`] values; zero of none.
+/// Returns the lower median of at most [`HISTORY`] values, or zero if there are none.
 fn median(values: impl ExactSizeIterator<Item = Duration>) -> Duration {
     let mut sorted = [Duration::ZERO; HISTORY];
     let count = values.len();

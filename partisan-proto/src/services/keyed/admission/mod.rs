@@ -75,6 +75,7 @@ struct State {
     windows: [Window; 3],
     slice: TimeSlice,
     last_ticket: u64,
+    /// When the next poll is due. `None` while nothing needs polling.
     poll_at: Option<Instant>,
     /// The waiters that are admitted and have not been told yet.
     admitted: Vec<(Place, Waiter)>,
@@ -115,8 +116,8 @@ impl Admission {
         })
     }
 
-    /// Requests admission for a job that has been due `since` then. The process gets [`ADMITTED`]
-    /// unless the job is admitted at once.
+    /// Requests admission for a job. `since` is when it began to wait, which orders the queue. The
+    /// process gets [`ADMITTED`] later, unless the job is admitted at once.
     pub(super) fn request(
         self: &Arc<Self>,
         cx: &mut ActorContext<'_>,
@@ -216,7 +217,8 @@ impl Admission {
         self.update(cx, |_| {});
     }
 
-    /// Does what is due. Returns when the router must poll again.
+    /// Renews the time slice and adjusts the limits, if a poll is due. Returns when the router must
+    /// poll again.
     pub(super) fn poll(&self, cx: &mut ActorContext<'_>) -> Option<Instant> {
         if !self.is_polled.load(Relaxed) {
             return None;
@@ -240,6 +242,7 @@ impl Admission {
         (threads + others.iter().sum::<usize>(), threads > 0)
     }
 
+    /// Creates a ticket. `enter` adds its job to the stage's window, as waiting or as in flight.
     fn issue(
         self: &Arc<Self>,
         cx: &mut ActorContext<'_>,
@@ -293,6 +296,7 @@ impl State {
         &mut self.windows[stage as usize]
     }
 
+    /// The delay until the router's next poll. `None` if nothing depends on the passing of time.
     fn poll_interval(&self) -> Option<Duration> {
         if self.slice.needs_renewal() {
             return Some(SLICE_GAP);

@@ -8,7 +8,8 @@ use alloc::collections::BTreeMap;
 
 use crate::types::{Duration, Instant, Serial};
 
-/// If so many callers give up before their timeout, that is their habit.
+/// Once this many callers have given up in one overload, giving up long before the timeout counts
+/// as typical, and requests are shed more readily.
 const HABIT: u32 = 8;
 
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
@@ -38,6 +39,7 @@ pub(crate) enum Priority {
     Low,
 }
 
+/// The process to wake when a queued job is admitted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiter {
     pub(super) process: Serial,
@@ -54,8 +56,9 @@ impl Queue {
         self.waiters.is_empty()
     }
 
-    /// Whether a job with this timeout is unlikely to get its turn. A few far less patient callers do not
-    /// show that.
+    /// Whether a job with this timeout is unlikely to get its turn, because another caller has
+    /// waited in vain for half that time. After [`HABIT`] callers have given up, an eighth is
+    /// enough.
     pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
         let divisor = if self.expiries >= HABIT { 8 } else { 2 };
         self.futile_wait.is_some_and(|waited| waited >= timeout / divisor)
@@ -90,6 +93,8 @@ impl Queue {
         was_waiting
     }
 
+    /// Records that a caller gave up after `waited`. The queue counts as overloaded until it is
+    /// empty.
     pub(super) fn on_expired(&mut self, waited: Duration) {
         self.expiries = self.futile_wait.map_or(1, |_| self.expiries.saturating_add(1));
         self.futile_wait = self.futile_wait.max(Some(waited)).filter(|_| !self.is_empty());

@@ -10,13 +10,14 @@
 use super::limit::Sample;
 use crate::types::{Duration, Instant};
 
-/// Faster jobs are taken not to have queued.
+/// The latency from which a job counts as slow. Faster jobs are assumed not to have queued.
 pub(super) const SLOW: Duration = Duration::from_millis(50);
 /// An interval ends when it has this many slow jobs, and has lasted for twice [`SLOW`].
 const MIN_SAMPLES: u32 = 3;
-/// So many rises in a row are no chance.
+/// The minimum latency must rise this many times in a row to count as a growing queue.
 const RISES: u32 = 3;
 
+/// Compares the minimum latencies of successive intervals.
 #[derive(Debug, Default)]
 pub(super) struct Saturation {
     interval: Option<Interval>,
@@ -25,6 +26,7 @@ pub(super) struct Saturation {
     rises: u32,
 }
 
+/// The slow jobs that have ended in the current measurement interval.
 #[derive(Debug)]
 struct Interval {
     began: Instant,
@@ -44,7 +46,8 @@ pub(super) struct Measurement {
 }
 
 impl Saturation {
-    /// Records a job that has ended while `in_flight` others are still running.
+    /// Records a job that has ended while `in_flight` others are still running. Returns a
+    /// measurement if the job completes an interval.
     pub(super) fn on_finished(
         &mut self,
         now: Instant,

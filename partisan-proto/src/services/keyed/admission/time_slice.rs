@@ -42,10 +42,14 @@ impl TimeSlice {
         !self.used.is_zero() || !self.queue.is_empty()
     }
 
+    /// Whether the router should poll soon. That begins at half the slice, so that the renewal can
+    /// come before any server has to wait.
     pub(super) fn needs_renewal(&self) -> bool {
         self.used >= SLICE / 2 || !self.queue.is_empty()
     }
 
+    /// Adds the part of a step that lies after all steps charged so far. `step` is its start and
+    /// end on the steady clock.
     pub(super) fn charge(&mut self, step: Range<Duration>) {
         self.used += step.end.saturating_sub(step.start.max(self.charged_until));
         self.charged_until = self.charged_until.max(step.end);
@@ -70,7 +74,9 @@ impl TimeSlice {
         false
     }
 
-    /// Handles a timer that was `due` then. Servers that are woken and find the slice used up queue again.
+    /// Renews the slice if the runtime has caught up, and adds a batch of waiting servers to
+    /// `woken`. `due` is when the router's timer should have fired. Servers that are woken and find
+    /// the slice used up queue again.
     pub(super) fn poll(&mut self, now: Instant, due: Instant, woken: &mut Vec<(Place, Waiter)>) {
         let is_punctual = now.since(due) <= MAX_TIMER_DELAY;
         let is_mostly_idle = self.used < now.since(self.renewed_at) / 2;

@@ -1,4 +1,9 @@
-//! The jobs of one stage: those in flight, and those that wait for room under the limit.
+//! The jobs of one stage (the starts, handlers or stops of keyed servers): those in flight, and
+//! those that wait for room under the concurrency limit.
+//!
+//!
+//! A *reservation* keeps room for the stops of a shard that is about to drain. Handlers are grouped
+//! by the *class* of their call, and only slow classes are limited.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -18,10 +23,12 @@ const FAST_STREAK: u8 = 16;
 pub(super) struct Window {
     pub(super) limit: Limit,
     pub(super) queue: Queue,
+    /// The admitted jobs, by ticket number.
     in_flight: BTreeMap<u64, Job>,
     /// The jobs in flight that count toward the limit, oldest first. A job drops out when it is far
     /// older than the others, so long polls and hung keys cannot fill the window.
     counted: BTreeSet<(Instant, u64)>,
+    /// The number of jobs for which each admitted reservation keeps room, by ticket number.
     reservations: BTreeMap<u64, usize>,
     classes: BTreeMap<CallClass, Class>,
     /// When a job last had to wait or was late, or the limit was reset.
@@ -37,6 +44,7 @@ struct Job {
     in_flight: usize,
 }
 
+/// The latency history of the handlers of one [`CallClass`].
 #[derive(Debug)]
 struct Class {
     /// How many more fast jobs it takes until the class counts as fast.
@@ -100,6 +108,7 @@ impl Window {
         }
     }
 
+    /// Gives the limit a chance to grow while jobs wait, even if none finishes.
     pub(super) fn poll(&mut self, now: Instant) {
         self.expire(now);
         if !self.queue.is_empty() {
@@ -108,6 +117,7 @@ impl Window {
         }
     }
 
+    /// Removes a job that has ended, and reports its latency to its class and to the limit.
     pub(super) fn finish(&mut self, now: Instant, place: Place, outcome: Outcome) {
         let job = self.in_flight.get(&place.id).copied();
         self.remove(place);
@@ -144,6 +154,8 @@ impl Window {
         }
     }
 
+    /// Whether the limit admits one more job, counting reserved room as used. While jobs take
+    /// almost no time, a reservation counts as one job, so that more shards can drain at once.
     fn has_room(&self, priority: Priority) -> bool {
         let reserved = match priority {
             // The reservations are made for these.
@@ -154,6 +166,7 @@ impl Window {
         self.limit.admits(priority, self.counted.len() + reserved)
     }
 
+    /// Records an admitted job, or a reservation for the given number of jobs.
     fn begin(&mut self, now: Instant, Place { id, .. }: Place, reservation: Option<usize>) {
         if let Some(jobs) = reservation {
             self.reservations.insert(id, jobs);
@@ -164,6 +177,8 @@ impl Window {
         self.in_flight.insert(id, Job { began: now, concurrency: self.counted.len(), in_flight });
     }
 
+    /// Stops counting jobs that have run unusually long, and resets a limit that has not been
+    /// needed for [`RESET_AFTER`].
     fn expire(&mut self, now: Instant) {
         let max_age = self.limit.max_age();
         while self.counted.first().is_some_and(|(began, _)| now.since(*began) > max_age) {

@@ -105,6 +105,8 @@ impl Shard {
         Ok(())
     }
 
+    /// Starts a server whose turn has come, if a router still waits for it and the shard is not
+    /// being handed over.
     pub(super) fn on_start_admitted(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(pending) = self.pending.get_mut(&key) else { return };
         if self.gate != Gate::Open {
@@ -146,6 +148,7 @@ impl Shard {
         self.agenda.remove(pending.due, Task::CheckPending(key));
     }
 
+    /// Spawns the server of a pending start, which inherits its ticket and its waiting routers.
     fn start_pending(&mut self, cx: &mut ActorContext<'_>, key: String) {
         let Some(mut pending) = self.pending.remove(&key) else { return };
         self.agenda.remove(pending.due, Task::CheckPending(key.clone()));
@@ -192,6 +195,8 @@ impl Shard {
         self.servers.get_mut(&serial).map(|slot| (serial, slot)).ok_or(KeyedError::NotRunning)
     }
 
+    /// Handles a server's report that it has started: answers the waiting routers, frees the
+    /// admission ticket, and schedules the idle check.
     pub(super) fn on_started(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         // The shard may have stopped the server while this message was on its way.

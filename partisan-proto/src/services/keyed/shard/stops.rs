@@ -147,6 +147,7 @@ impl Shard {
         }
     }
 
+    /// Asks a server to stop gracefully, and begins its grace period.
     fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         slot.state = State::Stopping;
