@@ -2,6 +2,9 @@
 //!
 //! Requests about unknown cluster names wait until it ends. Otherwise a new node would find every
 //! name free, and one of its processes could take the name of a process that has run for days.
+//!
+//! Each node owns a *record*: the log of its joins and leaves. To *compare* with a peer is to send
+//! it the known versions of records, and get the missing changes back.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -40,6 +43,7 @@ pub(super) struct CatchUp {
     /// Whether the cluster has or had other members. If so, the server must hear from at least one.
     expects_peer: bool,
     has_had_peer: bool,
+    /// Whether the server has caught up with at least one peer.
     has_compared: bool,
     /// False until the first timer fires. That timer queues behind the signals about the initial
     /// peers and members, so before it an empty `awaited` means nothing.
@@ -73,6 +77,8 @@ impl CatchUp {
         }
     }
 
+    /// Takes note of the size of the membership, which includes this node. If there are other
+    /// members, the catch-up waits to hear from one, even while none is connected.
     pub(super) fn on_members(&mut self, count: usize) {
         self.expects_peer |= count > 1;
     }
@@ -110,6 +116,7 @@ impl CatchUp {
         }
     }
 
+    /// Restarts the timeout.
     pub(super) const fn on_progress(&mut self, now: Instant) {
         self.since = now;
     }
@@ -129,14 +136,16 @@ impl CatchUp {
         has_room
     }
 
-    /// Whether more records may be about to arrive. Outside a full mesh, there may be servers behind a
-    /// peer that runs none.
+    /// Whether more records may be about to arrive. Outside a full mesh (`is_partial`), there may
+    /// be servers behind a peer that runs none.
     pub(super) fn may_learn(&self, is_partial: bool) -> bool {
         !self.has_begun
             || self.awaited.values().any(|peer| peer.due.is_some())
             || (is_partial && self.has_had_peer)
     }
 
+    /// Whether the catch-up may end: at once if no answer is expected, and otherwise after a
+    /// timeout. That is shorter if the only peers left run no group server.
     fn is_over(&self, cx: &ActorContext<'_>) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             NAME_PATIENCE

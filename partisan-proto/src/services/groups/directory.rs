@@ -56,8 +56,8 @@ pub(super) struct Enlisted {
 }
 
 impl Service {
-    /// Where a server stands in its node's record. Released servers replicate both kinds of place,
-    /// and hide them from the application.
+    /// The group or cluster name that a server joins to enlist. Group servers of earlier releases
+    /// replicate both, and hide them from the application.
     fn place_of(self, server: ProcessId) -> Place {
         match self {
             Self::Topics => {
@@ -67,6 +67,7 @@ impl Service {
         }
     }
 
+    /// The service whose servers enlist under this group or name, if any.
     fn at(place: &Place) -> Option<Self> {
         match place {
             Place::Group(group) => (group.as_str() == TOPIC_GROUP).then_some(Self::Topics),
@@ -127,6 +128,7 @@ impl Directory {
 }
 
 impl Enlisted {
+    /// Updates the index if a join or leave is that of an enlisted server.
     pub(super) fn on_change(&mut self, change: &Change) {
         let Some(service) = Service::at(&change.place) else { return };
         let entry = (service, change.process);

@@ -57,6 +57,8 @@ impl Discovery {
 }
 
 impl GroupServer {
+    /// Handles a new session. The first one starts the catch-up and the greeting. A later peer gets
+    /// a heartbeat if its record is known, and otherwise an invitation, unless it greets in time.
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if self.connected.is_empty() {
             self.begin_fetching(cx);
@@ -89,6 +91,7 @@ impl GroupServer {
         })
     }
 
+    /// Broadcasts the greeting, and also a search if the record of any peer is still unknown.
     pub(super) fn greet(&mut self, cx: &mut ActorContext<'_>) {
         self.rewind_broadcasts(cx.me().node);
         self.broadcast_heartbeat(cx, Spread::Usual);
@@ -99,6 +102,7 @@ impl GroupServer {
         }
     }
 
+    /// Repeats an unanswered search with more responders, because the first successor may be down.
     pub(super) fn repeat_search(&self, cx: &mut ActorContext<'_>) {
         if self.discovery.is_searching {
             self.search(cx, MAX_RESPONDERS as u8);
@@ -142,6 +146,8 @@ impl GroupServer {
         }
     }
 
+    /// Invites the searching `node`, unless this server is no longer a responder, or is so new that
+    /// it has yet to greet.
     pub(super) fn answer_search(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -154,6 +160,8 @@ impl GroupServer {
         }
     }
 
+    /// Whether `me` is among the first `responders` ring successors of `node`, which must be known
+    /// and alive.
     fn is_responder(&self, me: NodeId, node: NodeId, responders: usize) -> bool {
         self.records.state(node).is_some()
             && self.records.successors(node).take(responders).any(|other| other == me)
@@ -201,6 +209,8 @@ impl GroupServer {
         }
     }
 
+    /// Requests all records from the inviting server. Invitations that answer no search are
+    /// rate-limited. `known` holds the state of the sender's own record.
     pub(super) fn on_invitation(
         &mut self,
         cx: &mut ActorContext<'_>,

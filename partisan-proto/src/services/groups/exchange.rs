@@ -1,4 +1,8 @@
 //! Replication of records: broadcasts of new changes, and periodic anti-entropy comparisons.
+//!
+//! A *record* is the versioned log of one node's joins and leaves, with a heartbeat counter.
+//! *Values* are the presence data of members. A *greeting* is the first broadcast of a server, with
+//! its whole record.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -231,6 +235,8 @@ impl GroupServer {
         has_grown
     }
 
+    /// Handles changes or a heartbeat that come from the record's owner. Unlike gossip, they can
+    /// refute a suspicion.
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
         let state = part.state;
         let node = state.node;
@@ -260,7 +266,8 @@ impl GroupServer {
         }
     }
 
-    /// Compares with the next connected server, or with one that is not connected if there is none.
+    /// Runs one round of anti-entropy: raises the heartbeat, expires silent nodes, and compares
+    /// records with the next neighbor, or with any known server if there is no neighbor.
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
@@ -285,6 +292,7 @@ impl GroupServer {
         }
     }
 
+    /// Begins a comparison, in the compact form if the node's release supports it.
     fn compare_with(&self, cx: &mut ActorContext<'_>, node: NodeId) {
         match self.records.can_gossip(node) {
             true => self.send_heartbeats(cx, node, false),
@@ -297,11 +305,13 @@ impl GroupServer {
         self.connected.keys().copied().filter(|node| self.records.state(*node).is_some())
     }
 
-    /// Those of [`GroupServer::connected_servers`] whose sessions are settled.
+    /// The connected servers whose sessions are old enough that their lanes are probably open.
     pub(super) fn neighbors(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         self.connected_servers().filter(move |node| self.is_settled(now, *node))
     }
 
+    /// Sends the compact form of a comparison: the heartbeat and the version of each live record.
+    /// Unless `is_answer` is set, the receiver sends its own in return.
     fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let roster = self.records.roster();
         let numbers = self.records.states().map(|state| (state.beat, state.version)).collect();
@@ -332,7 +342,8 @@ impl GroupServer {
         self.repair(cx, Some(from));
     }
 
-    /// Asks a server for everything that this one lacks.
+    /// Asks a server for everything that this one lacks. With `mutual`, that server asks in return
+    /// if it is behind.
     pub(super) fn request_all(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
         let from = cx.me().node;
         let known = self.records.states().collect();
@@ -356,6 +367,7 @@ impl GroupServer {
         Self::send(cx, node, GroupNews::Compare { from, known, all: false, mutual: false }.write());
     }
 
+    /// Answers a [`GroupNews::Compare`] with the changes and the deaths that its sender has missed.
     fn on_compare(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -390,6 +402,8 @@ impl GroupServer {
         }
     }
 
+    /// Applies the answer to a comparison, and asks for the rest if `more` says that it was
+    /// truncated.
     fn on_answer(
         &mut self,
         cx: &mut ActorContext<'_>,

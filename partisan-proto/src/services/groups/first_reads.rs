@@ -31,6 +31,7 @@ pub(super) enum Read {
 }
 
 impl FirstReads {
+    /// Ends the wait, so that reads are answered from whatever has arrived.
     pub(super) const fn on_timeout(&mut self) {
         self.is_over = true;
     }
@@ -58,6 +59,7 @@ impl GroupServer {
         self.resume_reads(cx);
     }
 
+    /// Answers the deferred reads, once there is nothing left to wait for.
     pub(super) fn resume_reads(&mut self, cx: &mut ActorContext<'_>) {
         if self.is_fetching() {
             return;

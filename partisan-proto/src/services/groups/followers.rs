@@ -40,6 +40,7 @@ impl Followers {
         self.updates.contains_key(follower)
     }
 
+    /// Adds a follower, whose first updates report all current members as joined.
     pub(super) fn add(&mut self, records: &Records, follower: Follower) {
         if !self.contains(&follower) {
             let group = Place::Group(follower.0.clone());
@@ -74,6 +75,7 @@ impl Followers {
         }
     }
 
+    /// Makes the blocked followers due again, if this is the retry timer.
     pub(super) fn on_timer(&mut self, number: u64) {
         if self.retry.on_timer(number) {
             self.due.append(&mut self.blocked);

@@ -45,6 +45,7 @@ pub(super) enum MemberMessage {
         roster: u64,
         /// The heartbeat and the version of each server, sorted by node.
         numbers: Vec<(u64, u64)>,
+        /// If false, the receiver answers with its own heartbeats.
         is_answer: bool,
     },
     /// The sender wants the values of these nodes.

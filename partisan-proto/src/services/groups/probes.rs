@@ -29,8 +29,10 @@ pub(super) struct Probes {
 /// The progress of the probe of one suspected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
+    /// No sender has needed the node yet.
     NotSent,
     InFlight,
+    /// The probe has timed out, so senders skip the node.
     Silent,
 }
 

@@ -19,6 +19,7 @@ use crate::types::{NodeId, ProcessId, ProcessName};
 /// How many members each group has on each node, and its forwarders.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
+    /// For each group, the hash of its name and the number of members on each node.
     by_group: BTreeMap<ProcessName, (GroupDigest, BTreeMap<NodeId, usize>)>,
     /// An index of the announced forwarders, so that sending to a group need not format their
     /// names.
@@ -28,6 +29,8 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
+    /// Counts a join or leave on `node`. The internal group of topic servers is left out, to hide
+    /// it from the application.
     pub(super) fn on_change(
         &mut self,
         me: NodeId,
@@ -165,7 +168,8 @@ impl GroupServer {
         }
     }
 
-    /// The recipients on the nodes that are not suspected.
+    /// The recipients on the nodes that are not suspected of having died, and the nodes that were
+    /// skipped.
     pub(super) fn reachable(&self, group: &ProcessName, is_offer: bool) -> MemberReply {
         let mut recipients = self.recipients(group, is_offer);
         let mut silent = Vec::new();

@@ -1,5 +1,7 @@
 //! The replicated state: each node's record of joins and leaves, and an index of the members by
 //! group.
+//!
+//! A *place* is a group or a cluster name. A *part* is a run of consecutive changes of one record.
 
 use alloc::vec::Vec;
 use core::hash::Hasher;
@@ -107,7 +109,7 @@ impl Records {
         self.by_node.insert(own.node, Record::new(own, now));
     }
 
-    /// Adds a change to the record of this node, unless it changes nothing.
+    /// Adds a change to the record of this node. Returns `false` if it would change nothing.
     pub(super) fn change(&mut self, now: Instant, change: &Change) -> bool {
         let Change { place, process, joined } = change;
         let key = (place.clone(), *process);
@@ -153,7 +155,8 @@ impl Records {
         (before.is_some() != applied.joined).then_some(applied)
     }
 
-    /// Whether a state is within the bounds.
+    /// Whether a record with this state may be stored: its term is plausible, and it fits within
+    /// [`MAX_RECORDS`].
     pub(super) fn can_keep(&self, state: &RecordState) -> bool {
         state.server.term <= MAX_TERM
             && (self.by_node.len() < MAX_RECORDS || self.by_node.contains_key(&state.node))
@@ -244,6 +247,7 @@ impl Records {
         left
     }
 
+    /// Makes later notices of this node's death [`unconfirmed`], so that their receivers verify it.
     pub(super) fn mark_unconfirmed(&mut self, node: NodeId) {
         if let Some(record) = self.by_node.get_mut(&node) {
             record.is_unconfirmed = true;
@@ -462,7 +466,8 @@ pub(super) fn is_no_fresher(state: &RecordState, than: &RecordState) -> bool {
     (state.server, state.beat) <= (than.server, than.beat)
 }
 
-/// Whether one state of a record is newer than another one.
+/// Whether `one` has anything that `other` lacks: a later run of the server, or within one run a
+/// higher version or heartbeat. So each of two states can be newer than the other.
 fn is_newer(one: &RecordState, other: &RecordState) -> bool {
     let key = |state: &RecordState| (state.server, state.version, state.beat);
     match one.server == other.server {

@@ -31,6 +31,7 @@ pub(super) struct Gaps {
     asked: Option<NodeId>,
 }
 
+/// The repair of one incomplete replica.
 #[derive(Debug)]
 struct Gap {
     /// The newest state of the record that this server has heard of.
@@ -93,7 +94,8 @@ impl GroupServer {
         }
     }
 
-    /// Asks the requests that are due. `source` is a server that has just shown that it knows more.
+    /// Sends the requests that are due. `source` is a server that has just shown that it knows
+    /// more.
     pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, source: Option<NodeId>) {
         for (to, requests) in self.due_requests(cx, source) {
             self.send_requests(cx, to, &requests);
@@ -103,6 +105,8 @@ impl GroupServer {
         }
     }
 
+    /// Chooses whom to ask about each gap that is due, and groups the requests by that node. It
+    /// prefers `source`, then a connected owner, then the next neighbor.
     fn due_requests(
         &mut self,
         cx: &ActorContext<'_>,
@@ -175,6 +179,8 @@ impl GroupServer {
         Some((lacks_changes, values, attempts))
     }
 
+    /// Sends the requests for one server. One before 0.1.3 is asked for values in the form that it
+    /// can read.
     fn send_requests(&self, cx: &mut ActorContext<'_>, to: NodeId, requests: &Requests) {
         if !requests.records.is_empty() {
             self.request_records(cx, to, &requests.records);

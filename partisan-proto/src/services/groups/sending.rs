@@ -128,6 +128,7 @@ impl Forwarders {
         self.running(group) == Some(forwarder)
     }
 
+    /// The forwarder of a group, unless it has exited. An exited one stays in `by_group`.
     fn running(&self, group: &ProcessName) -> Option<ProcessId> {
         let (forwarder, monitor) = self.by_group.get(group)?;
         self.by_monitor.contains_key(monitor).then_some(*forwarder)

@@ -1,4 +1,9 @@
 //! The group server: its state, the requests of local processes, and the dispatch of its inputs.
+//!
+//! A *place* is a group or a cluster name. A node's *record* is the replicated log of its joins and
+//! leaves. A *watcher* is sent every join and leave of a group, and a *follower* gets coalesced
+//! updates with the members' values. A *forwarder* fans a group's messages out to the members on
+//! its node.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -54,6 +59,7 @@ pub struct GroupServer {
     has_announced: bool,
     /// The processes of this node that are in a group or watch one.
     local: OrderedMap<Serial, Local>,
+    /// The local process that each monitor watches, by the monitor's number.
     monitors: OrderedMap<u64, Serial>,
     /// The number of entries that processes of this node have in groups.
     entries: usize,
@@ -67,6 +73,7 @@ pub struct GroupServer {
     pub(super) timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
     pub(super) compared: Option<NodeId>,
+    /// `Some` during the initial synchronization with the peers.
     pub(super) catch_up: Option<CatchUp>,
     pub(super) probes: Probes,
     pub(super) discovery: Discovery,
@@ -174,6 +181,8 @@ impl GroupServer {
         }
     }
 
+    /// Carries out a request that changes a member or a follower. Its process must belong to this
+    /// incarnation of this node.
     pub(super) fn serve_members(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -264,6 +273,8 @@ impl GroupServer {
         }
     }
 
+    /// Registers or frees the reserved cluster name by which senders find a group's forwarder on
+    /// this node.
     fn announce_forwarder(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -293,6 +304,8 @@ impl GroupServer {
         }
     }
 
+    /// Passes a join or leave on to the group's counts, followers and watchers, and to its
+    /// forwarder if the process is local.
     fn on_member(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -368,6 +381,7 @@ impl GroupServer {
         }
     }
 
+    /// Records a local join or leave, and schedules its broadcast.
     fn change(&mut self, cx: &mut ActorContext<'_>, change: Change) {
         if self.records.change(cx.now(), &change) {
             self.propagate(cx, vec![change]);
@@ -388,6 +402,8 @@ impl GroupServer {
         GroupReply::Done
     }
 
+    /// Adds a local process without checking [`MAX_JOINED`]. The first join of any group also
+    /// announces that this server accepts offers: messages that skip full mailboxes.
     fn add_member(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) {
         if matches!(place, Place::Group(_)) && !core::mem::replace(&mut self.has_announced, true) {
             let process = cx.me();
@@ -399,6 +415,8 @@ impl GroupServer {
         }
     }
 
+    /// Joins a group with a presence value, or updates the value of a member. An unchanged value
+    /// causes no update.
     fn join_with(
         &mut self,
         cx: &mut ActorContext<'_>,

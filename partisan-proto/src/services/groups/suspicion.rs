@@ -114,6 +114,8 @@ impl Suspicions {
 }
 
 impl GroupServer {
+    /// Handles the end of a session. Unless the overlay has only replaced a healthy neighbor,
+    /// suspects the peer, and schedules this node's own refutation, the challenges and the verdict.
     pub(super) fn on_node_down(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -342,6 +344,8 @@ impl GroupServer {
         }
     }
 
+    /// Removes the members of a dead node, unless it has a higher heartbeat than `lost`. Outside a
+    /// full mesh, also reports the death to the local node, which may have had no session with it.
     pub(super) fn mark_dead(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
         let left = self.records.mark_dead(cx.now(), lost);
         if self.is_partial && !left.is_empty() {
