@@ -27,6 +27,7 @@ pub(super) type BidNumber = (u64, usize);
 pub(crate) struct Bid {
     pub(crate) name: ProcessName,
     pub(crate) process: ProcessId,
+    /// The number of the client handle, and that handle's count of earlier bids.
     pub(crate) number: (u64, usize),
 }
 
@@ -44,6 +45,7 @@ pub(crate) enum HolderCall {
 pub(super) struct Bids(Option<OrderedSet<BidNumber>>);
 
 impl Bid {
+    /// Encodes the message that takes this bid back.
     pub(crate) fn withdrawal(&self) -> Bytes {
         WITHDRAWAL.write(self)
     }
@@ -72,6 +74,7 @@ impl HolderCall {
 }
 
 impl Bids {
+    /// Begins with a process's first request, which is `None` if it cannot be withdrawn.
     pub(super) fn new(first: Option<BidNumber>) -> Self {
         Self(first.map(|first| [first].into_iter().collect()))
     }

@@ -44,6 +44,7 @@ pub(super) struct Timestamp {
 }
 
 impl WallClock {
+    /// Reads both clocks. The wall clock advances only by the forward steps of the time of day.
     pub(super) fn now(&mut self, cx: &ActorContext<'_>) -> Timestamp {
         let time_of_day = cx.time_of_day();
         self.elapsed =
@@ -106,6 +107,7 @@ impl Offset {
         })
     }
 
+    /// Whether two offsets are within [`TOLERANCE_MILLIS`] of each other, allowing for wraparound.
     #[inline]
     pub(crate) fn is_near(self, other: Self) -> bool {
         self.0.wrapping_sub(other.0).min(other.0.wrapping_sub(self.0)) <= TOLERANCE_MILLIS

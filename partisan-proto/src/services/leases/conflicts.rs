@@ -24,6 +24,7 @@ pub(super) struct Conflicts {
     pub(super) ends_at: Option<Instant>,
 }
 
+/// A peer whose options conflict with this node's.
 #[derive(Debug)]
 pub(super) struct Difference {
     pub(super) node: NodeId,

@@ -7,6 +7,8 @@
 //!
 //! A *sync* is the same two rounds without a holder. It propagates the highest token to new voters. After a
 //! request has failed, it also detects when the voters confirm tokens again.
+//!
+//! A *ballot* is either of these rounds, together with the requests that it serves.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -82,6 +84,7 @@ pub(super) enum Question {
 pub(super) enum Answer {
     /// The node is not a voter, or cannot confirm the token yet.
     Unavailable,
+    /// The answer to [`Question::Recover`].
     Recovered(TokenReport),
     /// The highest token, and for each holder whether it has the vote.
     Raised(u64, Vec<bool>),
@@ -168,6 +171,7 @@ impl TokenRequest {
 }
 
 impl Fences {
+    /// Schedules the recovery of a voter that has no token, and a sync during a reconfiguration.
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>, options: &LeaseOptions) {
         self.last_round = FIRST_ROUND | cx.now().as_nanos();
         self.highest.start(cx.now(), cx.me());
@@ -193,6 +197,7 @@ impl Fences {
         Some(self.sync_since? + options.min_length() / 2)
     }
 
+    /// Queues a request for the next ballot, or fails it if the queue is full.
     pub(super) fn request(&mut self, now: Instant, request: TokenRequest) {
         if self.waiting.len() < MAX_LEASES {
             self.waiting.push_back(Pending { request, since: now });
@@ -291,6 +296,8 @@ impl Fences {
         }
     }
 
+    /// Asks the voters, including this node, to raise their highest token to `fence` and to say
+    /// which of the requesting holders have their vote.
     fn begin_ballot(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -379,6 +386,7 @@ impl Fences {
         }
     }
 
+    /// The rounds in flight.
     fn rounds(&mut self) -> impl Iterator<Item = &mut Round> {
         let ballots = self.ballot.iter_mut().chain(&mut self.sync);
         self.recovery.iter_mut().chain(ballots.map(|ballot| &mut ballot.round))
@@ -407,6 +415,7 @@ impl Ballot {
         })
     }
 
+    /// The token for the second round: one above the highest that any voter has reported.
     fn next_fence(&self) -> u64 {
         self.raised().map(|(_, highest, _)| highest).max().unwrap_or(0).saturating_add(1)
     }
@@ -426,6 +435,8 @@ impl Ballot {
             && peers.options.voter_sets().any(|set| is_majority(&set.voters, confirms))
     }
 
+    /// Whether there is no need to wait for more answers: all have come, the round has timed out,
+    /// or a quorum has confirmed every request.
     fn is_decided(&self, now: Instant, peers: &Peers) -> bool {
         let are_all_confirmed =
             || (0..self.requests.len()).all(|index| self.is_confirmed(peers, Some(index)));

@@ -31,9 +31,11 @@ pub(super) struct HighestToken {
     started: Instant,
 }
 
+/// The server that persists the token, and the state of the writes to it.
 #[derive(Debug)]
 struct Store {
     server: Server,
+    /// The highest token that is known to be durable.
     stored: u64,
     /// The write in flight: its call number, and the token that it stores.
     call: Option<(u64, u64)>,

@@ -164,6 +164,8 @@ impl LeaseOptions {
         if self.is_single_node { Duration::ZERO } else { self.max_length() }
     }
 
+    /// How long after its last successful request for votes a holder is killed. That leaves a
+    /// running handler an eighth of the length to finish within the working time.
     pub(crate) fn kill_after(&self) -> Duration {
         self.min_length() * 3 / 4
     }

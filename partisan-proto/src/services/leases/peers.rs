@@ -29,6 +29,7 @@ pub(super) struct Peers {
     /// This node's name, known from the first [`Mail`]. Only the first lease server of a node receives mail.
     pub(super) name: Option<NodeName>,
     pub(super) quorum: Quorum,
+    /// Which lease protocol each connected node supports.
     routes: OrderedMap<NodeId, VoterRoute>,
     /// The connected nodes that run a lease server.
     pub(super) servers: OrderedMap<NodeId, Server>,
@@ -183,10 +184,12 @@ impl Peers {
         LeaseOptions { is_single_node, ..LeaseOptions::of(self.options.oldest().clone()) }
     }
 
+    /// Whether a node is connected, and is too old to exchange introductions.
     fn is_legacy(&self, node: NodeId) -> bool {
         !matches!(self.route(node), VoterRoute::Unreachable | VoterRoute::Introductions)
     }
 
+    /// Sends this server's options to a peer, which answers with its own unless `is_answer` is set.
     fn introduce(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let Some(name) = self.name.clone() else { return };
         let treats_as_voter = |node: &NodeId| {

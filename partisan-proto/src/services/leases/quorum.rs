@@ -52,6 +52,7 @@ impl Quorum {
         2 * counted.count() > self.voters.len()
     }
 
+    /// Recomputes `nodes` after a voter set has changed.
     fn list_nodes(&mut self) {
         let all = self.voters.iter().flat_map(|(voter, oldest)| oldest.iter().chain([voter]));
         self.nodes = all.chain(&self.previous).copied().collect();

@@ -42,6 +42,7 @@ pub(super) enum Kind {
     Release,
     Renew,
     Acquire,
+    /// Asks which process has the vote, without changing it.
     Find,
 }
 
@@ -99,9 +100,11 @@ pub(super) struct Rounds {
     calls: PendingCalls<LeaseReply, (u64, NodeId, usize)>,
     /// Identifies the pending [`Order::Receive`], which the node answers with the next [`Mail`].
     receiving: u64,
+    /// The results that the lease server has yet to apply.
     pub(super) decisions: Vec<Decision>,
 }
 
+/// A round that still has undecided leases, or voters that owe an answer.
 #[derive(Debug)]
 struct Round {
     kind: Kind,
@@ -133,6 +136,8 @@ impl Rounds {
         }
     }
 
+    /// Starts the wait during which a restarted voter gives no votes, and asks the node for the
+    /// first messages of its peers.
     pub(super) fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.peers.me = cx.me().node;
         self.peers.incarnation = cx.me().birth;
@@ -399,6 +404,7 @@ impl Rounds {
         to_resend
     }
 
+    /// Counts a voter's answer to a round, once. A missing verdict counts as `Unavailable`.
     fn on_answer(&mut self, number: u64, voter: NodeId, verdicts: &[Verdict]) {
         // The answer may arrive after the round has timed out, or after a disconnect was counted in its place.
         let Some(round) = self.open.get_mut(&number) else { return };
@@ -465,6 +471,7 @@ impl Rounds {
         }
     }
 
+    /// Closes a round that has timed out, and decides its remaining leases by the verdicts so far.
     fn end(&mut self, number: u64) {
         let Some(mut round) = self.open.remove(&number) else { return };
         if round.undecided > 0 {

@@ -1,4 +1,5 @@
-//! The lease server: it keeps the claims of its node's processes, and schedules the rounds for them.
+//! The lease server: it keeps the *claims* of its node's processes, which are the leases that they
+//! hold or want, and schedules the voting rounds for them.
 //!
 //! Each input only updates claims and queues. [`LeaseServer::run`] then does all that is due.
 
@@ -68,6 +69,7 @@ pub struct LeaseServer {
 #[derive(Debug)]
 struct Claim {
     process: ProcessId,
+    /// The process's requests for this lease. The claim ends when all of them are withdrawn.
     bids: Bids,
     monitor: u64,
     /// Rounds up to this one do not count: their votes may have been released.
@@ -172,6 +174,7 @@ impl LeaseServer {
         }
     }
 
+    /// Serves a local client's cancelable request for a lease, or its request for a fencing token.
     fn serve_holder(&mut self, cx: &mut ActorContext<'_>, call: HolderCall, from: ReplyTo) {
         match call {
             HolderCall::Hold(Bid { name, process, number }) => {
@@ -189,6 +192,8 @@ impl LeaseServer {
         self.run(cx);
     }
 
+    /// Handles the node's notice that it is leaving, a request for a fencing token, or the
+    /// withdrawal of a request for a lease.
     fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
         if let Some(notice) = Notice::read(cx, from, payload) {
             self.is_leaving = notice != Notice::Left;
@@ -323,6 +328,8 @@ impl LeaseServer {
         None
     }
 
+    /// Ends the claim of `process`, if it has one, and tells the node not to kill it at the lease's
+    /// deadline.
     fn release(&mut self, cx: &mut ActorContext<'_>, name: ProcessName, process: ProcessId) {
         if let Some(claim) = self.claims.get(&name).filter(|claim| claim.process == process) {
             cx.demonitor(claim.monitor);
@@ -445,6 +452,8 @@ impl LeaseServer {
         matches!(reply, Some(LeaseReply::Held(_)))
     }
 
+    /// Dispatches a batch of messages from other lease servers, or else the answer to a call to the
+    /// token store or to a legacy peer.
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         if let Some(mut mail) = self.rounds.take_mail(cx, signal) {
             self.rounds.peers.on_mail(cx, &mut mail);

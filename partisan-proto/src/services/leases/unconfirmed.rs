@@ -28,6 +28,8 @@ struct Round {
 }
 
 impl Unconfirmed {
+    /// Tracks the releases of round `number` until all `silent` voters have answered, or the votes
+    /// expire at `until`.
     pub(super) fn add(
         &mut self,
         number: u64,
@@ -56,6 +58,8 @@ impl Unconfirmed {
         numbers.into_iter().flat_map(|number| self.remove(number)).collect()
     }
 
+    /// Forgets the releases whose votes have expired anyway, and the oldest ones beyond
+    /// [`MAX_LEASES`].
     pub(super) fn expire(&mut self, now: Instant) {
         while let Some((&number, round)) = self.rounds.first_key_value()
             && (round.until <= now || self.subjects > MAX_LEASES)

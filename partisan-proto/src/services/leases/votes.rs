@@ -21,6 +21,7 @@ pub(super) struct Votes {
     /// Holders whose renewal was refused because a candidate had the vote. The holder gets the vote when the
     /// candidate releases it. Otherwise a series of candidates could starve the holder until it is killed.
     next: OrderedMap<ProcessName, Vote>,
+    /// The maximum number of entries in `given`.
     max: usize,
 }
 

@@ -92,6 +92,8 @@ impl LeaseServer {
         Some(mem::replace(&mut claim.state, State::Holder { renewed: began }))
     }
 
+    /// Applies the outcome of a candidate's round: grants the lease if it won in time, retries
+    /// after a split vote, and otherwise fails all requests that wait for it.
     fn on_acquire_result(
         &mut self,
         cx: &mut ActorContext<'_>,

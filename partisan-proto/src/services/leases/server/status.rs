@@ -95,6 +95,8 @@ impl LeaseServer {
         }
     }
 
+    /// Adds the voters, the numbers of held and requested leases, and any problem to the node's
+    /// overview.
     pub(super) fn add_to(&self, now: Instant, overview: &mut Overview) {
         let peers = &self.rounds.peers;
         let describe = |&node: &NodeId| {
