@@ -22,6 +22,7 @@ const DISCONNECTED_TIME: Duration = Duration::from_secs(10);
 pub struct Downs {
     /// Each process with the time until which it counts as down, or `None` if it has ended.
     until: BTreeMap<ProcessId, Option<Instant>>,
+    /// The keys of `until`, oldest first, for eviction.
     order: VecDeque<ProcessId>,
 }
 
@@ -67,6 +68,8 @@ impl Downs {
         self.until.get(&process).is_some_and(|until| until.is_none_or(|until| now() < until))
     }
 
+    /// Records a process as down until the given time, or for good with `None`. Evicts the oldest
+    /// entry if there is no room.
     fn add(&mut self, process: ProcessId, until: Option<Instant>) {
         if let Some(known) = self.until.get_mut(&process) {
             // An exit is final, in whichever order it and a lost connection are reported.

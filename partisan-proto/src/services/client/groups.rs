@@ -138,6 +138,7 @@ impl Group {
         self.channel
     }
 
+    /// Subscribes a local process to the group's presence updates.
     pub(super) fn follow(&self, process: ProcessId) -> Request<()> {
         of_members(MemberRequest::Follow(self.name.clone(), process), done)
     }
@@ -188,10 +189,12 @@ pub(super) fn pick_among(
     members.iter().copied().min_by_key(|it| (it.node != me, Some(*it) <= last, *it))
 }
 
+/// Builds a request to the group server, whose reply `read` turns into the outcome.
 const fn of_group<T>(call: GroupCall, read: Read<T>) -> Request<T> {
     Request::new(Ok(Call::Group(call)), TIMEOUT, read)
 }
 
+/// Like [`of_group`], for the server's protocol about members and their values.
 const fn of_members<T>(request: MemberRequest, read: Read<T>) -> Request<T> {
     Request::new(Ok(Call::Member(request)), TIMEOUT, read)
 }

@@ -65,6 +65,7 @@ impl<P: Protocol> Keyed<P> {
         self.request_as(call, timeout, |_, reply| Some(Self::read(reply)?.map_err(Into::into)))
     }
 
+    /// Builds the request for an encoded call, whose reply `read` turns into the outcome.
     pub(super) fn request_as<T>(
         &self,
         call: Result<Bytes, KeyedError>,
@@ -75,6 +76,8 @@ impl<P: Protocol> Keyed<P> {
         Request::new(call, timeout.saturating_add(ROUTER_MARGIN), read)
     }
 
+    /// Decodes the router's reply as the server's answer or an error. `None` for the reply of
+    /// another service.
     pub(super) fn read(reply: Reply) -> Option<Result<P::Reply, KeyedError>> {
         let Reply::Keyed(reply) = reply else { return None };
         let reply = ServerRef::<KeyedProtocol<P>>::read_reply(&reply);

@@ -15,6 +15,7 @@ use crate::types::{Duration, Instant, ProcessId, ProcessName};
 #[doc(alias("distributed lock", "leader election"))]
 pub struct Leases {
     times: Times,
+    /// Distinguishes this handle from the others of its node.
     number: u64,
     /// How many acquisitions this handle and its clones have attempted. With `number`, it
     /// identifies each attempt.
@@ -28,6 +29,7 @@ pub struct Leases {
 #[derive(Debug)]
 #[doc(alias = "lock")]
 pub struct Lease {
+    /// The request by which the lease was acquired.
     pub(super) bid: Bid,
     times: Times,
     /// When the node requested the votes for the latest renewal. The lease's validity counts from

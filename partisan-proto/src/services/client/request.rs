@@ -28,6 +28,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Give it to [`Endpoint::request`](crate::Endpoint::request). The methods are for other drivers.
 #[must_use = "a request does nothing until a driver makes it"]
 pub struct Request<T> {
+    /// The next call to make, or the error from building it, which becomes the outcome.
     call: Result<Call, ServiceError>,
     timeout: Duration,
     read: Read<T>,
@@ -41,6 +42,7 @@ pub(super) type Read<T> = fn(&Call, Reply) -> Option<Result<T, ServiceError>>;
 /// The requesting node, and a predicate for the processes that it knows to be [down](super::Downs).
 type Asker<'a> = (NodeId, &'a dyn Fn(ProcessId) -> bool);
 
+/// One call to a local server, before it is encoded.
 #[derive(Debug)]
 pub(super) enum Call {
     Group(GroupCall),
@@ -52,18 +54,22 @@ pub(super) enum Call {
     BeforeRegister(ProcessName, ProcessId),
     Topic(TopicCall, ChannelId),
     Lease(LeaseCall),
+    /// Acquires or refreshes this lease.
     Hold(Lease),
+    /// Gets a fencing token for the holder of the named lease.
     Fence(ProcessName, ProcessId),
     /// An encoded call to this router.
     Keyed(ProcessId, Bytes),
 }
 
+/// The answer to a [`Call`].
 #[derive(Debug)]
 pub(super) enum Reply {
     Group(GroupReply),
     Member(MemberReply),
     Topic(TopicReply),
     Lease(LeaseReply),
+    /// The fencing token, or `None` if none could be obtained.
     Fence(Option<u64>),
     Keyed(Bytes),
 }
@@ -209,6 +215,7 @@ impl<T> Request<T> {
 }
 
 impl Call {
+    /// Returns the server on the node `me` that takes this call, and the encoded call.
     fn write(&self, me: NodeId) -> (Target, Result<Bytes, postcard::Error>) {
         fn to<P: Protocol>(
             server: &ServerRef<P>,
@@ -232,6 +239,8 @@ impl Call {
         }
     }
 
+    /// Decodes the answer by the protocol of the server that was called. A failed call for a
+    /// fencing token counts as a refusal.
     fn read(&self, answer: Result<Bytes, CallError>) -> Result<Reply, ServiceError> {
         let answer = match (self, answer) {
             (Self::Keyed(..), answer) => answer.map_err(KeyedError::of_router)?,

@@ -14,9 +14,11 @@ use crate::types::{ChannelId, ProcessId};
 #[doc(alias = "subscription")]
 pub struct Source<E> {
     pub(super) origin: Origin,
+    /// Decodes a message. Returns `None` if it is not an event of this source.
     pub(super) read: fn(&[u8]) -> Option<Result<E, ServiceError>>,
 }
 
+/// What a listener must subscribe to, follow or join to get the events.
 #[derive(Debug)]
 pub(super) enum Origin {
     Topic(TopicName, WhenFull),
