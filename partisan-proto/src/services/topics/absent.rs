@@ -5,6 +5,9 @@
 //! remembers the unreachable nodes, and reports a gap when one returns as another incarnation. The
 //! gap then comes after the last lost publication, so a subscriber that reloads its state on a gap
 //! misses nothing.
+//!
+//! A *gap* tells subscribers that they may have missed an unknown number of publications. A
+//! *goodbye* is the last message of a server that shuts down gracefully.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 

@@ -29,9 +29,11 @@ const MAX_ROUNDS: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Aggregation {
     children: BTreeSet<NodeId>,
+    /// The rounds in progress, by their sender and their number.
     rounds: BTreeMap<(ProcessId, u64), Waiting>,
 }
 
+/// The answers to one round that have been collected so far.
 #[derive(Debug)]
 struct Waiting {
     report: Report,
@@ -97,7 +99,7 @@ impl Aggregation {
         })
     }
 
-    /// Returns the reports that have waited long enough.
+    /// Returns the reports whose wait has timed out, and forgets the children that did not answer.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<Report> {
         let mut due = Vec::new();
         self.rounds.retain(|_, Waiting { report, awaited, until, .. }| {

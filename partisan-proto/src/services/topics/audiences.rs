@@ -10,6 +10,9 @@
 //! Each tick starts a *sweep* that looks for idle feeds. It proceeds in steps, so that many topics
 //! that go idle together do not fill the send queues with watermarks. A sweep of 100,000 topics
 //! takes some seconds.
+//!
+//! A *forwarder* is the process that delivers a topic to the subscribers on its node. A *stamp*
+//! names a feed and a sequence number in it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -37,6 +40,7 @@ pub(super) const SWEEP_STEP: usize = 1 << 10;
 /// The forwarders of all topics of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Audiences {
+    /// Identifies this server in the stamps that it writes.
     pub(super) run: Run,
     by_topic: Table<Audience>,
     by_server: BTreeMap<ProcessId, ServerTopics>,
@@ -86,6 +90,7 @@ struct Audience {
     forwarders: Vec<Receiver>,
     /// The ordering key, which keeps the topic's publications on one lane.
     key: u64,
+    /// Whether the topic is queued for a sweep, which saves a set insertion on each publication.
     is_active: bool,
 }
 
@@ -99,6 +104,7 @@ pub(super) struct Receiver {
     feeds: Vec<Feed>,
 }
 
+/// The sequence numbers and the flow control window of one feed.
 #[derive(Debug)]
 struct Feed {
     /// The stamp of the next publication.
@@ -252,6 +258,7 @@ impl Audiences {
         })
     }
 
+    /// Records that the driver has finished sending a publication, so watermarks may follow it.
     #[inline]
     pub(super) fn end(&mut self, topic: &TopicName) {
         self.sending.remove(topic);
@@ -400,6 +407,7 @@ impl Feed {
         Self { next, confirmed: 0, at_sweep: 0, bytes: 0, awaited: 0, longest: 0 }
     }
 
+    /// Whether a second window has been sent while the first is still unconfirmed.
     const fn is_full(&self) -> bool {
         self.bytes >= WINDOW && self.confirmed < self.awaited
     }
@@ -415,13 +423,14 @@ impl Feed {
     }
 }
 
+/// Hashes a topic's name into the key that keeps its publications on one lane, and so in order.
 fn ordering_key(topic: &TopicName) -> u64 {
     let mut hasher = StableHasher::default();
     hasher.write(topic.as_str().as_bytes());
     hasher.finish()
 }
 
-/// A watermark uses a session that is open, but is not worth opening one.
+/// Sends a watermark with relaying allowed, because it is not worth opening a session for.
 fn send_watermark(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, next: Stamp) {
     send(cx, forwarder, lane, true, ForwarderMessage::Watermark(next).write());
 }

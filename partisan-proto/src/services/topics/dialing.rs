@@ -45,17 +45,20 @@ pub(super) struct Dialing {
     pub(super) address: Option<NodeAddress>,
     /// The addresses that have not been passed to the local node yet.
     learned: Vec<(Instance, Arc<NodeSpec>)>,
+    /// The probing calls in flight, each with the server that it tries to reach.
     calls: Vec<(ProcessId, Pending<TopicReply>)>,
 }
 
 impl Dialing {
+    /// Takes this node's own address from the membership, if sessions on demand are enabled.
     pub(super) fn on_members(&mut self, me: ProcessId, members: &[Member]) {
         let own = members.iter().find(|member| self.is_enabled && member.spec.id() == me.node);
         self.address =
             own.map(|it| NodeAddress { incarnation: it.incarnation, spec: Arc::clone(&it.spec) });
     }
 
-    /// Records the address that another server has sent.
+    /// Records the first address that another server sends for its node, which makes that node
+    /// dialable.
     pub(super) fn on_address(
         &mut self,
         server: ProcessId,

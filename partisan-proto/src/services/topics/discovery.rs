@@ -41,11 +41,13 @@ pub(super) struct Discovery {
     provisional: BTreeMap<ProcessId, Instant>,
 }
 
+/// A pending question to a connected node: which topic server does it run?
 #[derive(Debug)]
 struct Check {
     /// The name of the server, or the identifier of a known one.
     server: ServerRef<TopicServer>,
     since: Instant,
+    /// `None` while the call has yet to be sent or repeated.
     call: Option<Pending<TopicReply>>,
 }
 

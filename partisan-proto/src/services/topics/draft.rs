@@ -24,6 +24,7 @@ const MAX_RETAINED_BYTES: usize = 4 << 10;
 pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
+    /// The forwarders that get a copy, each with the sequence stamp of that copy.
     pub(super) copies: Vec<(ProcessId, Stamp)>,
     /// The table index of the last publication's topic, which saves the next lookup.
     pub(super) index: usize,

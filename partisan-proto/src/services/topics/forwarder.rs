@@ -1,5 +1,9 @@
 //! The forwarder: a process that delivers one topic's publications to the subscribers on its node,
 //! and detects losses by their sequence numbers.
+//!
+//! A *feed* is the numbered sequence of publications from one server on one path, and a *stamp* is
+//! a position in it. A *watermark* announces the next stamp of an idle feed, which reveals a loss
+//! at its tail. A *gap* is a loss of unknown size.
 
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -55,10 +59,12 @@ pub(super) struct Forwarder {
     gone: VecDeque<Run>,
     /// The copies of the last publication that wait for room.
     blocked: Vec<Offer>,
-    /// The remainder of the batch that the blocked publication came in.
+    /// The remainder of the batch that the blocked publication came in, with its sender and
+    /// channel.
     rest: Option<((NodeId, ChannelId), Bytes)>,
     reorder: ReorderBuffer,
     retry: Retry,
+    /// Asks the server whether the subscribers that block this forwarder are still subscribed.
     poll: ReceiverPoll,
     unreported: Unreported,
 }
@@ -87,6 +93,7 @@ struct Subscriber {
     when_full: WhenFull,
     missed: u64,
     has_gap: bool,
+    /// How many more publications it gets in separate buffers: see [`DETACHED_COPIES`].
     detached_copies: u16,
 }
 
@@ -134,6 +141,8 @@ impl Forwarder {
         Some(())
     }
 
+    /// Handles a control message, or a batch one publication at a time. Buffers those that are out
+    /// of order, and keeps the rest of the batch for later if a subscriber blocks.
     fn on_message(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -354,6 +363,7 @@ impl Forwarder {
         self.resume(cx);
     }
 
+    /// Retries the blocked copies, and continues with the interrupted batch once all are delivered.
     fn resume(&mut self, cx: &mut ActorContext<'_>) {
         self.catch_up(cx);
         if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
@@ -361,6 +371,7 @@ impl Forwarder {
         }
     }
 
+    /// Tells the subscribers that their subscriptions have ended, and exits.
     fn on_server_down(&self, cx: &mut ActorContext<'_>) {
         let ended = self.topic.notice(&TopicEvent::Ended);
         for serial in self.subscribers.keys().copied() {

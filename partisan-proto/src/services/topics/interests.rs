@@ -25,8 +25,10 @@ pub(super) struct Interests {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Change {
+    /// The topic has its first subscriber, and this process forwards its publications.
     Added(Serial),
     Policy(WhenFull),
+    /// The tombstone of a topic that has no subscriber left.
     Ended,
 }
 
@@ -36,6 +38,7 @@ enum Change {
 pub(super) struct Changes {
     after: u64,
     pub(super) last: u64,
+    /// Whether later changes exist that did not fit into the message.
     pub(super) has_more: bool,
     numbered: Vec<(u64, TopicName, Change)>,
 }
@@ -69,6 +72,7 @@ impl Changes {
     }
 }
 
+/// Estimates the encoded size of one change to this topic.
 fn bytes_of(topic: &TopicName) -> usize {
     topic.as_str().len() + 2 * size_of::<Serial>()
 }
@@ -142,6 +146,7 @@ impl Interests {
         next
     }
 
+    /// Like [`Interests::changes`], in the form that is sent to a single server.
     pub(super) fn batch(&self, after: u64) -> Option<(Batch, Policies)> {
         self.changes(after).after(after)
     }

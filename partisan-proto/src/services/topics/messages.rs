@@ -1,5 +1,10 @@
 //! The messages between servers and forwarders. Variants are only ever appended.
 //!
+//!
+//! A server's *interests* are the versioned log of the topics that have a subscriber on its node.
+//! Two servers replicate them over a *link*. A *forwarder* delivers one topic to its local
+//! subscribers, and a *feed* is the numbered sequence of publications to it on one path.
+//!
 //! A server sends these only to a server that has answered [`TopicCall::Identify`] or has joined
 //! the group of topic servers, and to the forwarders that such a server has named.
 //!
@@ -60,7 +65,7 @@ pub(super) enum ServerMessage {
     /// The sender wants to know the [previous run](super::restarts) of the receiver's node. A
     /// server of 0.1.2 ignores this.
     AskPreviousRun,
-    /// The answer.
+    /// The answer to `AskPreviousRun`.
     PreviousRun(Incarnation),
     /// `Sync` with details, for a server whose epoch is at least [`FIRST_EPOCH`].
     SyncWith(Link, Option<Batch>, Details),
@@ -70,8 +75,8 @@ pub(super) enum ServerMessage {
     Report(Report),
     /// A broadcast that replaces a `Goodbye` without watermarks on each of these links.
     GoodbyeToAll { from: ProcessId, has_published: bool, links: Vec<LinkDigest> },
-    /// `SyncWith` and the sender's address. A node that opens sessions on demand sends its first
-    /// interests so.
+    /// `SyncWith` and the sender's address. A node that opens sessions on demand uses this for its
+    /// first batch.
     SyncAt(Link, Batch, Details, NodeAddress),
 }
 
@@ -117,6 +122,7 @@ pub(super) struct Link {
 pub(super) struct Batch {
     pub(super) after: u64,
     pub(super) last: u64,
+    /// Whether later changes exist that did not fit into this batch.
     pub(super) has_more: bool,
     /// Each topic with its forwarder, or with `None` if it has no subscriber any more.
     pub(super) changes: Vec<(TopicName, Option<Serial>)>,

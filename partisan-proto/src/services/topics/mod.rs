@@ -212,6 +212,7 @@ impl TopicName {
         }
     }
 
+    /// Encodes an event without a message, such as a loss, for the subscribers of this topic.
     fn notice(&self, event: &TopicEvent<()>) -> Bytes {
         EVENT_MARK.write(&(self, event))
     }

@@ -1,4 +1,7 @@
-//! The link between two servers, over which each replicates its interests to the other.
+//! The link between two servers, over which each replicates its *interests* to the other: the
+//! versioned log of the topics that have a subscriber on its node. A *sync* is one message on the
+//! link, and a *round* is a broadcast that replaces the syncs of many links. Each side has an
+//! *epoch*, which it raises to reset the link.
 //!
 //! The protocol is stop-and-wait: one batch is in flight, and is retransmitted until it is
 //! confirmed. Changes that occur meanwhile form the next batch, so a busy server sends few
@@ -89,6 +92,7 @@ impl Peer {
         self.peer_epoch > 0
     }
 
+    /// Whether the peer may understand rounds: its release does, or is still unknown.
     pub(super) const fn may_read_rounds(&self) -> bool {
         !self.is_linked() || self.has_details()
     }
@@ -116,6 +120,7 @@ impl Peer {
         self.behind_since.is_some_and(|since| now.since(since) >= rtt.scale(NODE_PATIENCE))
     }
 
+    /// Whether a sync or a probe to the peer is unanswered.
     pub(super) const fn is_awaited(&self) -> bool {
         self.retransmission.is_some()
     }
@@ -124,6 +129,7 @@ impl Peer {
         self.retransmission.is_some_and(|(due, _)| due <= now)
     }
 
+    /// This side's view of the link, to send to the peer.
     pub(super) const fn link(&self, from: ProcessId, has_published: bool) -> Link {
         Link {
             from,
@@ -185,6 +191,7 @@ impl Peer {
         outcome
     }
 
+    /// Records that the peer's interests are known up to the end of this batch.
     pub(super) const fn on_batch(&mut self, batch: &Batch) {
         self.known = Some(batch.last);
         self.is_known |= !batch.has_more;
@@ -211,6 +218,7 @@ impl Peer {
         self.round_state.held_until = None;
     }
 
+    /// Stops waiting for the peer, if it has nothing left to confirm or to answer.
     fn cancel_retransmission(&mut self, version: u64) {
         if !self.needs_message(version) {
             self.retransmission = None;
@@ -218,6 +226,8 @@ impl Peer {
         }
     }
 
+    /// Whether the peer has yet to confirm this `version` of the local interests, or must be
+    /// probed.
     fn needs_message(&self, version: u64) -> bool {
         self.confirmed != Some(version) || self.progress.is_probing() || self.outdated.is_some()
     }

@@ -70,8 +70,10 @@ pub(super) struct Obstacle {
     pub(super) has_waited: bool,
 }
 
+/// How long one lane, or the node as a whole, has made no progress.
 #[derive(Debug, Default)]
 struct Stall {
+    /// Since when the lane had written nothing, as of the last poll. A change means progress.
     idle_since: Option<Instant>,
     /// The number of polls that found no progress.
     polls: usize,
@@ -79,13 +81,14 @@ struct Stall {
 }
 
 impl Progress {
-    /// A forwarder of the node has confirmed publications.
+    /// Ends all stalls, because a forwarder on the node has confirmed publications.
     pub(super) fn on_confirmed(&mut self) {
         self.stalls.clear();
         self.on_heard();
     }
 
-    /// The server of the node has sent a message.
+    /// Records that the node is alive. The stalls of its lanes remain, because it may still not be
+    /// reading them.
     pub(super) fn on_heard(&mut self) {
         self.stalls.remove(&None);
         self.relayed = 0;
@@ -135,6 +138,7 @@ impl Progress {
             .is_some_and(|at| self.is_probing || now.since(at) < BACKPRESSURE_TIMEOUT)
     }
 
+    /// How long the current probe has been unanswered, or zero if there is none.
     fn silence(&self, now: Instant) -> Duration {
         self.probed_at.filter(|_| self.is_probing).map_or(Duration::ZERO, |at| now.since(at))
     }
@@ -149,6 +153,7 @@ impl Progress {
         self.slow_dial_at.is_some()
     }
 
+    /// Counts a copy toward the next probe, if it is relayed.
     pub(super) fn on_copy(&mut self, way: CopyWay) {
         self.relayed = self.relayed.saturating_add((way == CopyWay::Relayed).into());
     }

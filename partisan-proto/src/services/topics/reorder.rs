@@ -26,9 +26,11 @@ pub(super) struct ReorderBuffer {
     /// The entries of each feed, with their deadlines.
     feeds: BTreeMap<(Run, FeedPath), BTreeMap<Position, (Instant, Early)>>,
     bytes: usize,
+    /// The number and the deadline of the pending timer.
     timer: Option<(u64, Instant)>,
-    /// The deadline of the last timer. The clock would not do, because the missing publication may
-    /// be in the mailbox, ahead of the timer.
+    /// Entries with deadlines up to this time have timed out. It advances when a timer fires, and
+    /// not with the clock, because the missing publication may be in the mailbox ahead of that
+    /// timer.
     expired: Instant,
 }
 
@@ -70,6 +72,8 @@ impl ReorderBuffer {
         Some(early)
     }
 
+    /// Sets a timer for the earliest deadline among the first entries of the feeds, unless one is
+    /// pending.
     pub(super) fn set_timer(&mut self, cx: &mut ActorContext<'_>) {
         let first = self.feeds.values().filter_map(|entries| entries.values().next());
         if self.timer.is_none()
@@ -80,8 +84,9 @@ impl ReorderBuffer {
         }
     }
 
-    /// Handles any timer. That of a blocked forwarder expires nothing, because it has bypassed the
-    /// mailbox.
+    /// Lets entries time out if `number` is this buffer's timer. While the forwarder is blocked,
+    /// timers bypass its mailbox, where the missing publication may be waiting. Then nothing times
+    /// out.
     pub(super) fn on_timer(&mut self, number: u64, is_blocked: bool) {
         if let Some((_, deadline)) = self.timer.take_if(|(own, _)| *own == number)
             && !is_blocked

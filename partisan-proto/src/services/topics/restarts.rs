@@ -33,14 +33,17 @@ pub(super) struct Restarts {
     checks: BTreeMap<NodeId, Check>,
     /// The previous run of this node, once another server has asked for it.
     previous: Option<Incarnation>,
+    /// The local call that looks up `previous`, while it is in flight.
     own_call: Option<u64>,
 }
 
+/// The pending question to one node about its previous incarnation.
 #[derive(Debug)]
 struct Check {
     /// The run that has said goodbye.
     run: Incarnation,
     since: Instant,
+    /// When the next relayed request is due, if the node is not connected.
     relay_at: Instant,
     call: Option<u64>,
 }
@@ -101,6 +104,7 @@ impl Restarts {
     }
 }
 
+/// Asks a node for its previous incarnation. Returns the number of the call.
 fn call(cx: &mut ActorContext<'_>, node: NodeId) -> u64 {
     let name = ProcessName::new(PREVIOUS_RUN).expect("the constant name is valid");
     cx.call(Server::Function(node, name), Bytes::new(), Some(CHECK_TIMEOUT))

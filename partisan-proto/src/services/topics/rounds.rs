@@ -126,6 +126,7 @@ pub(super) struct Rounds {
     pub(super) pending_receipt: Option<(Instant, bool)>,
     /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
+    /// The servers that this one has declared dead.
     dead: BTreeSet<ProcessId>,
 }
 
@@ -134,6 +135,7 @@ impl Rounds {
         self.pending_receipt.is_some_and(|(since, _)| now.since(since) >= rtt.scale(RECEIPT_DELAY))
     }
 
+    /// Remembers a dead server. At [`MAX_DEAD`], all earlier ones are forgotten.
     pub(super) fn on_declared_dead(&mut self, server: ProcessId) {
         if self.dead.len() >= MAX_DEAD {
             self.dead.clear();
@@ -178,6 +180,7 @@ impl RoundState {
         Self { asked_until: self.asked_until, attempts: self.attempts, ..Self::default() }
     }
 
+    /// Starts the timeout for the peer's answer to a round, which doubles with each attempt.
     pub(super) fn on_asked(&mut self, now: Instant, rtt: Rtt) {
         self.asked_until = Some(now + rtt.scale(ROUND_TIMEOUT * (1 << self.attempts)));
         self.attempts += 1;

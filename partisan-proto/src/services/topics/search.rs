@@ -14,6 +14,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_millis(200);
 /// Plumtree graft.
 const LISTING_DELAY: Duration = Duration::from_secs(2);
 
+/// The progress of a server's search.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Search {
     /// In a full mesh a server asks each node.
@@ -32,6 +33,7 @@ impl Search {
         matches!(self, Self::Due)
     }
 
+    /// Whether the round with this number is the search.
     pub(super) const fn is_round(self, number: u64) -> bool {
         matches!(self, Self::Sent { round, .. } if round == number)
     }
@@ -47,6 +49,7 @@ impl Search {
         self.is_within(now, rtt.scale(LISTING_DELAY))
     }
 
+    /// Whether the search has yet to be sent, or was sent less than `span` ago.
     fn is_within(self, now: Instant, span: Duration) -> bool {
         match self {
             Self::NotNeeded => false,

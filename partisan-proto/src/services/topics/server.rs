@@ -1,4 +1,8 @@
 //! The topic server: its state, the dispatch of its inputs, and its two timers.
+//!
+//! A server's *interests* are the versioned log of its subscribed topics. It *syncs* them over a
+//! *link* to each other server, or with a broadcast *round*. A *sweep* tells the receivers of idle
+//! topics how many publications they should have got. A *gap* tells subscribers of a possible loss.
 
 mod broadcasting;
 mod links;
@@ -78,7 +82,9 @@ pub struct TopicServer {
     awaiting_ready: Vec<Caller<TopicReply>>,
     queue: Queue,
     losses: Losses,
+    /// The number of the slow timer, while it is set.
     tick: Option<u64>,
+    /// The number of the fast timer, while it is set.
     fast_tick: Option<u64>,
 }
 
@@ -159,6 +165,8 @@ impl TopicServer {
         self.subscriptions.waiting + self.queue.count + self.awaiting_ready.len()
     }
 
+    /// Dispatches a message. It is dropped if it names a sender on another node than `from`, or is
+    /// node-local and comes from elsewhere.
     fn on_message(&mut self, cx: &mut ActorContext<'_>, from: NodeId, payload: &[u8]) {
         let is_local = from == cx.me().node;
         match ServerMessage::read(payload) {
@@ -257,6 +265,8 @@ impl TopicServer {
         }
     }
 
+    /// Offers the answer to a call to each part that makes calls: restart checks, discovery and
+    /// dialing.
     fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.subscriptions.report_gap_if(cx, self.restarts.on_answer(signal));
         if let Some((node, server)) = self.discovery.on_answer(signal) {
@@ -267,6 +277,8 @@ impl TopicServer {
         }
     }
 
+    /// Sends the protocol messages and retries that are due, and advances the sweep and the queued
+    /// publications.
     fn on_fast_tick(&mut self, cx: &mut ActorContext<'_>) {
         if self.rounds.has_newcomers {
             self.release_held(cx.now());
@@ -287,6 +299,8 @@ impl TopicServer {
         self.subscriptions.report_gap_if(cx, has_gap);
     }
 
+    /// Does the periodic cleanup: starts a sweep, reports the losses of departed servers, resets
+    /// corrupt or lagging links, and prunes tombstones.
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
         self.discovery.directory.enlist(cx, Service::Topics);
         if !self.audiences.is_sweeping() {
@@ -360,6 +374,7 @@ impl TopicServer {
         self.set_timers(cx);
     }
 
+    /// Sets each timer only if something depends on it, so that an idle server never wakes.
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
         if self.fast_tick.is_none()
             && (!self.is_ready

@@ -35,6 +35,7 @@ pub(super) struct Subscriptions {
     unconfirmed: BTreeMap<u64, TopicName>,
     /// The highest version that needs no further confirmation.
     pub(super) confirmed: u64,
+    /// The number of subscriptions, over all topics.
     pub(super) count: usize,
     /// The number of requests without an answer.
     pub(super) waiting: usize,
@@ -167,6 +168,8 @@ impl Subscriptions {
         }
     }
 
+    /// Answers the oldest *adding* request, which the forwarder `by` has acknowledged, and sends
+    /// that forwarder the next subscriber.
     pub(super) fn on_added(&mut self, cx: &mut ActorContext<'_>, name: &TopicName, by: Serial) {
         // The topic may have ended and restarted with a new forwarder while this answer was in
         // flight.
@@ -178,6 +181,8 @@ impl Subscriptions {
         }
     }
 
+    /// Ends a subscription, and the topic with its last one. The process's pending requests to
+    /// subscribe are answered with `Done`.
     pub(super) fn unsubscribe(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -251,6 +256,8 @@ impl Subscriptions {
         }
     }
 
+    /// Handles the monitor `by`. The exit of a subscriber ends its subscriptions, and that of a
+    /// forwarder ends its topic.
     pub(super) fn on_down(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -289,6 +296,8 @@ impl Subscriptions {
         self.notify(cx, (0, self.interests.version), message);
     }
 
+    /// If `has_gap` is set, tells the subscribers of all topics that they may have missed
+    /// publications.
     pub(super) fn report_gap_if(&self, cx: &mut ActorContext<'_>, has_gap: bool) {
         if has_gap {
             self.notify_all(cx, &ForwarderMessage::Gap);
@@ -360,6 +369,8 @@ impl Topic {
         }
     }
 
+    /// Takes a subscriber's requests out of all three stages. Its entries in `adding` stay, without
+    /// callers, because acknowledgments are matched by their order.
     fn take_requests(&mut self, serial: Serial) -> Callers {
         let mut callers = self.unconfirmed.remove(&serial).unwrap_or_default().1;
         callers.extend(self.confirmed.remove(&serial).unwrap_or_default());

@@ -1,4 +1,9 @@
 //! How a server sends and answers [rounds](crate::processes::topics::rounds).
+//!
+//! A *round* broadcasts changes of the sender's *interests*, the log of its subscribed topics. The
+//! answers come back in *reports*. An answer may include an *offer* of the answering server's own
+//! interests, which a later round confirms with a *receipt*. The *search* is the first round of a
+//! new server.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -26,6 +31,8 @@ pub(super) fn handler() -> HandlerId {
     HandlerId::of_library(NEWS_HANDLER)
 }
 
+/// Broadcasts to all topic servers. Rounds get a key that keeps them from being replayed to nodes
+/// that connect later.
 pub(super) fn broadcast(cx: &mut ActorContext<'_>, message: &ServerMessage, spread: Spread) {
     let key = match message {
         ServerMessage::Round(_) => spread.fleeting_key(),
@@ -50,7 +57,7 @@ impl TopicServer {
     }
 
     /// Syncs with servers that are not directly connected: by a round if there are many, and
-    /// otherwise pairwise. `due` lists each server after its confirmed version.
+    /// otherwise pairwise. `due` holds pairs of a confirmed version and its server.
     pub(super) fn sync_indirect(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -114,6 +121,8 @@ impl TopicServer {
         }
     }
 
+    /// Broadcasts the next round, with the pending receipt if there is one. Without `changes` it
+    /// needs no answer. If `only` is not empty, just those nodes answer.
     pub(super) fn send_round(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -155,6 +164,8 @@ impl TopicServer {
         );
     }
 
+    /// Handles another server's round: accepts its receipt, and then applies and answers its
+    /// changes, if they are meant for this server and continue what it knows.
     pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
         let Round { from, number, link, receipt, changes, address, only } = round;
         let me = cx.me();
@@ -210,6 +221,8 @@ impl TopicServer {
         }
     }
 
+    /// Builds the answer to a round. It includes an offer until `to` has confirmed any of this
+    /// server's interests.
     fn answer(&mut self, cx: &ActorContext<'_>, to: ProcessId, round: u64) -> Option<Answer> {
         let peer = self.peers.get_mut(&to)?;
         let offer = peer.confirmed.is_none().then(|| {
@@ -240,6 +253,8 @@ impl TopicServer {
         }
     }
 
+    /// Applies the answers to one of this server's rounds, or aggregates those for another server.
+    /// Drops the latter if they arrive long after their round.
     pub(super) fn on_report(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -264,6 +279,8 @@ impl TopicServer {
         }
     }
 
+    /// Applies one server's answer to a round, and arranges the confirmation of its offer. Ignores
+    /// an answer that is not expected.
     fn on_answer(&mut self, cx: &mut ActorContext<'_>, round: u64, answer: Answer) {
         let Answer { link, digest, offer } = answer;
         let server = link.from;
@@ -303,6 +320,8 @@ impl TopicServer {
         }
     }
 
+    /// Applies a server's offered interests. If they are complete and their digest does not match,
+    /// marks the link as corrupt.
     fn apply_offer(&mut self, server: ProcessId, offer: Offer) {
         let Offer { changes, digest, address } = offer;
         let all = Some(changes.last).filter(|_| !changes.has_more);
@@ -321,7 +340,8 @@ impl TopicServer {
         }
     }
 
-    /// Sends answers to the parent, or else to the sender of their round.
+    /// Sends answers to this server's parent in the aggregation tree. Without one, relays them to
+    /// the sender of their round.
     pub(super) fn forward_report(&self, cx: &mut ActorContext<'_>, report: Report) {
         let me = cx.me().node;
         let smaller = self.discovery.direct_peers().take_while(|node| *node < me);

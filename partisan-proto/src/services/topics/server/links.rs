@@ -1,5 +1,10 @@
 //! The life cycle of links: adding other servers, syncing with them, and removing them.
 //!
+//!
+//! Over a *link*, two servers *sync* their *interests*: the versioned logs of their subscribed
+//! topics. A *gap* tells subscribers of a possible loss. A server that shuts down gracefully sends
+//! a *goodbye* with *watermarks*, which say how many publications it has sent.
+//!
 //! Sequence numbers cannot reveal publications that were never addressed to this node. One rule
 //! covers those: if another server learns of a topic after the subscription has returned, and its
 //! node may have published to it, the subscribers get a gap. This applies to a node that was
@@ -70,6 +75,8 @@ impl TopicServer {
         }
     }
 
+    /// Handles contact with a node that may have been absent. Reports a gap if it may have
+    /// published unnoticed, or first asks it whether it has run since its goodbye.
     fn on_returned(&mut self, cx: &mut ActorContext<'_>, node: NodeId, server: Option<ProcessId>) {
         let started_in = server.map(|it| it.birth);
         let Some(run) = self.discovery.incarnation_of(node).or(started_in) else { return };
@@ -201,6 +208,7 @@ impl TopicServer {
         cx.relay(&server.into(), message.write());
     }
 
+    /// Applies a sync, and replies if its sender needs an answer or the next batch is due.
     pub(super) fn on_sync(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -273,7 +281,9 @@ impl TopicServer {
         }
     }
 
-    /// Handles a message from a server that has no link.
+    /// Handles a message from a server that has no link. Adds one if the server is connected or in
+    /// the directory. Otherwise adds it provisionally, unless it was declared dead or its node has
+    /// another server.
     pub(super) fn on_unknown_server(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let node = server.node;
         // This is either a restart or a late message from an old server. The node can tell which.
@@ -329,6 +339,8 @@ impl TopicServer {
         }
     }
 
+    /// Removes a server that shuts down gracefully. If the goodbye matches the link, its watermarks
+    /// replace the gap in the topics that the server knew.
     pub(super) fn on_goodbye(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -384,6 +396,8 @@ impl TopicServer {
         self.sync_all(cx);
     }
 
+    /// Removes the servers that have left the directory of live servers, and begins links to the
+    /// new ones.
     pub(super) fn on_directory_update(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -406,6 +420,8 @@ impl TopicServer {
             .for_each(|(_, peer)| peer.on_route_changed());
     }
 
+    /// Handles the end of a session. A server that is still in the directory keeps its link,
+    /// because a relay may reach it. Any other server on that node counts as departed.
     pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         let Instance { node, incarnation } = instance;
         if peer_on(&self.peers, node).is_none() {
@@ -432,6 +448,7 @@ pub(super) const fn processes_of(node: NodeId) -> RangeInclusive<ProcessId> {
     first..=ProcessId { node, birth: Incarnation(u64::MAX), serial: Serial(u64::MAX) }
 }
 
+/// A server on `node` to which there is a link, if any.
 fn peer_on(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> Option<ProcessId> {
     peers.range(processes_of(node)).next().map(|(server, _)| *server)
 }

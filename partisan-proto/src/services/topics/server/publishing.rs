@@ -176,6 +176,8 @@ impl TopicServer {
         can_publish
     }
 
+    /// Sends, relays or skips the copy for each node with a subscriber. The caller must have
+    /// checked [`TopicServer::can_publish`].
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
@@ -210,6 +212,8 @@ impl TopicServer {
         }
     }
 
+    /// Handles a forwarder's acknowledgment of publications. It counts as progress of its node, and
+    /// may reopen the window for the queued publications of the topic.
     pub(super) fn on_confirmed(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -225,7 +229,9 @@ impl TopicServer {
         self.publish_queued(cx, topic);
     }
 
-    /// Runs a step of the sweep for watermarks.
+    /// Runs a step of the sweep that tells the forwarders of idle topics how many publications were
+    /// sent. It skips disconnected nodes that may be dead, because relaying to them would flood the
+    /// cluster.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         self.audiences.sweep(cx, |server| {
