@@ -1,6 +1,5 @@
 //! The messages between servers and forwarders. Variants are only ever appended.
 //!
-//!
 //! A server's *interests* are the versioned log of the topics that have a subscriber on its node.
 //! Two servers replicate them over a *link*. A *forwarder* delivers one topic to its local
 //! subscribers, and a *feed* is the numbered sequence of publications to it on one path.

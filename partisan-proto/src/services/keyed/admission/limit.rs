@@ -302,7 +302,6 @@ impl Limit {
 
     /// Begins or concludes a *trial*, which raises the limit by half to see whether latency rises.
     ///
-    ///
     /// A limit that holds for long may be the bottleneck itself, because the jobs have become
     /// slower for another reason. If the trial leaves their latency unchanged, that is the new
     /// base. Otherwise the previous limit is restored.
@@ -403,7 +402,6 @@ impl Limit {
 
     /// Cuts the limit by half or more if most jobs are late, and at most doubles it if they meet
     /// the target.
-    ///
     ///
     /// Both directions start from the concurrency at which the job was admitted. So the jobs of one
     /// round trip change the limit once, and a limit that is not used does not grow.

@@ -1,7 +1,6 @@
 //! The jobs of one stage (the starts, handlers or stops of keyed servers): those in flight, and
 //! those that wait for room under the concurrency limit.
 //!
-//!
 //! A *reservation* keeps room for the stops of a shard that is about to drain. Handlers are grouped
 //! by the *class* of their call, and only slow classes are limited.
 

@@ -1,6 +1,5 @@
 //! The life cycle of links: adding other servers, syncing with them, and removing them.
 //!
-//!
 //! Over a *link*, two servers *sync* their *interests*: the versioned logs of their subscribed
 //! topics. A *gap* tells subscribers of a possible loss. A server that shuts down gracefully sends
 //! a *goodbye* with *watermarks*, which say how many publications it has sent.
