@@ -14,6 +14,7 @@
 
 mod bare;
 mod deliveries;
+mod devices;
 mod keyed;
 mod servers;
 mod typed;

@@ -3,65 +3,21 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use partisan_tokio::behaviour::{ServerHandle, interface};
+use partisan_tokio::behaviour::ServerHandle;
 use partisan_tokio::prelude::*;
 
+use super::devices::{ByHand, Request, Typed};
 use super::{Bench, Plan, median};
 
 /// How many calls a caller makes between two reads of the clock.
 const BATCH: u32 = 32;
 
-#[interface]
-trait Device {
-    async fn heartbeat(&mut self, battery: u8) -> u64;
-}
-
-#[derive(Debug)]
-struct Typed(u64);
-
-#[interface]
-impl Device for Typed {
-    async fn heartbeat(&mut self, battery: u8) -> u64 {
-        self.0 += u64::from(battery);
-        self.0
-    }
-}
-
-self_describing! {
-    #[derive(Debug)]
-    enum Request {
-        Heartbeat { battery: u8 },
-    }
-
-    #[derive(Debug)]
-    enum Response {
-        Heartbeat(u64),
-    }
-}
-
-#[derive(Debug)]
-struct ByHand(u64);
-
-impl Protocol for ByHand {
-    type Call = Request;
-    type Reply = Response;
-    type Cast = Never;
-}
-
-impl AsyncServer for ByHand {
-    async fn handle_call(&mut self, call: Request, _: &AsyncContext) -> Response {
-        let Request::Heartbeat { battery } = call;
-        self.0 += u64::from(battery);
-        Response::Heartbeat(self.0)
-    }
-}
-
 pub(super) fn calls(plan: &Plan, bench: &Bench) {
     println!("\nCalls a second: a typed interface, and a hand-written self-describing enum");
     println!("server callers |     typed   by hand | ratio");
     for (place, host) in [("here", &bench.client), ("there", &bench.server)] {
-        let typed = start(bench, host, Typed(0));
-        let by_hand = start(bench, host, ByHand(0));
+        let typed = start(bench, host, Typed::default());
+        let by_hand = start(bench, host, ByHand::default());
         for callers in plan.callers.map_or_else(|| vec![1, 64], |callers| vec![callers]) {
             let round = |_| {
                 let both = compare(typed.clone(), by_hand.clone(), callers, plan.time);
