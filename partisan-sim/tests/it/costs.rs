@@ -12,16 +12,20 @@ fn of_services(cost: &Cost) -> f64 {
     own.map(|(_, frames)| frames).sum()
 }
 
-/// The events with an aim, for groups and presence alone. They must leave a third of it.
+fn changes_nodes(cost: &Cost) -> bool {
+    cost.event.starts_with("all nodes start") || cost.event.starts_with("a node")
+}
+
+/// The costs of a start, a join and a crash, for groups and presence alone.
 fn measure(nodes: usize, config: &Config) -> Vec<Cost> {
     let mut costs = Costs::new(nodes, config.clone());
     costs.has_topics = false;
     let mut rows = costs.measure();
     for row in &rows {
-        let is_cheap = row.aim.is_none_or(|aim| of_services(row) <= aim * 2.0 / 3.0);
+        let is_cheap = !changes_nodes(row) || of_services(row) <= 20.0;
         assert!(row.is_complete && is_cheap, "{nodes} nodes: {row:?}");
     }
-    rows.retain(|row| row.aim.is_some());
+    rows.retain(changes_nodes);
     rows
 }
 
@@ -32,7 +36,7 @@ fn assert_linear(config: &Config) {
     for (small, large) in small.iter().zip(&large) {
         let is_linear =
             large.frames <= 1.25 * small.frames + 3.0 && large.bytes <= 1.25 * small.bytes + 450.0;
-        assert!(is_linear && large.is_met(), "{small:?} grows to {large:?}");
+        assert!(is_linear && large.frames <= 30.0, "{small:?} grows to {large:?}");
     }
 }
 
@@ -47,25 +51,28 @@ fn groups_and_presence_grow_linearly_in_a_mesh() {
 }
 
 #[test]
-fn groups_and_presence_meet_their_aims_with_sessions_on_demand() {
+fn groups_and_presence_are_cheap_with_sessions_on_demand() {
     let mut config = hyparview();
     config.on_demand.enabled = true;
     measure(30, &config);
 }
 
 #[test]
-fn topics_meet_their_aims_with_sessions_on_demand() {
+fn topics_are_cheap_with_sessions_on_demand() {
     let mut config = hyparview();
     config.on_demand.enabled = true;
     for row in Costs::new(tier::pick(30, 60), config).measure() {
         let of = |start: &str| -> f64 {
             row.kinds.iter().filter(|(kind, _)| kind.starts_with(start)).map(|(_, it)| it).sum()
         };
-        // A join and a crash share their aim with groups and the overlay. Any message opens a session once.
-        let is_met = match row.event.starts_with("a node") {
-            true => of("topics") <= 15.0,
-            false => row.aim.is_none_or(|aim| row.frames - of("handshakes") <= aim),
+        // Any message opens a session once.
+        let frames = row.frames - of("handshakes");
+        let is_cheap = match row.event {
+            event if event.starts_with("a node") => of("topics") <= 15.0,
+            event if event.starts_with("a subscription") => frames <= 5.0,
+            event if event.starts_with("a publication") => frames <= 3.0,
+            _ => row.is_met(),
         };
-        assert!(row.is_complete && is_met, "{row:?}");
+        assert!(row.is_complete && is_cheap, "{row:?}");
     }
 }

@@ -124,7 +124,8 @@ pub(crate) enum Command {
         #[arg(short, long)]
         output: Option<PathBuf>,
     },
-    /// Count the frames that groups, presence and topics cost. The exit code is 20 if an aim is missed.
+    /// Count the frames that groups, presence and topics cost. The exit code is 20 if they grow faster
+    /// than the cluster, or miss an aim.
     Costs(CostArguments),
     /// Measure events per second and bytes per node at several sizes.
     Bench {

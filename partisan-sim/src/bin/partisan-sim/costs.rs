@@ -1,5 +1,7 @@
 //! The subcommand that prints what groups, presence and topics cost.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use partisan_proto::Config;
 use partisan_sim::paper::costs::{Cost, Costs};
@@ -10,6 +12,10 @@ use crate::paper::MISSED;
 
 /// Kinds with fewer frames for each node are not shown.
 const SHOWN_MIN: f64 = 0.05;
+/// By which factor the frames per node may grow from one size to the next, because paths get longer.
+const MAX_GROWTH: f64 = 1.25;
+/// The frames per node for a repair of the broadcast tree, which an event causes only by chance.
+const TREE_REPAIR: f64 = 12.0;
 
 #[derive(Debug, Args)]
 pub(crate) struct CostArguments {
@@ -31,10 +37,12 @@ pub(crate) struct CostArguments {
 }
 
 impl CostArguments {
-    /// Prints one table for each manager and size.
+    /// Prints one table for each manager and size, and the events that grow faster than the cluster.
     pub(crate) fn run(&self) -> (u8, Value) {
-        let (mut tables, mut is_met) = (Vec::new(), true);
+        let mut tables = Vec::new();
+        let mut is_met = true;
         for manager in &self.manager {
+            let mut by_size = BTreeMap::new();
             for nodes in &self.sizes {
                 let mut config = Config { manager: manager.config(), ..Config::default() };
                 config.on_demand.enabled = self.on_demand;
@@ -50,10 +58,34 @@ impl CostArguments {
                 is_met &= rows.iter().all(Cost::is_met);
                 tables
                     .push(json!({ "manager": manager.to_string(), "nodes": nodes, "rows": rows }));
+                by_size.insert(*nodes, rows);
             }
+            is_met &= check_growth(&by_size);
         }
         (if is_met { 0 } else { MISSED }, json!({ "tables": tables }))
     }
+}
+
+/// Compares each size with the next, and prints what is not linear. Returns whether everything is.
+fn check_growth(by_size: &BTreeMap<usize, Vec<Cost>>) -> bool {
+    let mut is_all_linear = true;
+    for ((few, smaller), (many, larger)) in by_size.iter().zip(by_size.iter().skip(1)) {
+        for (Cost { event, unit, frames, .. }, large) in smaller.iter().zip(larger) {
+            if !is_linear(*frames, large.frames) {
+                is_all_linear = false;
+                println!(
+                    "NOT LINEAR: {event}: {frames:.1} {unit} at {few} nodes, {:.1} {unit} at {many}",
+                    large.frames
+                );
+            }
+        }
+    }
+    is_all_linear
+}
+
+/// Whether the frames per node in a small and in a large cluster are about the same.
+fn is_linear(small: f64, large: f64) -> bool {
+    large <= MAX_GROWTH * small + TREE_REPAIR
 }
 
 fn print_row(cost: &Cost) {
@@ -73,4 +105,15 @@ fn print_row(cost: &Cost) {
 fn size(text: &str) -> Result<usize, String> {
     let size = text.parse().ok().filter(|size| *size >= Costs::NODES_MIN);
     size.ok_or_else(|| format!("write a number of at least {}", Costs::NODES_MIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_of_the_tree_is_linear_and_a_frame_between_all_nodes_is_not() {
+        assert!(is_linear(2.5, 13.0));
+        assert!(!is_linear(2.5 + 30.0, 2.5 + 60.0));
+    }
 }

@@ -26,6 +26,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PERIODS_MAX: u32 = 30;
 /// The number of nodes that subscribe to the topic of few.
 const FEW: usize = 5;
+/// Frames are sums of fractions, so a cost that equals its aim may come out slightly above it.
+const ROUNDING_ERROR: f64 = 1e-9;
 
 /// One measurement of all events.
 #[derive(Clone, Debug)]
@@ -65,7 +67,7 @@ impl Cost {
     /// Whether the event had its effect, within its aim.
     #[must_use]
     pub fn is_met(&self) -> bool {
-        self.is_complete && self.aim.is_none_or(|aim| self.frames <= aim)
+        self.is_complete && self.aim.is_none_or(|aim| self.frames <= aim + ROUNDING_ERROR)
     }
 }
 
@@ -104,13 +106,13 @@ impl Costs {
         run.event("a member changes its value", each, None, |run| {
             run.users.set_value(&mut run.lab.world, actor, "typing");
         });
-        run.event("a node joins", each, 30, |run| {
+        run.event("a node joins", each, None, |run| {
             let node = run.lab.world.add_node();
             run.lab.world.join(node, actor);
             run.lab.world.run_until(|world| world.is_connected(node, actor), PERIOD);
             run.users.start(&mut run.lab.world, node, false);
         });
-        run.event("a node crashes", each, 30, |run| run.lab.world.crash(actor + 1));
+        run.event("a node crashes", each, None, |run| run.lab.world.crash(actor + 1));
         run.costs
     }
 }
@@ -155,21 +157,19 @@ impl Run {
     /// The events of topics. They cost less than the traffic at rest varies, so its kinds are ignored.
     fn topics(&mut self, actor: usize) {
         let nodes = self.lab.world.hosts().len();
-        // The aims of topics are those of a partial view.
-        let is_partial = !self.lab.world.config().manager.is_full_mesh();
-        let aim = |frames| is_partial.then_some(frames);
         self.counts = |kind| !matches!(kind, Kind::Overlay | Kind::Groups);
-        self.event("a subscription to a new topic", ("n", nodes), aim(5), |run| {
+        self.event("a subscription to a new topic", ("n", nodes), None, |run| {
             run.users.subscribe(&mut run.lab.world, actor, "new");
         });
-        self.event("a publication to all, with its tallies", ("n", nodes), aim(3), |run| {
+        self.event("a publication to all, with its tallies", ("n", nodes), None, |run| {
             run.users.publish(&mut run.lab.world, actor, "all", nodes);
         });
         // So few frames would vanish in the traffic of the other nodes.
         self.counts = |kind| matches!(kind, Kind::Topics | Kind::TopicsRelayed);
         self.meter.node.set(Some(actor));
         let rest = std::mem::take(&mut self.rest);
-        self.event("a publication to k nodes, on open sessions", ("k", FEW), aim(3), |run| {
+        let aim = (!self.lab.world.config().manager.is_full_mesh()).then_some(3);
+        self.event("a publication to k nodes, on open sessions", ("k", FEW), aim, |run| {
             run.users.publish(&mut run.lab.world, actor, "few", FEW);
             run.lab.run_for(PERIOD / 2);
             run.meter.take();
