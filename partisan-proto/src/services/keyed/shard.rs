@@ -271,7 +271,7 @@ impl Shard {
         let can_serve = match self.phase {
             Phase::Acquiring | Phase::Fencing => false,
             Phase::Serving => true,
-            Phase::Draining => nested.is_some() && self.serves_nested(cx.now()),
+            Phase::Draining => nested.is_some() && self.serves_nested(cx, from.node),
         };
         // `None` means that the router was queued, and is answered later.
         let found = match (question, &self.phase) {

@@ -102,6 +102,20 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
 }
 
 #[test]
+fn a_shutdown_that_is_too_short_fails_no_nested_call_of_another_host() {
+    large(&slow_database(), async |service| {
+        deposit(service).await?;
+        let chain = |random| (random % 1_000, Request::Forward(1_000 + scatter(random) % 1_000));
+        let ((), calls) = join!(service.simulation.stop(name(1).id()), async {
+            pass(ms(2_500)).await;
+            CALLERS.offer(service, 60, chain, pass(SECOND / 2)).await
+        });
+        demand(service.counts(1).killed() > 0, "the grace was long enough".into())?;
+        calls.check()
+    });
+}
+
+#[test]
 fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
     large(&Shape { connections: 5, query: ms(100), ..Shape::with_keys(0) }, async |service| {
         let new_key = |random| (random, Request::Deposit);

@@ -18,8 +18,8 @@ use crate::services::keyed::local::CHECK;
 use crate::services::keyed::moving::{Move, Plan};
 use crate::services::keyed::shared::Gate;
 use crate::services::keyed::slot::{Slot, State};
-use crate::services::keyed::{KeyedError, StopCause};
-use crate::types::{ExitReason, Instant, ProcessId, Serial};
+use crate::services::keyed::{KeyedError, STOP_TIMEOUT, StopCause};
+use crate::types::{ExitReason, Instant, NodeId, ProcessId, Serial};
 
 impl Shard {
     /// Begins or cancels a move to another host.
@@ -151,9 +151,14 @@ impl Shard {
     }
 
     /// Whether a draining shard still serves nested requests, on which its own servers may be waiting.
-    pub(super) fn serves_nested(&self, now: Instant) -> bool {
+    pub(super) fn serves_nested(&self, cx: &ActorContext<'_>, caller: NodeId) -> bool {
+        let can_wait = caller != cx.me().node && !self.kind.counts.is_alone();
         match self.shutdown_deadline {
-            Some(deadline) => now < deadline,
+            // A request that begins shortly before the deadline would be killed with its server.
+            Some(deadline) if can_wait => {
+                cx.now() + self.kind.options.grace.min(STOP_TIMEOUT) / 3 < deadline
+            }
+            Some(deadline) => cx.now() < deadline,
             // Stop once the original servers are gone, or calls from other shards could prolong the drain forever.
             None => self.servers.values().any(|slot| !slot.started_during_drain),
         }
