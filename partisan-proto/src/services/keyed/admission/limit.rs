@@ -172,6 +172,8 @@ pub(super) struct Limit {
     trial: Option<(usize, Duration)>,
     /// The end of a shutdown's grace, counted from when a stop first had to wait.
     deadline: Option<Instant>,
+    /// The most jobs per second that any sample has implied since the last reset.
+    max_throughput: f64,
     saturation: Saturation,
 }
 
@@ -215,6 +217,7 @@ impl Limit {
             changed_at: Instant::ZERO,
             trial: None,
             deadline: None,
+            max_throughput: 0.0,
             saturation: Saturation::default(),
         };
         limit.reset(0);
@@ -255,6 +258,7 @@ impl Limit {
         }
         self.recent.clear();
         self.fastest = Duration::MAX;
+        self.max_throughput = 0.0;
         self.instant_streak = 0;
         self.trial = None;
     }
@@ -332,8 +336,11 @@ impl Limit {
     fn meet_deadline(&mut self, now: Instant, limit: usize, counted: usize, age: Duration) {
         let grace = self.policy.budget;
         let deadline = *self.deadline.get_or_insert(now + grace);
-        if deadline.since(now) < 2 * self.median_latency() + QUEUEING_DELAY / 2 {
-            // A stop that waits any longer is killed anyway, and the database may have room after all.
+        let is_last_chance = deadline.since(now) < 2 * self.median_latency() + QUEUEING_DELAY / 2;
+        // A queue keeps its throughput. If that has collapsed, the database has become slower and may
+        // still have room. Flooding a full one would only interleave the queries of all stops.
+        if is_last_chance && throughput(counted, self.median_latency()) < self.max_throughput / 3.0
+        {
             return self.change(now, usize::MAX);
         }
         // A shutdown with a long grace has no need to hurry.
@@ -363,6 +370,7 @@ impl Limit {
         }
         self.instant_streak = 0;
         self.fastest = self.fastest.min(sample.latency);
+        self.max_throughput = self.max_throughput.max(throughput(sample.in_flight, sample.latency));
         let is_at_minimum = self.jobs == Some(MIN_LIMIT);
         self.jobs_at_minimum =
             if is_at_minimum { self.jobs_at_minimum.saturating_add(1) } else { 0 };
@@ -504,6 +512,11 @@ fn median(values: impl ExactSizeIterator<Item = Duration>) -> Duration {
     sorted.iter_mut().zip(values).for_each(|(slot, value)| *slot = value);
     sorted[..count].sort_unstable();
     sorted[count.saturating_sub(1) / 2]
+}
+
+/// Jobs per second, by Little's law.
+fn throughput(in_flight: usize, latency: Duration) -> f64 {
+    in_flight as f64 / latency.as_secs_f64()
 }
 
 /// Multiplies, and rounds to the nearest number.
