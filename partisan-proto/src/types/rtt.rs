@@ -46,6 +46,11 @@ impl RttEstimator {
 pub(crate) struct Rtt(Duration);
 
 impl Rtt {
+    /// Whether the node has ever had a session.
+    pub(crate) const fn is_measured(self) -> bool {
+        !self.0.is_zero()
+    }
+
     /// The timeout for a request and its reply on an open session. It stretches to at most 1 s.
     pub(crate) fn exchange(self, floor: Duration) -> Duration {
         floor.max(self.0 * 2)

@@ -184,7 +184,8 @@ fn clients_that_were_cut_off_together_move_no_shard_when_they_return() {
 #[test]
 fn servers_behind_nodes_without_one_do_not_expire() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-        let config = Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
+        let config =
+            Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
         let line =
             LocalCluster::builder(5).config(config).driver(simulation.driver()).start().await?;
         for number in 1..5 {

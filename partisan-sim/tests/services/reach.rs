@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
-use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
+use partisan_proto::config::{HyParViewConfig, ManagerConfig, OnDemandConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{
@@ -168,7 +168,12 @@ fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
 #[test]
 fn an_idle_session_is_pinged_rarely_until_a_monitor_needs_it() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, 8, partial_view(NODES), LAN).await?;
+        // This overlay does not change, so its own pings are constant.
+        let config = Config {
+            manager: ManagerConfig::Static(StaticConfig::default()),
+            ..partial_view(NODES)
+        };
+        let cluster = start(&simulation, 8, config, LAN).await?;
         let nodes = &cluster.nodes()[..8];
         let pings_in_a_minute = async || {
             let pings = || nodes.iter().map(|it| it.counters().protocol.pings).sum::<u64>();

@@ -320,12 +320,16 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
-        // A node is ready with its first session, while it still dials the rest of a full mesh.
-        let is_joining_mesh = matches!(self.search, Search::NotNeeded)
-            && elapsed < cx.rtt().scale(NODE_PATIENCE)
-            && self.absent.has_unreached();
+        // A node is ready with its first session. It may still be dialing the rest of a full mesh, or
+        // be replacing a first neighbor that has dropped it.
+        let is_joining = elapsed < cx.rtt().scale(NODE_PATIENCE)
+            && match self.search {
+                Search::NotNeeded => self.absent.has_unreached(),
+                Search::Due => cx.rtt().is_measured(),
+                Search::Sent { .. } => false,
+            };
         let discovery = &self.discovery;
-        let may_find_more = is_joining_mesh
+        let may_find_more = is_joining
             || discovery.is_awaited(cx.now(), cx.rtt())
             || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
         if self.subscriptions.has_unconfirmed() && !may_find_more {

@@ -105,8 +105,10 @@ fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
 
 #[test]
 fn servers_that_no_round_reaches_get_messages_of_their_own_and_their_delay_is_a_gap() {
-    for lost in [ROUND, REPORT] {
+    // A late confirmation causes a gap only if its node has published to the topic.
+    for (lost, topic) in [(ROUND, 2), (REPORT, 2), (ROUND, 9)] {
         let (mut world, trial) = cluster();
+        (0..NODES).for_each(|node| trial.spawn(&mut world, node, [1, topic], 1, false));
         world.rule(move |flying: &InFlight<'_>| match variant(flying) == Some(lost) {
             true => Verdict::Drop,
             false => Verdict::Pass,
@@ -115,7 +117,7 @@ fn servers_that_no_round_reaches_get_messages_of_their_own_and_their_delay_is_a_
         world.join(node, 7);
         world.run_for(10 * SECOND);
         let (messages, gaps) = hear_all(&mut world, &trial, 5);
-        assert!(messages == NODES + 1 && gaps > 0, "{lost}: {messages} messages, {gaps} gaps");
+        assert_eq!((messages, gaps > 0), (NODES + 1, topic == 2), "{lost}, topic {topic}");
         assert_eq!(trial.problem(&mut world), None);
     }
 }

@@ -24,6 +24,7 @@ use crate::services::topics::messages::{
 };
 use crate::services::topics::peer::Peer;
 use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE};
+use crate::services::topics::search::Search;
 use crate::types::{Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial};
 
 /// The maximum number of watermarks in a goodbye. A node that would need more gets no goodbye, and
@@ -350,9 +351,13 @@ impl TopicServer {
             departed.gaps.1 = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
             // The server's last syncs may have arrived after the group reported its end, and opened
-            // new links. It never knew of those links, so they must not cause a gap.
-            self.departed
-                .retain(|(server, epoch), _| *server != link.from || *epoch <= link.peer_epoch);
+            // new links. It never knew of those links, so they must not cause a gap. No link
+            // does if it has never published.
+            self.departed.retain(|(server, epoch), _| {
+                *server != link.from
+                    || *epoch == link.peer_epoch
+                    || (link.has_published && *epoch < link.peer_epoch)
+            });
             let ProcessId { node, birth, .. } = link.from;
             let run = self.discovery.incarnation_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
@@ -413,6 +418,12 @@ impl TopicServer {
             self.subscriptions.report_gap_if(cx, has_gap);
         }
         self.discovery.on_node_down(node);
+        // The search or its answers may have been lost with the session.
+        if self.search.is_awaited(cx.now(), cx.rtt())
+            && self.discovery.direct_peers().next().is_none()
+        {
+            self.search = Search::Due;
+        }
         self.aggregation.remove_child(node);
         self.remove_peers(cx.now(), |it, discovery| it.node == node && !discovery.is_listed(it));
         for (server, peer) in self.peers.range_mut(processes_of(node)) {

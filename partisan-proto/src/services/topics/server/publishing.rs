@@ -151,9 +151,12 @@ impl TopicServer {
     /// asks [`TopicServer::way_of`] again. Sending the copy instead might evict another session.
     #[must_use]
     pub fn prefers_session(&self, copy: &WaitingCopy<'_>, routes: &Routes) -> bool {
-        // A subscriber that applies backpressure needs a session for it.
-        let can_relay =
-            |it: &Receiver| it.process() == copy.forwarder && it.when_full == WhenFull::Miss;
+        // A subscriber that applies backpressure needs a session for it, and a local one has no link.
+        let can_relay = |it: &Receiver| {
+            it.process() == copy.forwarder
+                && it.when_full == WhenFull::Miss
+                && self.peers.contains_key(&it.server)
+        };
         routes.session(copy.forwarder.node).is_none()
             && routes.awaits_session(copy.forwarder.node)
             && self.audiences.receivers(copy.topic).iter().any(can_relay)
