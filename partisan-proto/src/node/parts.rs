@@ -212,7 +212,7 @@ impl Parts<'_> {
                 self.services.processes(cx).receive(cx, transport, from, *message);
             }
             ControlMessage::Lease(message) => {
-                transport.connections.on_votes(cx, self.services, from.node);
+                transport.connections.on_votes(cx, self.services, from.node, message.is_answer);
                 self.services.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),

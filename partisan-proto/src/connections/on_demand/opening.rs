@@ -331,10 +331,18 @@ impl Connections {
 
     /// Exempts a session that carries lease messages from the bound, if either node is a voter. Other
     /// lease servers only introduce themselves to each other.
-    pub(crate) fn on_votes(&mut self, cx: &Context<'_>, users: &impl Users, node: NodeId) {
+    pub(crate) fn on_votes(
+        &mut self,
+        cx: &Context<'_>,
+        users: &impl Users,
+        node: NodeId,
+        is_answer: bool,
+    ) {
         let peer = self.on_demand.as_ref().and_then(|_| self.peers.get_mut(node));
         if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-            session.is_for_leases |= users.is_voter(node) || users.is_voter(cx.me.instance.node);
+            // A node without leases answers a voter's introduction too, but never asks it anything.
+            session.is_for_leases |=
+                users.is_voter(node) || (!is_answer && users.is_voter(cx.me.instance.node));
         }
     }
 

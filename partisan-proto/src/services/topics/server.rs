@@ -242,7 +242,9 @@ impl TopicServer {
                 self.on_node_up(cx, *instance);
             }
             Signal::NodeDown { instance, reason } => {
-                if *reason != CloseReason::NotWanted {
+                if *reason == CloseReason::NotWanted {
+                    self.keep_unlisted(now, instance.node);
+                } else {
                     self.on_session_lost(now, instance.node);
                 }
                 self.on_node_down(cx, *instance);
@@ -340,9 +342,8 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            // The peer is about to be asked, but its round may be waiting for the answers to an
-            // earlier one.
-            let is_next = peer.confirmed.is_none() && !peer.is_held();
+            // Unless the peer is held, an exchange with it is under way or about to begin.
+            let is_next = !peer.is_held();
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known
                 && !peer.is_late(cx.now(), cx.rtt())

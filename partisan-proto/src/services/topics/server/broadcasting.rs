@@ -36,12 +36,13 @@ pub(super) fn broadcast(cx: &mut ActorContext<'_>, message: &ServerMessage, spre
 
 impl TopicServer {
     /// Stops waiting for other servers to send first. That happens when the hold expires, when a
-    /// subscription needs their confirmation, or when at least half are unsynced, which suggests
+    /// request waits for their answer, or when at least half are unsynced, which suggests
     /// that this server is the new one.
     pub(super) fn release_held(&mut self, now: Instant) {
         let unsynced = self.peers.values().filter(|peer| peer.confirmed.is_none()).count();
         let is_new = self.rounds.has_newcomers && 2 * unsynced >= self.peers.len();
-        let is_needed = self.subscriptions.has_unconfirmed();
+        let is_needed =
+            self.subscriptions.has_unconfirmed() || (!self.is_ready && self.waiting() > 0);
         self.rounds.has_newcomers = false;
         for peer in self.peers.values_mut() {
             let goes_first = is_needed || (is_new && peer.confirmed.is_none());

@@ -116,6 +116,14 @@ impl TopicServer {
         });
     }
 
+    /// Keeps the server of a healthy neighbor that the overlay has dropped, until the group lists it.
+    pub(super) fn keep_unlisted(&mut self, now: Instant, node: NodeId) {
+        if let Some(server) = peer_on(&self.peers, node).filter(|it| !self.discovery.is_listed(*it))
+        {
+            self.discovery.add_provisional(now, server);
+        }
+    }
+
     /// Removes the provisional servers that the group has not listed in time.
     pub(super) fn remove_unlisted(&mut self, now: Instant) {
         let gone = self.discovery.expire_provisional(now);
