@@ -97,8 +97,13 @@ impl Stamp {
     #[must_use]
     pub fn is_spoilt(bytes: &[u8]) -> bool {
         let like_one = bytes.len() == STAMP || bytes.starts_with(&MAGIC.to_be_bytes());
-        like_one && Self::read(bytes).is_none()
+        like_one && !is_of_library(bytes) && Self::read(bytes).is_none()
     }
+}
+
+/// Whether a payload has the mark of the library's own messages, which may be as long as a stamp.
+const fn is_of_library(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xFF, _, _, 1, 0x9D, 0xC4, 0xE7, 0xB1, ..])
 }
 
 fn checksum(bytes: &[u8]) -> u64 {
