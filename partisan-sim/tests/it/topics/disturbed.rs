@@ -71,7 +71,7 @@ pub(super) fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
 #[test]
 fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_publisher() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
-    trial.spawn(&mut world, 0, [1, 0], 4, false);
+    trial.spawn(&mut world, 0, [1, 0], 3, false);
     world.run_for(SECOND / 2);
     world.clog(2, 1, true);
     [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
@@ -82,7 +82,7 @@ fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_pub
     stop(&mut world, 0);
     world.clog(2, 1, false);
     world.run_for(20 * SECOND);
-    assert_eq!(events(&trial), [Message(0), Missed(3)]);
+    assert_eq!(events(&trial), [Message(0), Missed(2)]);
 }
 
 #[test]
