@@ -250,7 +250,9 @@ impl TopicServer {
                 self.on_node_up(cx, *instance);
             }
             Signal::NodeDown { instance, reason } => {
-                if *reason != CloseReason::NotWanted {
+                if *reason == CloseReason::NotWanted {
+                    self.keep_unlisted(now, instance.node);
+                } else {
                     self.on_session_lost(now, instance.node);
                 }
                 self.on_node_down(cx, *instance);
@@ -334,12 +336,16 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
-        // A node is ready with its first session, while it still dials the rest of a full mesh.
-        let is_joining_mesh = matches!(self.search, Search::NotNeeded)
-            && elapsed < cx.rtt().scale(NODE_PATIENCE)
-            && self.absent.has_unreached();
+        // A node is ready with its first session. It may still be dialing the rest of a full mesh, or
+        // be replacing a first neighbor that has dropped it.
+        let is_joining = elapsed < cx.rtt().scale(NODE_PATIENCE)
+            && match self.search {
+                Search::NotNeeded => self.absent.has_unreached(),
+                Search::Due => cx.rtt().is_measured(),
+                Search::Sent { .. } => false,
+            };
         let discovery = &self.discovery;
-        let may_find_more = is_joining_mesh
+        let may_find_more = is_joining
             || discovery.is_awaited(cx.now(), cx.rtt())
             || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
         if self.subscriptions.has_unconfirmed() && !may_find_more {
@@ -350,9 +356,8 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            // The peer is about to be asked, but its round may be waiting for the answers to an
-            // earlier one.
-            let is_next = peer.confirmed.is_none() && !peer.is_held();
+            // Unless the peer is held, an exchange with it is under way or about to begin.
+            let is_next = !peer.is_held();
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known
                 && !peer.is_late(cx.now(), cx.rtt())
