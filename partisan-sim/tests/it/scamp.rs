@@ -86,7 +86,7 @@ fn with_indirection_a_common_contact_works_like_random_contacts() {
 }
 
 #[test]
-#[ignore = "takes minutes; for `cargo test --release -p partisan-sim-tests --test it -- --ignored`"]
+#[ignore = "takes minutes; for `cargo test --release -p partisan-sim --test it -- --ignored`"]
 fn views_of_a_thousand_nodes() {
     for copies in [2, 5] {
         check_random_contacts(1_000, copies);

@@ -18,7 +18,7 @@
 //!
 //! ```sh
 //! PARTISAN_SIM_SEEDS=0..2000 PARTISAN_SIM_NODES=3..9 \
-//!   cargo test --profile sweep -p partisan-sim-tests --test services -- --nocapture in_a_mesh
+//!   cargo test --profile sweep -p partisan-sim --test services -- --nocapture in_a_mesh
 //! ```
 //!
 //! | selects | how |

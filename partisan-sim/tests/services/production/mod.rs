@@ -13,7 +13,7 @@
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
-//!   cargo test --profile sim -p partisan-sim-tests --test services -- --nocapture of_real_size
+//!   cargo test --profile sim -p partisan-sim --test services -- --nocapture of_real_size
 //! ```
 
 mod load;
