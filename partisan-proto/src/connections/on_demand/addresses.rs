@@ -201,6 +201,10 @@ impl Connections {
         let entry = state.addresses.entry(cx.config, node);
         entry.failures = 0;
         entry.is_dead = false;
+        // A peer that is alive may still be full, and each further dial would make it evict a session.
+        if cx.routes.is_crowded(node) {
+            return;
+        }
         if let Some(until) = state.failed.get_mut(&node) {
             *until = cx.now;
         } else if let Some(demand) = state.demands.get_mut(&node) {

@@ -180,14 +180,17 @@ fn a_node_is_passed_over_after_seven_looks_without_progress() {
 #[test]
 fn numbers_show_losses_and_late_publications_are_dropped() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
-    for (feed, number) in [(1, 0), (1, 3), (1, 2), (1, 3), (2, 1), (1, 4)] {
-        delivery.publish(feed, number);
+    for publications in [&[(1, 0), (1, 3)][..], &[(1, 2), (1, 3), (2, 1)]] {
+        publications.iter().for_each(|(feed, number)| delivery.publish(*feed, *number));
+        // The wait for the missing ones times out.
         delivery.1.fire(&mut delivery.0);
     }
+    delivery.publish(1, 4);
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
     for _ in 0..2 {
         delivery.tell(2, &ForwarderMessage::Watermark(stamp(2, 6)));
     }
+    delivery.1.fire(&mut delivery.0);
     assert_eq!(delivery.events(7), [Missed(4)]);
 }
 

@@ -188,7 +188,8 @@ fn subscriptions_do_not_wait_for_a_frozen_node_and_its_late_confirmation_is_a_ga
     run(3, async |network, cluster| {
         let (here, frozen) = (cluster.node(0), cluster.node(2));
         let mut old = subscribe(here, "old", WhenFull::Miss).await;
-        publish(frozen, Sender::Task, 1, 0).await?;
+        // Only a node that has published to the topic can have caused a loss.
+        frozen.topic::<Publication>("new").await?.publish(&(0, String::new())).await?;
         pass(SECOND).await;
         network.pause(frozen.id());
         let timed = async |node, name| {

@@ -17,7 +17,7 @@
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
-//!   cargo test --profile sim -p partisan-sim-tests --test services -- --nocapture a_wide_cluster
+//!   cargo test --profile sim -p partisan-sim --test services -- --nocapture a_wide_cluster
 //! ```
 
 mod cluster;
