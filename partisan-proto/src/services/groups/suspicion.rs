@@ -15,14 +15,15 @@
 //!   the peer on behalf of all. A live peer broadcasts a heartbeat, and the nodes that suspect it
 //!   answer with theirs.
 //!
-//! When several nodes die together, a node's last heartbeat may have reached only neighbors that are
-//! dead too, and those to which they had gossiped it. It then looks like a refutation to the others.
-//! So only a heartbeat that comes from the suspect itself ends a suspicion. A server also begins an
-//! *indirect* suspicion, of a node that was not its neighbor, in two cases: the node was declared
-//! dead at an older heartbeat than the server has, or a session on demand with it has failed.
+//! Only a heartbeat that comes from the suspect itself ends a suspicion. One that arrives by gossip
+//! may have been sent before the crash, and have spread slowly because the suspect's neighbors died
+//! with it.
 //!
-//! In the second case the server itself may be cut off, and the suspect knows nothing of it. So its
-//! verdict is [`unconfirmed`]: every other server verifies it with a suspicion of its own.
+//! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has two causes:
+//!
+//! - Another server has declared the node dead, but this server knows a newer heartbeat.
+//! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
+//!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //!
 //! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
 //! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
@@ -378,5 +379,6 @@ fn suspicion_timeout(cx: &ActorContext<'_>) -> Duration {
 /// cluster.
 pub(super) fn time_slot(rank: u64, peers: usize) -> u32 {
     let quarters = 4 + (rank >> 32) % (4 * peers.clamp(8, 1 << 12) as u64);
+    // `log2(x^4)` grows by four when `x` doubles. Subtracting `log2(4^4)` makes the first slot 0.
     (quarters.pow(4).ilog2() - 8).min(MAX_SLOT)
 }

@@ -176,8 +176,8 @@ impl Discovery {
         }
     }
 
-    /// Handles the answer to a check. Returns the node with its server, or with `None` if it runs
-    /// none. Returns nothing if the signal is unrelated or inconclusive.
+    /// Handles a node's answer to whether it runs a topic server. Returns `Some((node, None))` if it
+    /// runs none, and `None` if the signal is unrelated or inconclusive.
     pub(super) fn on_answer(&mut self, signal: &Signal) -> Option<(NodeId, Option<ProcessId>)> {
         let (node, call, answer) = self.unidentified.iter_mut().find_map(|(node, check)| {
             let answer = check.call?.answer(signal)?;

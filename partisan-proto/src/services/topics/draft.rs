@@ -87,7 +87,7 @@ pub struct WaitingCopy<'a> {
 }
 
 impl<'a> WaitingCopy<'a> {
-    /// A copy that begins to wait now.
+    /// Describes the copy of a publication for `forwarder`, which could not be sent on `lane` at `now`.
     #[must_use]
     pub const fn new(now: Instant, topic: &'a TopicName, forwarder: ProcessId, lane: Lane) -> Self {
         Self { topic, forwarder, lane, since: now }

@@ -19,6 +19,10 @@
 //! | a job counts until | it is an outlier | it is an outlier | its grace ends | its grace ends |
 //! | only a trial raises the base under a limit | no | yes | no | no |
 //! | room for jobs of high priority | twice the limit | the limit | the limit | the limit |
+//!
+//! An *eager* limit doubles periodically until jobs are seen to queue. To *probe* is to admit more
+//! jobs in case the limit itself is the bottleneck. A *trial* is a probe that raises the limit by half,
+//! and is undone if latency rises. The *grace* is the time that a server has to stop before it is killed. the limit |
 
 use alloc::collections::VecDeque;
 

@@ -57,15 +57,16 @@ impl TopicServer {
     }
 
     /// Syncs with servers that are not directly connected: by a round if there are many, and
-    /// otherwise pairwise. `due` holds pairs of a confirmed version and its server.
+    /// otherwise pairwise. `due` lists these servers, each with the version of the local interests
+    /// that it has confirmed.
     pub(super) fn sync_indirect(
         &mut self,
         cx: &mut ActorContext<'_>,
         mut due: Vec<(u64, ProcessId)>,
     ) {
         due.sort_unstable();
-        // The few servers that lag most get pairwise syncs, because they would make the round large
-        // for all.
+        // A round carries all changes since `after`, the oldest version among its receivers. To keep
+        // it small, the few servers that lag most get pairwise syncs instead.
         let after = due.get(MIN_ROUND_SIZE - 1).map(|(confirmed, _)| *confirmed);
         let (pairwise, asked) =
             due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));

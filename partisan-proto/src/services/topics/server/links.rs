@@ -338,8 +338,8 @@ impl TopicServer {
         }
     }
 
-    /// Removes a server that shuts down gracefully. If the goodbye matches the link, its watermarks
-    /// replace the gap in the topics that the server knew.
+    /// Removes a server that shuts down gracefully. Removal normally causes a gap in every topic. For
+    /// the topics that the server knew, its watermarks show exactly what was missed, so they need none.
     pub(super) fn on_goodbye(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -355,8 +355,9 @@ impl TopicServer {
         if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_epoch))
             && departed.peer_epoch == link.epoch
         {
-            // The watermarks cover the topics that the server knew. Later topics get a gap if it
-            // has ever published, unless their subscriptions are still waiting.
+            // Narrow `gaps`, the range of interest versions whose topics get a gap, to the topics that
+            // the server had not confirmed and whose subscriptions have already returned. The range is
+            // empty if the server has never published.
             departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.gaps.1 = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
