@@ -1,7 +1,8 @@
-//! The two tiers of this project's own tests. Not part of the API.
+//! The tiers of this project's own tests. Not part of the API.
 //!
 //! `cargo test` runs every test in its quick form, with few seeds and small clusters. With
 //! `PARTISAN_TESTS=long`, which `.ci/run` sets, the same tests run in their long form.
+//! `PARTISAN_TESTS=nightly` is the long tier, with still more seeds for its slowest tests.
 
 use std::env;
 use std::ops::Range;
@@ -13,7 +14,7 @@ const SEED_RATIO: u64 = 10;
 /// The quick tier runs at least this many seeds, if the test has as many.
 const SEEDS_MIN: u64 = 2;
 
-/// Returns the value for the selected tier.
+/// Returns the value for the selected tier. The nightly tier gets `long`.
 ///
 /// # Panics
 /// If `PARTISAN_TESTS` names no tier, so that a typing error cannot shorten the tests.
@@ -21,9 +22,15 @@ pub fn pick<T>(quick: T, long: T) -> T {
     match env::var_os(VARIABLE) {
         None => quick,
         Some(tier) if tier == "quick" => quick,
-        Some(tier) if tier == "long" => long,
-        Some(tier) => panic!("{VARIABLE} is {tier:?}: set it to `quick` or `long`"),
+        Some(tier) if tier == "long" || tier == "nightly" => long,
+        Some(tier) => panic!("{VARIABLE} is {tier:?}: set it to `quick`, `long` or `nightly`"),
     }
+}
+
+/// Like [`pick`], for a test whose largest form takes too long to run before each merge.
+pub fn pick_with_nightly<T>(quick: T, long: T, nightly: T) -> T {
+    let is_nightly = env::var_os(VARIABLE).is_some_and(|tier| tier == "nightly");
+    if is_nightly { nightly } else { pick(quick, long) }
 }
 
 /// Returns all of `seeds` in the long tier. In the quick tier, returns the first tenth, but at

@@ -168,7 +168,7 @@ fn judge(seed: u64, ledger: &Ledger, dead_customers: u64) {
 #[test]
 fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
     let mut lives = 0;
-    let seeds = tier::seeds(0..60);
+    let seeds = 0..tier::pick_with_nightly(6, 20, 60);
     for seed in seeds.clone() {
         let ledger = Arc::default();
         let mut world = cluster(seed, &ledger);

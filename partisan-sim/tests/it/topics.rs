@@ -272,7 +272,7 @@ impl Ledger {
 }
 
 fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
-    for seed in partisan_sim::tier::seeds(0..seeds) {
+    for seed in 0..partisan_sim::tier::pick(1, seeds) {
         let prepare: fn(&mut World) = |world| {
             world.run_application(Rc::<Trial>::default(), 0);
             // These nodes have started with the program for groups alone.

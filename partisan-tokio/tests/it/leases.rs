@@ -11,7 +11,7 @@ use partisan_tokio::{
     SimulatedNetwork,
 };
 
-use crate::support::{DEADLINE, notified, pass, soon};
+use crate::support::{DEADLINE, is_long_tier, notified, pass, soon};
 
 /// The time between two attempts.
 const MOMENT: Duration = Duration::from_millis(50);
@@ -291,8 +291,4 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
     tokio::join!(node.shutdown(), finish);
     assert_eq!(node.counters().named()["leases_lost"], 0);
     voters.leases[2].acquire("writer", worker(last).await).await.unwrap();
-}
-
-fn is_long_tier() -> bool {
-    std::env::var_os("PARTISAN_TESTS").is_some_and(|tier| tier == "long")
 }

@@ -130,8 +130,8 @@ fn hyparview_removes_nearly_all_dead_nodes_within_twenty_cycles() {
 #[test]
 fn almost_no_broadcast_is_missed_while_nodes_are_replaced() {
     let mut findings = Findings::default();
-    churn(1, 100, 5, tier::pick(2, 10), &mut findings);
-    churn(2, 100, 20, tier::pick(1, 5), &mut findings);
+    churn(1, 100, 5, tier::pick_with_nightly(2, 5, 10), &mut findings);
+    churn(2, 100, 20, tier::pick_with_nightly(1, 2, 5), &mut findings);
     judge(&findings);
 }
 
@@ -172,7 +172,7 @@ fn a_storm_reaches_all_fast_nodes_and_slow_ones_are_notified_of_losses() {
     for kind in Storm::ALL {
         // A slow node misses messages only in a long storm.
         let few = if kind == Storm::OneSlow { 30_000 } else { 2_000 };
-        storm(1, kind, tier::pick(few, 30_000), &mut findings);
+        storm(1, kind, tier::pick_with_nightly(few, few.max(10_000), 30_000), &mut findings);
     }
     judge(&findings);
     let mut rows = findings.rows.iter();

@@ -244,7 +244,7 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
 
 #[test]
 fn the_promises_hold_in_a_mesh() {
-    sweep(Overlay::Mesh, tier::pick(0..1, 0..6), tier::pick(3..5, 3..7));
+    sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 3, 6), tier::pick(3..5, 3..7));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use partisan_tokio::prelude::*;
 use tokio::runtime::Runtime;
 
 use super::processes::child;
-use crate::support::eventually;
 use crate::support::program::DEADLINE;
+use crate::support::{eventually, is_long_tier};
 
 const VERSION: &str = "VERSION_OF_THE_INTERFACE";
 const LEASES: &str = "leases = { voters = ['old@127.0.0.1'], length = '3s' }";
@@ -106,7 +106,7 @@ fn only_the_new_method_fails_and_only_on_old_hosts() {
     match std::env::var(VERSION).as_deref() {
         Ok("old") => return runtime.block_on(host(|_| OldSensor)),
         Ok(_) => return runtime.block_on(host(|_| NewSensor)),
-        Err(_) if std::env::var("PARTISAN_TESTS").as_deref() != Ok("long") => return,
+        Err(_) if !is_long_tier() => return,
         Err(_) => {}
     }
     let (voter, old) = runtime.block_on(client("old"));

@@ -118,7 +118,7 @@ fn a_repeated_state_enter_call_precedes_other_events() {
 fn the_engine_behaves_like_the_model() {
     let mut dice = 0x9E37_79B9_7F4A_7C15_u64;
     let mut data = [0; 1_024];
-    for case in 0..tier::pick(3_000_usize, 100_000) {
+    for case in 0..tier::pick_with_nightly(3_000_usize, 20_000, 100_000) {
         let input = &mut data[..128 + case % 896];
         for byte in &mut *input {
             dice ^= dice << 13;

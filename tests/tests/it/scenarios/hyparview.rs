@@ -342,7 +342,7 @@ fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster
 #[test]
 fn hpv_partitions_merge_within_ten_cycles_after_half_an_hour() {
     let splits = [(2, [30, 7, 3]), (0, [20, 20, 0]), (1, [35, 5, 0]), (3, [36, 3, 1])];
-    for (seed, sizes) in splits.into_iter().take(tier::pick(1, splits.len())) {
+    for (seed, sizes) in splits.into_iter().take(tier::pick_with_nightly(1, 2, splits.len())) {
         let mut cluster = Simulated::new(seed);
         form(&mut cluster, 40, &with(HyParViewConfig::default()), 5);
         cluster.rest();
@@ -377,7 +377,7 @@ fn total_cost(cluster: &Simulated, nodes: usize) -> u64 {
 
 #[test]
 fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
-    for seed in 0..tier::pick(1, 4) {
+    for seed in 0..tier::pick_with_nightly(1, 2, 4) {
         let mut cluster = Simulated::with_latency(seed, Latency::zones());
         let xbot = XBotConfig { interval: Duration::from_secs(5), ..XBotConfig::default() };
         let config = with(HyParViewConfig {
