@@ -162,7 +162,7 @@ mod tests {
             cluster.node(end).sync_join(cluster.contact(1), deadline).await.unwrap();
         }
         let options = KeyedOptions::new("rooms").unwrap();
-        let leases = host.leases(LeaseOptions::single_node(host.name())).await.unwrap();
+        let leases = host.leases(LeaseOptions::single_node(&host.name())).await.unwrap();
         Keyed::start(&leases, options.clone(), |_| Room).await.unwrap();
         let rooms = Keyed::<Room>::client(client, options).await.unwrap();
         rooms.call_with("lobby", &(), deadline).await.unwrap();

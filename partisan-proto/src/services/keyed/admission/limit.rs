@@ -176,7 +176,7 @@ pub(super) struct Limit {
     trial: Option<(usize, Duration)>,
     /// The end of a shutdown's grace, counted from when a stop first had to wait.
     deadline: Option<Instant>,
-    /// The most jobs per second that any sample has implied since the last reset.
+    /// The most jobs per second that this shutdown has reached.
     max_throughput: f64,
     saturation: Saturation,
 }
@@ -374,7 +374,6 @@ impl Limit {
         }
         self.instant_streak = 0;
         self.fastest = self.fastest.min(sample.latency);
-        self.max_throughput = self.max_throughput.max(throughput(sample.in_flight, sample.latency));
         let is_at_minimum = self.jobs == Some(MIN_LIMIT);
         self.jobs_at_minimum =
             if is_at_minimum { self.jobs_at_minimum.saturating_add(1) } else { 0 };
@@ -383,6 +382,13 @@ impl Limit {
         }
         sample.is_late = self.is_late(sample);
         remember(&mut self.recent, sample);
+        if matches!(self.policy.while_waiting, WhileWaiting::MeetDeadline)
+            && self.recent.len() == HISTORY
+        {
+            // One fast job says nothing about the database.
+            let latency = sample.latency.max(self.median_latency());
+            self.max_throughput = self.max_throughput.max(throughput(sample.in_flight, latency));
+        }
         // The base may date from a stall of the database, and would then hide a queue.
         if self.recent.len() == HISTORY && self.recent.iter().all(|it| it.latency < self.base / 2) {
             self.base = self.median_latency();
