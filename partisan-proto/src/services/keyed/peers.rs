@@ -185,10 +185,10 @@ impl Peers {
         match self.neighbors.get_mut(&router.node) {
             Some(Some(peer)) if peer.presence.router == router => {
                 // An answer may arrive after a later announcement.
-                if presence.version > peer.presence.version {
-                    peer.presence = presence;
-                    is_new = true;
-                }
+                let is_later = presence.version > peer.presence.version;
+                peer.presence = if is_later { presence } else { peer.presence };
+                // The list may have had it already.
+                is_new |= is_later;
             }
             Some(known) => {
                 let monitor = cx.monitor(router);

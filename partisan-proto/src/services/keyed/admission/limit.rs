@@ -343,8 +343,9 @@ impl Limit {
         let is_last_chance = deadline.since(now) < 2 * self.median_latency() + QUEUEING_DELAY / 2;
         // A queue keeps its throughput. If that has collapsed, the database has become slower and may
         // still have room. Flooding a full one would only interleave the queries of all stops.
-        if is_last_chance && throughput(counted, self.median_latency()) < self.max_throughput / 3.0
-        {
+        let is_slow =
+            |it: &Sample| throughput(it.in_flight, it.latency) < self.max_throughput / 3.0;
+        if is_last_chance && self.recent.iter().filter(|it| is_slow(it)).count() >= MOST {
             return self.change(now, usize::MAX);
         }
         // A shutdown with a long grace has no need to hurry.
