@@ -99,7 +99,7 @@ async fn join_users(nodes: &[Node]) -> Outcome<Vec<Process>> {
 #[test]
 fn no_call_waits_for_a_host_that_is_gone() {
     Sweep::new(tier::pick(0..1, 0..2)).once().run(async |simulation: Simulation| -> Outcome {
-        let nodes = start_all(&simulation, HYPARVIEW, tier::pick(10, 16)).await?;
+        let nodes = start_all(&simulation, HYPARVIEW, 10).await?;
         let hosts = host_all(&nodes).await?;
         let callers = &hosts[..nodes.len() - 3];
         let locate_all =

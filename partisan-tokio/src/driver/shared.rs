@@ -213,7 +213,6 @@ impl Driver {
         let (room, bytes) = (Arc::clone(&loop_room), limits.loop_bytes);
         let operations = OperationSender::new(operations, entrance.clone(), room, bytes);
         let Instance { node, incarnation: birth } = core.instance();
-        let own = ProcessId { node, birth, serial: Serial::NODE };
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
         let published = Published::new(View::new(core, None), HashMap::default());
         let driver = Self {
@@ -234,7 +233,7 @@ impl Driver {
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
             answerers: Arc::new(Answerers::new(limits.answer_deadline)),
             operations,
-            own: Arc::new(ProcessState::new(own, 1, 1)),
+            own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
             services: Services::default(),
