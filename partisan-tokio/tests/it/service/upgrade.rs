@@ -65,9 +65,11 @@ fn kind() -> KeyedOptions {
 async fn host<S: AsyncServer>(create: fn(Activation) -> S) {
     let service = Service::start(ServiceOptions::from_env().toml(LEASES)).await.unwrap();
     let devices = Keyed::start(service.leases().unwrap(), kind(), create).await.unwrap();
-    eventually(|| devices.counts().shards() > 0).await;
-    println!("listens, and has keys");
-    service.run().await;
+    // A host gets shards only once its service runs.
+    tokio::join!(service.run(), async {
+        eventually(|| devices.counts().shards() > 0).await;
+        println!("listens, and has keys");
+    });
 }
 
 async fn client<P: Protocol>(name: &str) -> (Service, Keyed<P>) {
