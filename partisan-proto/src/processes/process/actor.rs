@@ -461,6 +461,9 @@ impl<'a> ActorContext<'a> {
 
     /// Sends a message later (`send_after/3`). A message to this process itself comes as
     /// [`Signal::Timer`], with the number that this method returns.
+    ///
+    /// The node sends it, so it may overtake earlier messages of this actor that still wait for a
+    /// session or for a slow receiver.
     pub fn send_after(
         &mut self,
         after: Duration,

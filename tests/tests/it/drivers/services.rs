@@ -29,27 +29,22 @@ fn start(cx: &mut ActorContext<'_>, services: impl IntoIterator<Item = Service>)
 /// A monitor and a link are silent for longer than a session may be idle, and then tell the true end.
 pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
     let ends = |cx: &mut ActorContext<'_>, _| cx.end(ExitReason::Shutdown);
-    let later = move |node| {
-        move |cx: &mut ActorContext<'_>, _| {
-            cx.send_after(10 * IDLE, Target::Name(node, name("watched")), Bytes::new())
-        }
-    };
     let client = Steps::default()
-        .then(move |cx, input| {
+        .then(move |cx, _| {
             cx.trap_exit(true);
             cx.monitor(Target::Name(b, name("watched")));
-            later(b)(cx, input)
+            cx.send_after(10 * IDLE, Target::Name(b, name("watched")), Bytes::new())
         })
-        .then(move |cx, input| {
+        .then(move |cx, _| {
             let me = write_whole(&cx.me()).unwrap();
             cx.send(&Target::Name(c, name("watched")), me);
-            later(c)(cx, input)
         });
+    // The linker sets its own timer. One of the client could overtake a message that waits for a session.
     let linker = Scripted::on_input(move |cx, input| match input {
-        Input::Message { payload, .. } => match read_whole(&payload) {
-            Ok(client) => cx.link(client),
-            Err(_) => cx.end(ExitReason::Shutdown),
-        },
+        Input::Message { payload, .. } => {
+            cx.link(read_whole(&payload).unwrap());
+            wake_after(cx, 10 * IDLE);
+        }
         _ => cx.end(ExitReason::Shutdown),
     });
     let processes = vec![
