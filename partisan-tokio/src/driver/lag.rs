@@ -1,9 +1,15 @@
-//! Measures how late the runtime wakes the event loop, for the metrics and the log.
+//! Measures how late the runtime wakes the event loop, for the metrics and the log, and protects
+//! leases from that lag.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use partisan_proto::Instant;
+use tracing::{Instrument, Span};
+
+use super::Driver;
+use super::processes::spawn::Task;
 
 /// A smaller delay is the ordinary jitter of timers.
 const MIN_LAG: Duration = Duration::from_millis(20);
@@ -24,12 +30,46 @@ impl LagMonitor {
         if lag >= MIN_LAG {
             lags.fetch_add(1, Ordering::Relaxed);
         }
+        self.warn_if_dangerous(now, lag);
+    }
+
+    fn warn_if_dangerous(&mut self, now: Instant, lag: Duration) {
         if lag >= DANGEROUS_LAG && now >= self.next_warning {
             self.next_warning = now + WARNING_INTERVAL;
             tracing::warn!(
                 "the runtime lags by {lag:.1?}, which endangers heartbeats and leases; move blocking \
                  work to `spawn_blocking`, or give the process more CPU"
             );
+        }
+    }
+}
+
+impl Driver {
+    /// Gives [priority](crate::io::priority) to the task of the lease server. Only a node that has one
+    /// pays for the standby thread.
+    pub(crate) fn prioritize_leases(self: &Arc<Self>, server: Task) -> Task {
+        let driver = Arc::clone(self);
+        // This runs on the node's runtime and in its span, unlike the caller.
+        Box::pin(async move {
+            if driver.machine.can_spawn_threads() {
+                driver.start_standby_thread();
+            }
+            driver.services.priority.add(Box::pin(server.in_current_span()), || true).await;
+        })
+    }
+
+    fn start_standby_thread(self: &Arc<Self>) {
+        let driver = Arc::downgrade(self);
+        let span = Span::current();
+        // The event loop sees little of the lag while the standby thread polls it.
+        let mut monitor = LagMonitor::default();
+        let started = self.services.priority.start_thread(move |lag| {
+            if let Some(driver) = driver.upgrade() {
+                span.in_scope(|| monitor.warn_if_dangerous(driver.clock(), lag));
+            }
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "no standby thread, so an overloaded runtime may lose leases");
         }
     }
 }

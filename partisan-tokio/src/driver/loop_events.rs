@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use partisan_proto::wire::{DecodeError, Decoded, Frames};
-use partisan_proto::{CloseReason, ConnectionId, Event};
+use partisan_proto::{ChannelId, CloseReason, ConnectionId, Event};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
@@ -114,8 +114,11 @@ impl EventLoop {
         let connection = Arc::new(Connection::new(id, &self.driver.limits, place));
         self.connections.insert(id, Arc::clone(&connection));
         self.handshaking.insert(id);
-        let task = serve(connection, stream, Arc::clone(&self.driver));
-        self.tasks.spawn(task.in_current_span());
+        let task =
+            serve(Arc::clone(&connection), stream, Arc::clone(&self.driver)).in_current_span();
+        let is_membership =
+            move || connection.lane().is_none_or(|lane| lane.channel == ChannelId::MEMBERSHIP);
+        self.tasks.spawn(self.driver.services.priority.add(Box::pin(task), is_membership));
     }
 
     pub(crate) fn forget(&mut self, id: ConnectionId) -> Option<Arc<Connection>> {

@@ -22,6 +22,7 @@ use partisan_proto::{Command, ExitReason, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use super::event_loop::LoopRequest;
+use crate::io::priority::PriorityTasks;
 use crate::types::sync::{Mutex, RwLock};
 
 type Turns = Mutex<BTreeMap<TopicName, Weak<Turn>>>;
@@ -32,6 +33,8 @@ pub(crate) struct Services {
     pub(crate) groups: Slot<GroupServer>,
     pub(crate) topics: Slot<TopicServer>,
     pub(crate) downs: Mutex<Downs>,
+    /// The tasks on which the renewal of leases depends.
+    pub(super) priority: PriorityTasks,
     turns: Arc<Turns>,
     application: OnceLock<Weak<Requests>>,
 }

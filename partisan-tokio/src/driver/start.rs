@@ -90,7 +90,8 @@ pub(crate) async fn start(
     let (machine, birth) = (driver.machine.clone(), driver.mailboxes.birth());
     machine.observe(NodeActivity::Started(birth, &driver.config));
     let running = running.map(move |()| machine.observe(NodeActivity::Stopped(birth)));
-    tokio::spawn(driver.machine.task(TaskKind::Node, running.in_current_span()));
+    let running = driver.services.priority.add(Box::pin(running.in_current_span()), || true);
+    tokio::spawn(driver.machine.task(TaskKind::Node, running));
     drop(span);
 
     tracing::info!(node = %spec, "started");

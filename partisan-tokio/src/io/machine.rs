@@ -126,6 +126,11 @@ impl Machine {
         self.0.is_none()
     }
 
+    /// Whether a node may start threads. A simulated run would not repeat with them.
+    pub(crate) const fn can_spawn_threads(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub(crate) fn disk(&self) -> Disk {
         self.0.as_ref().map_or_else(Disk::default, |(network, node)| network.disk(node.id()))
     }

@@ -10,6 +10,7 @@ pub(crate) mod blocking;
 pub(crate) mod files;
 mod machine;
 pub(crate) mod network;
+pub(crate) mod priority;
 pub(crate) mod simulated;
 mod steady_clock;
 pub(crate) mod tls;

@@ -292,3 +292,31 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
     assert_eq!(node.counters().named()["leases_lost"], 0);
     voters.leases[2].acquire("writer", worker(last).await).await.unwrap();
 }
+
+/// In real time, because a simulated node has no standby thread.
+#[tokio::test]
+async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
+    if !is_long_tier() {
+        return;
+    }
+    let length = Duration::from_secs(6);
+    let cluster = LocalCluster::builder(2).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    let options = LeaseOptions::new(&[cluster.node(1).name()]).length(length);
+    cluster.node(1).leases(options.clone()).await.unwrap();
+    let leases = cluster.node(0).leases(options).await.unwrap();
+    let holder = worker(cluster.node(0)).await;
+    acquire(&leases, holder).await.unwrap();
+
+    // One pass through the run queue takes over a second.
+    let end = Instant::now() + length * 3 / 2;
+    let hog = async move || {
+        while Instant::now() < end {
+            std::thread::park_timeout(Duration::from_micros(200));
+            tokio::task::yield_now().await;
+        }
+    };
+    join_all((0..5_000).map(|_| tokio::spawn(async move { hog().await }))).await;
+    assert_eq!(leases.holder("writer").await, Ok(Some(holder)));
+    assert!(cluster.node(0).processes().contains(&holder));
+}

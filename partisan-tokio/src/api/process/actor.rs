@@ -139,13 +139,15 @@ pub(crate) fn actor_task(
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
     runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));
+    let is_lease_server = name.is_some_and(|name| name.as_str() == LEASE_SERVER);
+    let prioritizing = is_lease_server.then(|| Arc::clone(driver));
     let mut actor = Box::new(ActorTask {
         process,
         runner,
         effects,
         waits: None,
         needs_loop: false,
-        is_lease_server: name.is_some_and(|name| name.as_str() == LEASE_SERVER),
+        is_lease_server,
         end: None,
     });
     let code = async move {
@@ -158,7 +160,11 @@ pub(crate) fn actor_task(
             actor = back;
         }
     };
-    task(about, Box::pin(code))
+    let task = task(about, Box::pin(code));
+    match prioritizing {
+        Some(driver) => driver.prioritize_leases(task),
+        None => task,
+    }
 }
 
 impl ActorTask {
