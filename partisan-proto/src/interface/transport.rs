@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Context, Lane};
+use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
@@ -22,6 +23,11 @@ pub(crate) trait Transport {
 
     /// The neighbor through which the membership manager reaches a node, if it knows one.
     fn next_hop(&self, to: NodeId) -> Option<NodeId>;
+
+    /// The node's estimate of the round trip.
+    fn rtt(&self) -> Rtt {
+        Rtt::default()
+    }
 
     /// The spec of a connected peer.
     fn spec(&self, node: NodeId) -> Option<Arc<NodeSpec>>;

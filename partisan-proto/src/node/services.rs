@@ -15,6 +15,7 @@ use crate::interface::{Change, Context};
 use crate::messaging::Partitions;
 use crate::messaging::delivery::Deliveries;
 use crate::messaging::relay::Relay;
+use crate::messaging::relay::known::SKIPPED;
 use crate::processes::Processes;
 use crate::processes::host::PROCESS_GRACE;
 use crate::types::{Duration, Incarnation, Instant, ProcessName, Seed, Serial};
@@ -44,11 +45,6 @@ pub(super) struct OptionalParts {
     pub(super) departure: Departure,
     pub(super) waiting: Waiting,
 }
-
-/// How many numbers of relayed messages are skipped after fresh randomness. This exceeds what a
-/// node uses between a snapshot of its virtual machine and the return to it, so no number is used
-/// twice.
-const SKIPPED: u64 = 1 << 20;
 
 impl OptionalParts {
     fn reseed(&mut self, seed: &Seed) {

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::connections::Connections;
 use crate::interface::{Context, Lane, Share, Transport};
 use crate::membership::Manager;
+use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
@@ -30,6 +31,10 @@ impl Transport for NodeTransport<'_> {
         }
         cx.send_on(connection, frame);
         Ok(connection)
+    }
+
+    fn rtt(&self) -> Rtt {
+        self.connections.rtt.get()
     }
 
     fn next_hop(&self, to: NodeId) -> Option<NodeId> {

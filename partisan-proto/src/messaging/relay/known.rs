@@ -1,12 +1,18 @@
 //! What a node remembers of other nodes to relay messages, within bounds.
 
-use alloc::boxed::Box;
-use alloc::vec;
+use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, MessageId, NodeId};
 use crate::wire::RelayId;
+
+/// How many numbers an origin skips after fresh randomness, which it gets for each new connection. This
+/// exceeds what a node uses between a snapshot of its virtual machine and the return to it, so no number
+/// is used twice.
+pub(crate) const SKIPPED: u64 = 1 << 20;
+/// The extra room in a [`Window`], in which each skip begins a new word.
+const SPARE_WORDS: usize = 15;
 
 /// The known nodes. When the limit is reached, a new node replaces the one that was not used for
 /// longest.
@@ -173,7 +179,7 @@ impl Hash for Known {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for (node, entry) in &self.nodes {
             (node, entry.used, entry.via, entry.incarnation, entry.heard).hash(state);
-            (entry.sought_by, entry.seen.newest, &entry.seen.bits).hash(state);
+            (entry.sought_by, &entry.seen).hash(state);
             (entry.broadcast, entry.broadcast_via).hash(state);
         }
     }
@@ -186,59 +192,61 @@ pub(crate) struct Bounds {
     pub(crate) window: usize,
 }
 
-/// The newest messages of a node that have arrived, as a ring of bits.
-#[derive(Debug, Default)]
+/// The newest messages of a node that have arrived. The bit set is sparse because of [`SKIPPED`].
+#[derive(Debug, Default, Hash)]
 struct Window {
     /// The highest number that has arrived, or 0.
     newest: u64,
-    bits: Box<[u64]>,
+    /// How many messages the window spans.
+    length: u64,
+    /// A number divided by 64, and one bit for each remainder. Sorted.
+    words: VecDeque<(u64, u64)>,
+    /// Words with a lower index have been evicted.
+    first_index: u64,
 }
 
 impl Window {
     fn insert(&mut self, sequence: u64, window: usize) -> Novelty {
-        if self.bits.is_empty() {
-            self.bits = vec![0; window.div_ceil(64)].into_boxed_slice();
-        }
-        let length = 64 * self.bits.len() as u64;
-        if sequence > self.newest {
-            // The bits of the skipped numbers still belong to older numbers.
-            let first = (self.newest + 1).max(sequence - (length - 1).min(sequence - 1));
-            (first..=sequence).for_each(|number| self.set(number, false));
-            self.newest = sequence;
-        } else if self.newest - sequence >= length {
+        self.length = window.next_multiple_of(64) as u64;
+        if self.is_too_old(sequence) {
             return Novelty::TooOld;
-        } else if self.is_set(sequence) {
+        }
+        if self.is_set(sequence) {
             return Novelty::Seen;
         }
-        self.set(sequence, true);
+        self.newest = self.newest.max(sequence);
+        let bit = 1 << (sequence % 64);
+        match self.position(sequence) {
+            Ok(position) => self.words[position].1 |= bit,
+            Err(position) => self.words.insert(position, (sequence / 64, bit)),
+        }
+        if self.words.len() > window.div_ceil(64) + SPARE_WORDS
+            && let Some((index, _)) = self.words.pop_front()
+        {
+            self.first_index = index + 1;
+        }
         Novelty::New
     }
 
     /// Whether the number has arrived or is older than the window.
     fn holds(&self, sequence: u64) -> bool {
-        if self.bits.is_empty() || sequence > self.newest {
-            return false;
-        }
-        self.newest - sequence >= 64 * self.bits.len() as u64 || self.is_set(sequence)
+        self.is_too_old(sequence) || self.is_set(sequence)
     }
 
-    fn place(&self, sequence: u64) -> (usize, u64) {
-        let bit = sequence % (64 * self.bits.len() as u64);
-        ((bit / 64) as usize, 1 << (bit % 64))
+    /// Skipped numbers do not count, or a message would be lost whenever one that was sent after a
+    /// skip overtakes it.
+    fn is_too_old(&self, sequence: u64) -> bool {
+        sequence / 64 < self.first_index
+            || (sequence < self.newest && (self.newest - sequence) % SKIPPED >= self.length)
     }
 
     fn is_set(&self, sequence: u64) -> bool {
-        let (word, bit) = self.place(sequence);
-        self.bits[word] & bit != 0
+        let bit = 1 << (sequence % 64);
+        self.position(sequence).is_ok_and(|position| self.words[position].1 & bit != 0)
     }
 
-    fn set(&mut self, sequence: u64, value: bool) {
-        let (word, bit) = self.place(sequence);
-        if value {
-            self.bits[word] |= bit;
-        } else {
-            self.bits[word] &= !bit;
-        }
+    fn position(&self, sequence: u64) -> Result<usize, usize> {
+        self.words.binary_search_by_key(&(sequence / 64), |(index, _)| *index)
     }
 }
 
@@ -351,8 +359,18 @@ mod tests {
         assert_eq!(window.insert(u64::MAX - 64, 64), Novelty::TooOld);
     }
 
+    #[test]
+    fn a_message_that_is_overtaken_across_skipped_numbers_arrives_once() {
+        let mut window = Window::default();
+        assert_eq!(window.insert(3 * SKIPPED + 2, 64), Novelty::New);
+        assert_eq!([1, 1].map(|it| window.insert(it, 64)), [Novelty::New, Novelty::Seen]);
+        (4..40).for_each(|skips| _ = window.insert(skips * (SKIPPED + 1), 64));
+        assert_eq!(window.words.len(), 1 + SPARE_WORDS);
+        assert_eq!(window.insert(1, 64), Novelty::TooOld);
+    }
+
     proptest! {
-        /// Compares the ring of bits with a set of numbers.
+        /// Compares the window with a set of numbers.
         #[test]
         fn a_window_is_a_set_of_the_newest(steps in proptest::collection::vec(1..400u64, 1..300)) {
             let (mut window, mut seen, mut newest) = (Window::default(), BTreeSet::new(), 0);

@@ -20,6 +20,7 @@
 //! **Changed paths.** A known path may become wrong. If a message gets stuck on it, or a node on it
 //! has to send copies, that node sends a notice back along the path, and the nodes that receive it
 //! remove the path. So a wrong path costs the sender one message, and the next one is flooded.
+//! Publications that were in flight to a relay when its session ended are flooded again.
 //!
 //! **Termination.** Each node handles a message once, identified by its origin, incarnation and
 //! number. A message on a single path may come back because the path has changed meanwhile; then
@@ -54,6 +55,7 @@
 //! Unlike the original Partisan, this module drops duplicates, sends no copy back to the node that
 //! it came from, looks for the target, and does not wait for a broadcast tree.
 
+mod in_flight;
 pub(crate) mod known;
 #[cfg(test)]
 mod tests;
@@ -68,12 +70,14 @@ use core::mem;
 
 use bytes::Bytes;
 
+use crate::connections::RecordFrame;
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
 use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
 use crate::wire::{
     ControlMessage, Frame, MAX_RELAY_TTL, RelayFailure, RelayHeader, RelayId, RelayMessage,
     RelayNotice, RelayedFrame, StableHasher,
 };
+use in_flight::InFlight;
 use known::{Bounds, Known, Novelty};
 use waiting::{Copies, Waiting};
 
@@ -109,6 +113,7 @@ pub(crate) struct Relay {
     sequence: u64,
     known: Known,
     waiting: Waiting,
+    in_flight: InFlight,
     /// The newest messages that this node has passed along a single path, and who got them.
     passed: VecDeque<(RelayId, NodeId)>,
     /// The start of the present second for the limit of notices, and how many were sent in it.
@@ -127,6 +132,10 @@ struct Passing {
 }
 
 impl Passing {
+    fn is_publication(&self) -> bool {
+        RecordFrame::courier(&self.header.destination, &self.payload).is_some()
+    }
+
     /// The frame for the next hop.
     fn frame(&self, flooded: bool) -> Frame {
         let header = RelayHeader {
@@ -285,6 +294,9 @@ impl Relay {
         if let Some(hop) = self.hop(cx, transport, passing) {
             match self.transmit(cx, transport, passing, hop, flooded) {
                 Ok(()) => {
+                    if passing.is_publication() {
+                        self.in_flight.keep(cx.now, transport.rtt(), hop, passing);
+                    }
                     if !flooded && passing.from.is_some() {
                         self.passed.drain(..self.passed.len().saturating_sub(MAX_PASSED - 1));
                         self.passed.push_back((id, hop));
@@ -506,9 +518,15 @@ impl Relay {
             Change::LaneOpened { node } if !self.waiting.is_empty() => {
                 self.lane_opened(cx, transport, *node);
             }
-            Change::PeerDown { instance, .. } if !self.waiting.is_empty() => {
+            Change::PeerDown { instance, .. } => {
                 let stuck = self.waiting.review(instance.node, |_| true);
                 self.give_up(cx, stuck);
+                // A session that has only left the overlay loses nothing.
+                if cx.routes.session(instance.node).is_none() {
+                    for passing in self.in_flight.take(cx.now, instance.node) {
+                        _ = self.flood(cx, transport, &passing);
+                    }
+                }
             }
             Change::Relay(parcel) => {
                 let (to, cargo) = (parcel.to, parcel.cargo);
