@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use super::announcements::Age;
 use super::engine::Engine;
 use super::missing::{Choice, Missing, News, Noted};
+use super::news::replayed;
 use super::tree::Tree;
 use crate::config::BroadcastConfig;
 use crate::interface::{BroadcastTimer, Context, Question, Timer};
@@ -382,7 +383,7 @@ impl Engine {
         for Wanted { id, subject } in wanted {
             match self.cache.get(id) {
                 // If the lane is full, the neighbor asks again later.
-                Some(message) => _ = self.push(cx, from, &[Arc::new(message)]),
+                Some(message) => _ = self.push(cx, from, &[Arc::new(replayed(message))]),
                 None if self.fetch(cx, from, id, subject.as_deref(), tree) => {}
                 None => lacking.push(id),
             }

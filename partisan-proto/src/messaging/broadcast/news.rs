@@ -20,7 +20,8 @@ use crate::interface::{Context, Share, Spread};
 use crate::types::{HandlerId, NodeId};
 use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
 
-/// The first byte of the key of a direct message. Identifiers of eight bytes follow.
+/// The first byte of the key of a direct message. Identifiers of eight bytes follow, and then one
+/// more byte if the message is fleeting.
 const DIRECT: u8 = 3;
 /// The most bytes that the origin sends for one direct message, to all peers together.
 const DIRECT_BYTES_MAX: usize = 1 << 20;
@@ -52,13 +53,22 @@ pub(super) fn is_flooded(message: &BroadcastMessage) -> bool {
     is_fleeting(message) && message.hops != STALE && Spread::of(&message.key) == Spread::Thorough
 }
 
-/// The hops of a fleeting message that a node on its way has found by a comparison of caches. Nodes still
+/// The hops of a fleeting message that has come out of a cache. Nodes still
 /// pass it on, or others would count it as missed.
 pub(super) const STALE: u8 = u8::MAX;
 
-/// Whether a message is of no use to a node that finds it by a comparison of caches.
+/// Whether a message is of no use to a node that gets it only from a neighbor's cache.
 pub(super) fn is_fleeting(message: &BroadcastMessage) -> bool {
-    is_news(message.handler) && Spread::is_fleeting(&message.key)
+    match is_direct(message) {
+        true => !message.key[1..].len().is_multiple_of(size_of::<u64>()),
+        false => is_news(message.handler) && Spread::is_fleeting(&message.key),
+    }
+}
+
+/// A cached message, as it is sent to a neighbor that asks for it.
+pub(super) fn replayed(message: BroadcastMessage) -> BroadcastMessage {
+    let hops = if is_fleeting(&message) { STALE } else { message.hops };
+    BroadcastMessage { hops, ..message }
 }
 
 impl Engine {
@@ -88,6 +98,7 @@ impl Engine {
                 key.extend(node.as_u64().to_be_bytes());
             }
         }
+        key.extend(is_fleeting(&message).then_some(0));
         if key.len() > MAX_KEY {
             return message;
         }

@@ -24,6 +24,9 @@ pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a server waits if a peer runs no group server. By then the servers behind that peer
 /// have answered its search.
 const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node takes to get its neighbors in a partial view. The first one may be just as new,
+/// and know no records.
+const JOIN_TIME: Duration = Duration::from_millis(200);
 /// How often the server checks whether a request to a peer is due.
 const TICK: Duration = Duration::from_millis(20);
 /// How long the server waits for an answer before it repeats a request.
@@ -146,13 +149,15 @@ impl CatchUp {
 
     /// Whether the catch-up may end: at once if no answer is expected, and otherwise after a
     /// timeout. That is shorter if the only peers left run no group server.
-    fn is_over(&self, cx: &ActorContext<'_>) -> bool {
+    fn is_over(&self, cx: &ActorContext<'_>, has_neighbor_churn: bool) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             NAME_PATIENCE
         } else if !self.awaited.is_empty() {
             cx.rtt().dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
         } else if self.expects_peer && !self.has_compared {
             NAME_PATIENCE
+        } else if has_neighbor_churn && self.has_had_peer {
+            cx.rtt().overlay(JOIN_TIME).min(NAME_PATIENCE)
         } else {
             Duration::ZERO
         };
@@ -219,7 +224,10 @@ impl GroupServer {
 
     /// Serves the requests that waited, as soon as the server knows the names of its cluster.
     pub(super) fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx)) else { return };
+        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx, self.has_neighbor_churn))
+        else {
+            return;
+        };
         let monitors = catch_up.awaited.into_values().filter_map(|peer| peer.monitor);
         monitors.for_each(|monitor| cx.demonitor(monitor));
         for (call, caller) in catch_up.waiting {

@@ -408,7 +408,7 @@ impl GroupServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         from: NodeId,
-        parts: Vec<RecordPart>,
+        mut parts: Vec<RecordPart>,
         more: bool,
     ) {
         self.probes.on_heard(from);
@@ -417,6 +417,7 @@ impl GroupServer {
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();
         self.send_death_notices(cx, from, &known);
         let has_new_changes = self.records.lacks_changes(&known);
+        let has_skipped = parts.extract_if(.., |it| self.is_dying(cx, &it.state)).count() > 0;
         for part in parts {
             let node = part.state.node;
             if self.apply(cx, part) {
@@ -437,7 +438,7 @@ impl GroupServer {
             _ => {}
         }
         // Stop at a record that this server rejects, because the peer would send it again forever.
-        if more && known.iter().all(|state| self.records.can_keep(state)) {
+        if more && !has_skipped && known.iter().all(|state| self.records.can_keep(state)) {
             self.request_all(cx, from, false);
         }
     }

@@ -42,7 +42,7 @@ struct Record {
     changes: OrderedMap<u64, (RecordChange, Instant)>,
     /// The version of the newest tombstone that has expired.
     expired_version: u64,
-    /// When the heartbeat last grew.
+    /// When the heartbeat last grew, or when the node was declared dead.
     heartbeat_at: Instant,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
@@ -241,10 +241,18 @@ impl Records {
         let left = self.clear(lost.node);
         if let Some(record) = self.by_node.get_mut(&lost.node) {
             record.state = beginning;
-            record.is_dead = true;
+            if !core::mem::replace(&mut record.is_dead, true) {
+                record.heartbeat_at = now;
+            }
             record.is_unconfirmed = false;
         }
         left
+    }
+
+    /// When the server with this state was declared dead, if it was.
+    pub(super) fn died_at(&self, state: &RecordState) -> Option<Instant> {
+        let record = self.by_node.get(&state.node)?;
+        (record.is_dead && record.state.server == state.server).then_some(record.heartbeat_at)
     }
 
     /// Makes later notices of this node's death [`unconfirmed`], so that their receivers verify it.

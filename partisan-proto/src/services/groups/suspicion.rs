@@ -355,6 +355,16 @@ impl GroupServer {
         self.propagate(cx, left);
     }
 
+    /// Whether a server has just been declared dead, so that the verdict may still be spreading. Until it
+    /// has, others gossip heartbeats from before the crash, which must not revive the server.
+    pub(super) fn is_dying(&self, cx: &ActorContext<'_>, state: &RecordState) -> bool {
+        let is_recent = |died_at| cx.now().since(died_at) < suspicion_timeout(cx);
+        // A node that catches up was isolated, and has declared all others dead.
+        self.catch_up.is_none()
+            && !self.connected.contains_key(&state.node)
+            && self.records.died_at(state).is_some_and(is_recent)
+    }
+
     /// Whether a node is not yet declared dead, and its heartbeat is still the one in this state.
     fn is_silent(&self, suspected: &RecordState) -> bool {
         let state = self.records.state(suspected.node);

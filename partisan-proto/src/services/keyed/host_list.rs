@@ -49,6 +49,9 @@ pub(super) struct HostList {
     was_enlisted: bool,
     /// The router of each node, with the time at which its listing last changed.
     listed: BTreeMap<NodeId, (Listing, Instant)>,
+    /// The newest listing of each router that has stopped being a host. Broadcast caches replay old
+    /// lists to a new node, in any order, and `listed` has room for only one router of each node.
+    former_hosts: BTreeMap<ProcessId, (Listing, Instant)>,
     /// The changes for the next broadcast.
     news: Vec<Listing>,
     /// When the last list came. `None` before the first.
@@ -117,6 +120,7 @@ impl HostList {
             enlist_at: None,
             was_enlisted: false,
             listed: BTreeMap::new(),
+            former_hosts: BTreeMap::new(),
             news: Vec::new(),
             listed_at: None,
             asked_at: None,
@@ -315,6 +319,7 @@ impl HostList {
     fn on_list(&mut self, now: Instant) {
         self.listed_at = Some(now);
         self.asked_at = None;
+        self.former_hosts.retain(|_, (_, heard_at)| now.since(*heard_at) < TOMBSTONE_TTL);
         self.listed.retain(|_, (listing, changed_at)| {
             listing.is_host() || now.since(*changed_at) < TOMBSTONE_TTL
         });
@@ -339,7 +344,19 @@ impl HostList {
     /// node, only a live host or a fresh change counts. Otherwise the lists would keep reviving each
     /// other's tombstones.
     fn merge(&mut self, now: Instant, listing: Listing, is_fresh: bool) -> bool {
-        let node = listing.presence.router.node;
+        let router = listing.presence.router;
+        let node = router.node;
+        // The directory may have refuted a death, but it does not know the roles.
+        let is_newer = |former: &Listing| match self.directory.contains(router) {
+            true => former.presence.version > listing.presence.version,
+            false => former.rank() > listing.rank(),
+        };
+        if self.former_hosts.get(&router).is_some_and(|(former, _)| is_newer(former)) {
+            return false;
+        }
+        if !listing.is_host() && self.former_hosts.len() < MAX_LISTED {
+            self.former_hosts.insert(router, (listing, now));
+        }
         if self.listed.len() >= MAX_LISTED {
             self.listed.retain(|_, (listing, _)| listing.is_host());
         }
@@ -425,6 +442,21 @@ mod tests {
         assert_eq!(list.get(dead.router.node), None);
         list.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(next, false), (dead, true)]));
         assert_eq!(list.get(dead.router.node), Some(next));
+    }
+
+    #[test]
+    fn replayed_lists_revive_no_router_of_a_node_that_has_restarted_and_left() {
+        let mut me = host(1, 1);
+        let mut list = host_list(me);
+        let runs = [host(2, 5), host(2, 9)];
+        for mut router in runs {
+            router.update(Role::Leaving, true);
+            list.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(router, false)]));
+        }
+        for router in runs.into_iter().rev() {
+            list.on_message(NOW, &mut me, &news(NewsKind::List, &[(router, false)]));
+            assert_eq!(list.listings().filter(Listing::is_host).count(), 1);
+        }
     }
 
     #[test]

@@ -42,14 +42,15 @@ pub(super) enum Absence {
 pub(super) enum Loss {
     None,
     Gap,
-    /// A gap, unless the node's current incarnation [directly follows](super::restarts) this one.
-    UnlessItFollows(Incarnation),
+    /// A gap, unless the node's current incarnation [directly follows](super::restarts) the one in
+    /// which this server has stopped.
+    UnlessItFollows(ProcessId, Incarnation),
 }
 
 impl Absent {
     /// Records an absent node. Returns `true` if the table has overflowed, which requires a gap.
     pub(super) fn add(&mut self, node: NodeId, absence: Absence) -> bool {
-        if matches!(absence, Absence::WithoutTopics(_))
+        if matches!(absence, Absence::WithoutTopics(_) | Absence::Unreached(_))
             && (self.nodes.contains_key(&node) || !self.members.contains(&node))
         {
             return false;
@@ -110,7 +111,7 @@ impl Absent {
             (Some(Absence::Stopped(_, last)), None) if last == run => return Loss::None,
             // Only the server has restarted, and its node does not know how often.
             (Some(Absence::Stopped(old, _)), Some(new)) if old.birth == new.birth => Loss::Gap,
-            (Some(Absence::Stopped(_, last)), _) => Loss::UnlessItFollows(last),
+            (Some(Absence::Stopped(old, last)), _) => Loss::UnlessItFollows(old, last),
             (Some(Absence::Unreached(last) | Absence::WithoutTopics(last)), _) if last == run => {
                 Loss::None
             }

@@ -12,11 +12,12 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::TopicServer;
+use super::absent::Absence;
 use super::discovery::{Discovery, is_transient};
 use super::messages::ServerMessage;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
-use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessName, read_flat};
+use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, read_flat};
 
 /// The built-in function that returns the incarnation in the state with which a node has started,
 /// or [`Incarnation::NONE`]. Its argument is `()`.
@@ -40,7 +41,8 @@ pub(super) struct Restarts {
 /// The pending question to one node about its previous incarnation.
 #[derive(Debug)]
 struct Check {
-    /// The run that has said goodbye.
+    /// The server that has said goodbye, and the incarnation of its node.
+    server: ProcessId,
     run: Incarnation,
     since: Instant,
     /// When the next relayed request is due, if the node is not connected.
@@ -55,9 +57,19 @@ impl Restarts {
 
     /// Starts the check for a node that has returned after its incarnation `run` said goodbye.
     /// Returns `true` if the check of an earlier restart is still open, which requires a gap.
-    pub(super) fn start_check(&mut self, now: Instant, node: NodeId, run: Incarnation) -> bool {
-        let check = Check { run, since: now, relay_at: now, call: None };
-        self.checks.insert(node, check).is_some()
+    pub(super) fn start_check(
+        &mut self,
+        now: Instant,
+        server: ProcessId,
+        run: Incarnation,
+    ) -> bool {
+        let check = Check { server, run, since: now, relay_at: now, call: None };
+        self.checks.insert(server.node, check).is_some()
+    }
+
+    /// Drops the check of a node, and returns the absence that has led to it.
+    pub(super) fn cancel(&mut self, node: NodeId) -> Option<Absence> {
+        self.checks.remove(&node).map(|check| Absence::Stopped(check.server, check.run))
     }
 
     /// Sends the requests that are due. Returns `true` if one has timed out, which requires a gap.

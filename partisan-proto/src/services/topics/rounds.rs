@@ -66,9 +66,9 @@ pub(super) struct Round {
 pub(super) struct Receipt {
     /// The sender has the answers to this round, or to a later one.
     pub(super) round: u64,
-    /// The nodes whose answers are missing.
+    /// The nodes whose answers are missing, or are confirmed by a sync.
     pub(super) except: Vec<NodeId>,
-    /// Whether the sender's node had published anything when it applied the last offer.
+    /// Set only by servers of 0.1.3, if their node had published anything by the last offer.
     pub(super) has_published: bool,
 }
 
@@ -121,9 +121,8 @@ pub(super) struct Rounds {
     pub(super) last: u64,
     /// The number of the latest round that all servers had to answer.
     pub(super) last_for_all: u64,
-    /// Set while offers await a receipt: the time of the last offer, and whether this node had
-    /// published by then.
-    pub(super) pending_receipt: Option<(Instant, bool)>,
+    /// The time of the last offer, while offers await a receipt.
+    pub(super) pending_receipt: Option<Instant>,
     /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
     /// The servers that this one has declared dead.
@@ -132,7 +131,7 @@ pub(super) struct Rounds {
 
 impl Rounds {
     pub(super) fn is_receipt_due(&self, now: Instant, rtt: Rtt) -> bool {
-        self.pending_receipt.is_some_and(|(since, _)| now.since(since) >= rtt.scale(RECEIPT_DELAY))
+        self.pending_receipt.is_some_and(|since| now.since(since) >= rtt.scale(RECEIPT_DELAY))
     }
 
     /// Remembers a dead server. At [`MAX_DEAD`], all earlier ones are forgotten.

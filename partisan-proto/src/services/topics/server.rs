@@ -72,6 +72,8 @@ pub struct TopicServer {
     departed: BTreeMap<(ProcessId, u64), Departed>,
     absent: Absent,
     restarts: Restarts,
+    /// When the node first had a peer while this server ran.
+    joined_at: Option<Instant>,
     /// When the server began to wait for the interests of other nodes. `None` until it knows its
     /// initial peers.
     catch_up_since: Option<Instant>,
@@ -247,6 +249,7 @@ impl TopicServer {
                 if self.discovery.is_alone() {
                     self.catch_up_since = self.catch_up_since.map(|_| now);
                 }
+                self.joined_at.get_or_insert(now);
                 self.on_node_up(cx, *instance);
             }
             Signal::NodeDown { instance, reason } => {

@@ -132,15 +132,17 @@ impl TopicServer {
         only: Vec<NodeId>,
     ) {
         let round = self.rounds.last_for_all;
-        let receipt = self.rounds.pending_receipt.take().map(|(_, has_published)| {
+        let receipt = self.rounds.pending_receipt.take().map(|_| {
             // Servers that are still unknown will wrongly accept this receipt. A new epoch resets
             // their links later.
             self.epochs.advance();
-            let lacking = self
-                .peers
-                .iter()
-                .filter(|(_, peer)| peer.may_read_rounds() && peer.round_state.answered < round);
-            Receipt { round, except: lacking.map(|(it, _)| it.node).collect(), has_published }
+            let excepted = self.peers.iter().filter(|(server, peer)| {
+                peer.may_read_rounds()
+                    && (peer.round_state.answered < round
+                        || self.audiences.may_have_missed(**server))
+            });
+            let except = excepted.map(|(server, _)| server.node).collect();
+            Receipt { round, except, has_published: false }
         });
         self.rounds.last += 1;
         // Flooding costs four times as much as the broadcast tree, but reaches the nodes that the
@@ -313,12 +315,13 @@ impl TopicServer {
         if round >= self.rounds.last_for_all {
             peer.round_state.end_wait();
         }
-        if has_offer && round > self.rounds.last_for_all {
-            // Confirm pairwise, because a receipt would have to list every server that this round
-            // did not ask.
+        // A receipt would have to list every server that a selective round did not ask. It also
+        // cannot tell a single server that it may have missed publications.
+        let needs_sync = round > self.rounds.last_for_all || self.audiences.may_have_missed(server);
+        if has_offer && needs_sync {
             self.sync(cx, server);
         } else if has_offer {
-            self.rounds.pending_receipt = Some((cx.now(), self.audiences.has_published()));
+            self.rounds.pending_receipt = Some(cx.now());
         }
     }
 

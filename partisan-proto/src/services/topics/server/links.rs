@@ -15,7 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::{TICK, TopicServer, broadcasting};
+use super::{CATCH_UP_TIMEOUT, TICK, TopicServer, broadcasting};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
@@ -81,7 +81,7 @@ impl TopicServer {
         let started_in = server.map(|it| it.birth);
         let Some(run) = self.discovery.incarnation_of(node).or(started_in) else { return };
         let has_gap = match self.absent.on_returned(node, run, server) {
-            Loss::UnlessItFollows(last) => self.restarts.start_check(cx.now(), node, last),
+            Loss::UnlessItFollows(old, last) => self.restarts.start_check(cx.now(), old, last),
             loss => loss == Loss::Gap,
         };
         self.subscriptions.report_gap_if(cx, has_gap);
@@ -416,6 +416,7 @@ impl TopicServer {
         cx: &mut ActorContext<'_>,
         Update { joined, left }: Update,
     ) {
+        left.iter().for_each(|server| self.forget_if_never_met(cx, *server));
         self.remove_peers(cx.now(), |server, _| left.contains(&server));
         for server in joined {
             if server.node != cx.me().node && !self.peers.contains_key(&server) {
@@ -424,6 +425,25 @@ impl TopicServer {
             }
         }
         self.sync_all(cx);
+    }
+
+    /// Drops a departed server without a gap, if this one is new and has only heard of it. Broadcast
+    /// caches replay the starts and ends of earlier servers to a new node. The outcome is the same as
+    /// if this server had started a moment later, because no subscription has stopped waiting for it.
+    fn forget_if_never_met(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        let is_unmet = |peer: &Peer| !peer.is_linked() && !peer.is_late(cx.now(), cx.rtt());
+        let is_new =
+            self.joined_at.is_none_or(|at| cx.now().since(at) < cx.rtt().scale(CATCH_UP_TIMEOUT));
+        if is_new && self.peers.get(&server).is_some_and(is_unmet) {
+            self.peers.remove(&server);
+            self.audiences.forget(server);
+            self.epochs.advance();
+            self.rounds.on_declared_dead(server);
+            if !self.discovery.is_connected(server.node) {
+                let has_gap = self.absent.add(server.node, Absence::Unreached(server.birth));
+                self.subscriptions.report_gap_if(cx, has_gap);
+            }
+        }
     }
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
@@ -438,7 +458,9 @@ impl TopicServer {
     pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         let Instance { node, incarnation } = instance;
         if peer_on(&self.peers, node).is_none() {
-            let has_gap = self.absent.add(node, Absence::WithoutTopics(incarnation));
+            // Only a server can answer a relayed check, so a pending one waits for the next contact.
+            let absence = self.restarts.cancel(node).unwrap_or(Absence::WithoutTopics(incarnation));
+            let has_gap = self.absent.add(node, absence);
             self.subscriptions.report_gap_if(cx, has_gap);
         }
         self.discovery.on_node_down(node);
