@@ -149,6 +149,10 @@ impl Locations {
         }
     }
 
+    pub(super) fn forget_keys(&mut self, is_stale: impl Fn(&str) -> bool) {
+        self.servers.retain(|key, _| !is_stale(key));
+    }
+
     pub(super) fn forget_node(&mut self, node: NodeId) {
         self.servers.retain(|_, location| location.server.node != node);
     }

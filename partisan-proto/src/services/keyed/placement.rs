@@ -40,7 +40,7 @@ pub(super) struct Placement {
     /// `None` on a node that only calls.
     kind: Option<Arc<Kind>>,
     /// The proposed owner of each shard.
-    shares: Shares,
+    pub(super) shares: Shares,
     /// Whether this node reaches a quorum of voters.
     standing: Standing,
     pub(super) standby: Standby,
@@ -200,8 +200,8 @@ impl Placement {
     }
 
     /// Updates and announces this node's role, and tells the shards whether to move if the role or
-    /// the hosts have changed.
-    pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
+    /// the hosts have changed. Returns whether the hosts have.
+    pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) -> bool {
         self.peers.run(cx);
         if let Some(kind) = self.kind.as_ref().filter(|_| !self.is_leaving) {
             self.standing.run(cx, kind.options.router_name());
@@ -225,6 +225,7 @@ impl Placement {
                 set_moving(cx, *process, is_elsewhere || self.is_drained);
             }
         }
+        is_new
     }
 
     /// Returns the role to announce. A host that is drained or on standby counts as a client.

@@ -341,6 +341,7 @@ impl Requests {
             self.routes.remove(&shard);
             return;
         }
+        route.proposed = placement.shares.owner(shard);
         match placement.find(cx, shard) {
             Ok(process) => self.ask_for_shard(cx, &placement.peers, shard, process, cx.me().node),
             Err(error) => {

@@ -226,7 +226,9 @@ impl KeyRouter {
         for node in mem::take(&mut placement.peers.stale) {
             self.requests.forget_node(cx, &placement.peers, node);
         }
-        placement.run(cx);
+        if placement.run(cx) && placement.peers.can_be_dialed() {
+            self.requests.on_hosts_changed(cx, placement);
+        }
         self.restarts.run(cx, placement, &mut self.requests);
         self.requests.run(cx, placement);
         self.requests.report_wait(cx, &self.options, &self.counts);

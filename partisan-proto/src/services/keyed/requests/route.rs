@@ -4,13 +4,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Entry, Open, Task, backoff};
+use super::{Entry, Open, Requests, Task, backoff};
 use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::services::keyed::agenda::Agenda;
 use crate::services::keyed::messages::{QUESTION_TIMEOUT, Question};
 use crate::services::keyed::peers::Peers;
-use crate::services::keyed::{KeyedError, ShardId, nested_request};
+use crate::services::keyed::placement::Placement;
+use crate::services::keyed::{KeyedError, Locations, ShardId, nested_request, shard_of};
 use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
 /// When a request times out, a question that has been unanswered for this long counts as the cause.
@@ -25,6 +26,8 @@ const DEAD_HOST_TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) struct Route {
     /// The process of the shard, if it is known to serve.
     pub(super) process: Option<ProcessId>,
+    /// The router that was proposed for the shard when this route was last checked.
+    pub(super) proposed: Option<ProcessId>,
     /// Whether a [`Question::Find`] is in flight or scheduled.
     pub(super) is_searching: bool,
     /// The failed attempts of this search, which determine its backoff.
@@ -49,6 +52,41 @@ pub(super) struct Waiting {
     pub(super) trace: Option<TraceParent>,
     /// `Starting` or `Stopping`, if the shard last gave that as the reason for the wait.
     pub(super) error: Option<KeyedError>,
+}
+
+impl Requests {
+    /// Prepares for the shards that are about to move. With sessions on demand, a call would otherwise
+    /// dial the old host and only then the new one, which takes a dozen round trips.
+    pub(in crate::services::keyed) fn on_hosts_changed(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        placement: &Placement,
+    ) {
+        let me = cx.me().node;
+        let needs_dial = |node| node != me && !placement.peers.is_neighbor(node);
+        let mut stale = BTreeSet::new();
+        for (&shard, route) in &mut self.routes {
+            let Some(owner) = placement.shares.owner(shard) else { return };
+            if route.proposed.replace(owner) == Some(owner) {
+                continue;
+            }
+            if route.process.take_if(|old| old.node != owner.node && needs_dial(old.node)).is_some()
+            {
+                stale.insert(shard);
+            }
+            if !route.keys.is_empty() && needs_dial(owner.node) {
+                // The lookup in flight goes on. This question only opens the session and the shard.
+                Question::Find(shard).ask(cx, owner);
+            }
+        }
+        if stale.is_empty() {
+            return;
+        }
+        for part in 0..Locations::PARTS {
+            self.locations
+                .with(part, &mut |it| it.forget_keys(|key| stale.contains(&shard_of(key))));
+        }
+    }
 }
 
 impl Route {
