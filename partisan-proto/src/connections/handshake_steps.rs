@@ -13,8 +13,8 @@ use crate::types::{
     ChannelId, CloseReason, ConnectionId, Epoch, Misbehaviour, NodeId, NodeSpec, Refusal,
 };
 use crate::wire::{
-    Accept, Confirm, ControlMessage, DIALS_ON_DEMAND, DIALS_VOTER, FEATURE_ON_DEMAND, FEATURE_TLS,
-    Frame, Hello, Proof, Refuse, Role,
+    Accept, Confirm, ControlMessage, DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER,
+    FEATURE_ON_DEMAND, FEATURE_TLS, Frame, Hello, Proof, Refuse, Role,
 };
 
 impl Connections {
@@ -299,7 +299,8 @@ impl Connections {
         let (connection, instance, known) = (id, first.instance(), confirm.known);
         if first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some() {
             let is_for_leases = first.dials(DIALS_VOTER);
-            cx.on_demand(interface::Step::Knock { connection, is_for_leases });
+            let can_relay = first.dials(DIALS_PREFERRED);
+            cx.on_demand(interface::Step::Knock { connection, is_for_leases, can_relay });
         } else {
             cx.change(Change::Knock { connection, instance, spec: spec.clone(), known });
         }

@@ -19,6 +19,7 @@ pub(crate) enum Step {
     Knock {
         connection: ConnectionId,
         is_for_leases: bool,
+        can_relay: bool,
     },
     /// A session outside the overlay has begun.
     Up(Peer),

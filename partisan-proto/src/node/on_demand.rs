@@ -118,8 +118,14 @@ impl Parts<'_> {
     pub(super) fn on_demand(&mut self, cx: &mut Context<'_>, step: &Step) {
         let Self { transport, broadcast, services } = self;
         match step {
-            Step::Knock { connection, is_for_leases } => {
-                transport.connections.on_demand_knock(cx, *services, *connection, *is_for_leases);
+            Step::Knock { connection, is_for_leases, can_relay } => {
+                transport.connections.on_demand_knock(
+                    cx,
+                    *services,
+                    *connection,
+                    *is_for_leases,
+                    *can_relay,
+                );
             }
             Step::Up(peer) => {
                 let Some(parts) = services.get_mut() else { return };

@@ -33,6 +33,9 @@ pub const FEATURE_ON_DEMAND: u64 = 1 << 10;
 pub(crate) const DIALS_ON_DEMAND: u32 = 1 << 16;
 /// The bit in the hello of a connector that needs the acceptor as a voter of leases.
 pub(crate) const DIALS_VOTER: u32 = 1 << 17;
+/// The bit in the hello of a connector that can relay instead, so that the acceptor evicts no session for it.
+/// Nodes before 0.1.4 ignore it.
+pub(crate) const DIALS_PREFERRED: u32 = 1 << 18;
 
 /// The broadcast handler of [`AddressNews`].
 pub(crate) const ADDRESS_HANDLER: &str = "partisan.addresses";

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
+use partisan_proto::ChannelId;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, OnDemandConfig, StaticConfig};
+use partisan_proto::processes::topics::{TopicCall, TopicName, TopicServer};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{
@@ -163,6 +165,89 @@ fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
         assert_received(&mut subscribers, 20).await;
         Ok(())
     });
+}
+
+#[test]
+fn a_publisher_that_uses_the_topic_server_relays_at_the_bound_too() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let nodes = &cluster.nodes()[..NODES];
+        let mut subscribers = subscribe(nodes, "news").await?;
+        let server = nodes[5].server::<TopicServer>(TopicServer::on(nodes[5].id()));
+        let topic = TopicName::new("news")?;
+        for number in 0..20_usize {
+            server.call(&TopicCall::publish(&topic, ChannelId::DEFAULT, &number)?).await?;
+            pass(SECOND / 10).await;
+        }
+        assert_received(&mut subscribers, 20).await;
+        assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_subscriber_at_the_bound_evicts_no_session_for_a_publisher() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let nodes = &cluster.nodes()[..NODES];
+        let mut subscribers = subscribe(&nodes[5..6], "news").await?;
+        for (number, node) in nodes.iter().enumerate() {
+            node.topic("news").await?.publish(&number).await?;
+            pass(SECOND / 2).await;
+        }
+        assert_received(&mut subscribers, NODES).await;
+        assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
+        Ok(())
+    });
+}
+
+/// A static ring of six nodes, in which node 0 must relay its publications to node 3.
+async fn ring(simulation: &Simulation) -> Outcome<LocalCluster> {
+    _ = simulation.network().clone().latency(WAN * 9 / 10, WAN);
+    let mut config = partial_view(1);
+    config.manager = ManagerConfig::Static(StaticConfig::default());
+    let cluster =
+        LocalCluster::builder(6).config(config).driver(simulation.driver()).start().await?;
+    for node in 0..6 {
+        cluster.node(node).join(cluster.contact((node + 1) % 6)).await?;
+        cluster.node(node).join(cluster.contact((node + 5) % 6)).await?;
+    }
+    pass(15 * SECOND).await;
+    Ok(cluster)
+}
+
+#[test]
+fn no_publication_is_lost_when_its_relay_shuts_down() {
+    // The path may lead either way around the ring.
+    for relay in [1, 5] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = ring(&simulation).await?;
+            let mut subscribers = subscribe(&cluster.nodes()[3..4], "news").await?;
+            let stop = pass(6 * SECOND).then(|()| cluster.node(relay).shutdown());
+            tokio::join!(publish(cluster.node(0), "news", 80), stop).0?;
+            assert_received(&mut subscribers, 80).await;
+            assert!(cluster.node(3).counters().protocol.relay.delivered >= 80);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_new_subscriber_gets_no_gap_for_a_publisher_that_has_left_before() {
+    for config in [Config::default(), partial_view(NODES)] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = start(&simulation, 7, config.clone(), LAN).await?;
+            let _earlier = subscribe(&cluster.nodes()[..6], "news").await?;
+            publish(cluster.node(6), "news", 1).await?;
+            cluster.node(6).retire().await?;
+            pass(5 * SECOND).await;
+            cluster.node(7).sync_join(cluster.contact(0), MINUTE).await?;
+            let mut subscribers = subscribe(&cluster.nodes()[7..], "news").await?;
+            pass(MINUTE / 2).await;
+            assert_received(&mut subscribers, 0).await;
+            Ok(())
+        });
+    }
 }
 
 #[test]

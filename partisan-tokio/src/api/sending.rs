@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::connections::RecordFrame;
 use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::types::append;
@@ -321,9 +322,10 @@ impl Node {
                 Err(SendBlocked::Failed(error)) => return Err(error),
                 Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
                 // Another node may have the connection that is missing here.
-                Err(
-                    SendBlocked::NotConnected(_) | SendBlocked::LaneDown | SendBlocked::NoSession,
-                ) if options.relay => match self.relay(to, payload.clone(), options).await {
+                Err(blocked) if blocked.may_relay(&payload, options) => match self
+                    .relay(to, payload.clone(), options)
+                    .await
+                {
                     Err(SendError::Command(CommandError::QueueFull(hop))) if place.is_none() => {
                         let line = self.driver.line(Awaited::Relay(hop, *channel, share));
                         place = Some(line.lock_owned().await);
@@ -418,7 +420,9 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendBlocked> {
         let result = self.driver.try_send(to, &options.envelope, payload);
-        if matches!(result, Err(SendBlocked::NoSession)) && !options.relay {
+        if let Err(blocked @ SendBlocked::NoSession) = &result
+            && !blocked.may_relay(payload.bytes(), options)
+        {
             self.driver.want_session(to);
         }
         result
@@ -447,6 +451,19 @@ impl Node {
 }
 
 impl SendBlocked {
+    /// Whether the core may find another way for the message. It relays a publication if
+    /// `max_sessions` leaves no room for its session.
+    fn may_relay(&self, payload: &[u8], options: &SendOptions) -> bool {
+        let destination = &options.envelope.header.destination;
+        match self {
+            Self::NoSession => {
+                options.relay || RecordFrame::courier(destination, payload).is_some()
+            }
+            Self::NotConnected(_) | Self::LaneDown => options.relay,
+            _ => false,
+        }
+    }
+
     /// Whether waiting cannot help.
     const fn is_final(&self, options: &SendOptions) -> bool {
         match self {

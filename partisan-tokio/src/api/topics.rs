@@ -16,7 +16,7 @@ use partisan_proto::processes::topics::{
 };
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::wire::{AppHeader, Destination};
-use partisan_proto::{ChannelId, ProcessId};
+use partisan_proto::{ChannelId, NodeId, ProcessId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -271,6 +271,20 @@ impl Sending<'_> {
         Boxed::new(sends.map(Result::from_iter))
     }
 
+    /// Asks for the session with a node, and returns `true`, if a copy has to wait for it.
+    fn request_session(&self, node: &Node, copy: &WaitingCopy<'_>, to: NodeId) -> bool {
+        let published = node.driver.published.load();
+        let routes = published.view.routes();
+        if to == node.id() || !routes.awaits_session(to) {
+            return false;
+        }
+        match self.server.read().prefers_session(copy, routes) {
+            true => node.driver.prefer_session(to),
+            false => node.driver.want_session(to),
+        }
+        true
+    }
+
     /// Sends a copy on the way that the server names.
     async fn when_possible(
         &self,
@@ -293,10 +307,7 @@ impl Sending<'_> {
                 continue;
             }
             let mut version = driver.version.subscribe();
-            if way == CopyWay::Direct
-                && self.server.read().prefers_session(&copy, driver.published.load().view.routes())
-            {
-                driver.prefer_session(forwarder.node);
+            if way == CopyWay::Direct && self.request_session(node, &copy, forwarder.node) {
                 _ = timeout(way.pause(), version.changed()).await;
                 way = look();
                 continue;

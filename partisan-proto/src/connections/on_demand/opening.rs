@@ -14,7 +14,7 @@ use crate::interface::{Action, Context, DialError, Gate, Step};
 use crate::types::{
     CloseReason, ConnectionId, Duration, Instant, NodeId, OpenError, ReachError, Refusal,
 };
-use crate::wire::{DIALS_ON_DEMAND, DIALS_VOTER, OnDemandMessage};
+use crate::wire::{DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER, OnDemandMessage};
 
 /// The most nodes for which senders wait, and the most whose failure the node remembers.
 const MAX_DEMANDS: usize = 4_096;
@@ -115,7 +115,7 @@ impl Connections {
             return false;
         };
         let config = &cx.config.on_demand;
-        // Each further dial would make a full peer evict a session.
+        // Each further dial would make a full peer of 0.1.3 evict a session.
         let backoff = match demand.reason {
             ReachError::PeerIsFull => config.idle.max(config.timeout),
             _ => config.timeout,
@@ -214,6 +214,11 @@ impl Connections {
             return Some(next.min(demand.next_dial));
         }
         let is_voter = users.is_voter(node);
+        let purpose = match demand.need {
+            _ if is_voter => DIALS_VOTER,
+            Need::Preferred => DIALS_PREFERRED,
+            Need::Required => 0,
+        };
         if demand.need == Need::Preferred
             && (demand.reason == ReachError::PeerIsFull || !self.has_spare_room(cx))
         {
@@ -224,7 +229,7 @@ impl Connections {
             self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
             return Some(cx.now + RETRY);
         }
-        self.dial_on_demand(cx, node, DIALS_ON_DEMAND | if is_voter { DIALS_VOTER } else { 0 });
+        self.dial_on_demand(cx, node, DIALS_ON_DEMAND | purpose);
         Some(next.min(cx.now + 8 * RETRY))
     }
 
@@ -318,11 +323,17 @@ impl Connections {
         users: &impl Users,
         connection: ConnectionId,
         is_for_leases: bool,
+        can_relay: bool,
     ) {
         if self.on_demand.as_ref().is_none_or(|state| state.has_left) {
             return self.refuse(cx, connection, Refusal::NotWanted);
         }
-        if is_for_leases || self.make_room(cx, users) {
+        let is_admitted = match can_relay {
+            _ if is_for_leases => true,
+            true => self.has_spare_room(cx),
+            false => self.make_room(cx, users),
+        };
+        if is_admitted {
             return self.admit(cx, connection);
         }
         self.on_demand.iter_mut().for_each(|state| state.counters.refused += 1);
@@ -350,7 +361,7 @@ impl Connections {
     pub(super) fn bounded_sessions(&self) -> usize {
         let counts = |peer: &Peer| match &peer.session {
             Some(session) => session.standing != Standing::Inside && !session.is_for_leases,
-            None => peer.dial_kind == DIALS_ON_DEMAND,
+            None => peer.dial_kind & !DIALS_PREFERRED == DIALS_ON_DEMAND,
         };
         self.peers.values().filter(|peer| counts(peer)).count()
     }
