@@ -46,22 +46,22 @@ impl LagMonitor {
 
 impl Driver {
     /// Gives [priority](crate::io::priority) to the task of the lease server. Only a node that has one
-    /// pays for the standby thread.
+    /// pays for the helper thread.
     pub(crate) fn prioritize_leases(self: &Arc<Self>, server: Task) -> Task {
         let driver = Arc::clone(self);
         // This runs on the node's runtime and in its span, unlike the caller.
         Box::pin(async move {
             if driver.machine.can_spawn_threads() {
-                driver.start_standby_thread();
+                driver.start_helper_thread();
             }
             driver.services.priority.add(Box::pin(server.in_current_span()), || true).await;
         })
     }
 
-    fn start_standby_thread(self: &Arc<Self>) {
+    fn start_helper_thread(self: &Arc<Self>) {
         let driver = Arc::downgrade(self);
         let span = Span::current();
-        // The event loop sees little of the lag while the standby thread polls it.
+        // The event loop sees little of the lag while the helper thread polls it.
         let mut monitor = LagMonitor::default();
         let started = self.services.priority.start_thread(move |lag| {
             if let Some(driver) = driver.upgrade() {
@@ -69,7 +69,7 @@ impl Driver {
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "no standby thread, so an overloaded runtime may lose leases");
+            tracing::warn!(%error, "no helper thread, so an overloaded runtime may lose leases");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Priority for the few tasks on which a node's leases depend.
 //!
 //! Tokio has no task priorities. When the application's tasks saturate the CPU, each wake-up waits
-//! behind all of them, and a lease renewal takes about a dozen wake-ups. So a standby thread polls a
+//! behind all of them, and a lease renewal takes about a dozen wake-ups. So a helper thread polls a
 //! priority task for as long as that task is stuck in the run queue. At all other times the task runs on
 //! its runtime, which avoids a thread switch for each wake-up.
 //!
@@ -49,7 +49,7 @@ struct Shared {
 
 enum State {
     Running(BoxFuture<'static, ()>),
-    /// The task has panicked on the standby thread, and its runtime does not know yet.
+    /// The task has panicked on the helper thread, and its runtime does not know yet.
     Panicked(Box<dyn Any + Send>),
     Finished,
 }
@@ -60,7 +60,7 @@ struct Queueing {
     runtime_waker: Waker,
     /// Whether the task was woken since either thread last polled it.
     is_woken: bool,
-    /// When the standby thread first saw the task wait. The runtime's next poll clears this.
+    /// When the helper thread first saw the task wait. The runtime's next poll clears this.
     waiting_since: Option<Instant>,
 }
 
@@ -89,7 +89,7 @@ impl PriorityTasks {
         PriorityTask { shared }
     }
 
-    /// Starts the standby thread for the current runtime, unless it runs already. It ends with the last
+    /// Starts the helper thread for the current runtime, unless it runs already. It ends with the last
     /// task. While a task is stuck, it calls `on_lag` with the time that the task has waited.
     pub(crate) fn start_thread(
         &self,
@@ -111,7 +111,7 @@ impl PriorityTasks {
                 thread::park_timeout(if lag.is_some() { POLL_INTERVAL } else { CHECK_INTERVAL });
             }
         };
-        thread::Builder::new().name("partisan-standby".into()).spawn(run).map(drop)
+        thread::Builder::new().name("partisan-leases".into()).spawn(run).map(drop)
     }
 }
 
@@ -126,18 +126,16 @@ impl Shared {
         if lag < CHECK_INTERVAL || !(*self.has_priority)() {
             return None;
         }
-        // The task stays in the run queue, so its runtime will see the outcome of this poll.
-        let is_woken = mem::take(&mut queueing.is_woken);
-        drop(queueing);
-        if is_woken && let Some(mut state) = self.state.try_lock() {
+        if queueing.is_woken
+            && let Some(mut state) = self.state.try_lock()
+        {
+            queueing.is_woken = false;
+            drop(queueing);
+            // The task stays in the run queue, so its runtime will see the outcome of this poll.
             // `block_on` enters the runtime, and gives the task a budget after which it yields.
             let once = poll_fn(|_| Poll::Ready(state.poll(&self.waker)));
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(once))) {
                 *state = State::Panicked(panic);
-            }
-            // The runtime may have polled the task just before this thread got the lock.
-            if !matches!(*state, State::Running(_)) {
-                self.waker.wake_by_ref();
             }
         }
         Some(lag)
@@ -188,7 +186,7 @@ impl Future for PriorityTask {
 }
 
 impl Drop for PriorityTask {
-    /// Waits for a poll on the standby thread, so that an aborted task takes no step afterward.
+    /// Waits for a poll on the helper thread, so that an aborted task takes no step afterward.
     fn drop(&mut self) {
         *self.shared.state.lock() = State::Finished;
     }

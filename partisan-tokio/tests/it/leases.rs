@@ -293,7 +293,7 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
     voters.leases[2].acquire("writer", worker(last).await).await.unwrap();
 }
 
-/// In real time, because a simulated node has no standby thread.
+/// In real time, because a simulated node has no helper thread.
 #[tokio::test]
 async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
     if !is_long_tier() {

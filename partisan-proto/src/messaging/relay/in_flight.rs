@@ -1,8 +1,11 @@
 //! The publications that a node has just passed to another relay.
 //!
 //! A relay that shuts down drops what is still on its way to it, and nothing retransmits a
-//! publication. So the previous hop keeps each one for two round trips, and sends it around a relay
-//! whose session ends. The target drops it if the first copy has arrived.
+//! publication. So the previous hop sends those of the last two round trips around a relay whose
+//! session ends. The target drops a copy if the first one has arrived. This needs another way forward,
+//! because the earlier hops drop the copy too.
+//!
+//! No timer frees expired entries: they stay until the next publication or the end of a session.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -380,6 +380,16 @@ impl Relay {
         }
     }
 
+    /// Floods a publication whose next hop is gone, and tells the earlier hops to drop their path. A
+    /// notice of failure could be false, because the first copy may have arrived.
+    fn resend(&mut self, cx: &mut Context<'_>, transport: &mut impl Transport, passing: &Passing) {
+        self.counters.ended += u64::from(self.flood(cx, transport, passing).is_err());
+        if passing.from.is_some() {
+            let notice = Box::new(notice(&passing.header));
+            self.send_notice(cx, passing.header.id.origin, RelayMessage::Astray(notice));
+        }
+    }
+
     /// Keeps copies for connected nodes whose lanes are being dialed.
     fn wait(&mut self, cx: &mut Context<'_>, copies: Copies) -> Result<(), CommandError> {
         self.end_late(cx);
@@ -524,7 +534,7 @@ impl Relay {
                 // A session that has only left the overlay loses nothing.
                 if cx.routes.session(instance.node).is_none() {
                     for passing in self.in_flight.take(cx.now, instance.node) {
-                        _ = self.flood(cx, transport, &passing);
+                        self.resend(cx, transport, &passing);
                     }
                 }
             }

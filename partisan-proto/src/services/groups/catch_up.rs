@@ -18,7 +18,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, Serial};
 
 /// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
-/// would during a network partition.
+/// would during a network partition. It waits up to half as long again if the round trip exceeds 150 ms.
 #[doc(alias = "name timeout")]
 pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a server waits if a peer runs no group server. By then the servers behind that peer
@@ -151,11 +151,11 @@ impl CatchUp {
     /// timeout. That is shorter if the only peers left run no group server.
     fn is_over(&self, cx: &ActorContext<'_>, has_neighbor_churn: bool) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
-            NAME_PATIENCE
+            catch_up_timeout(cx)
         } else if !self.awaited.is_empty() {
             cx.rtt().dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
         } else if self.expects_peer && !self.has_compared {
-            NAME_PATIENCE
+            catch_up_timeout(cx)
         } else if has_neighbor_churn && self.has_had_peer {
             cx.rtt().overlay(JOIN_TIME).min(NAME_PATIENCE)
         } else {
@@ -235,4 +235,11 @@ impl GroupServer {
             caller.reply(cx, &reply);
         }
     }
+}
+
+/// Allows 20 round trips, because the first session of a join may only name the neighbors to dial. It
+/// stays below the default timeout of the calls that wait.
+pub(super) fn catch_up_timeout(cx: &ActorContext<'_>) -> Duration {
+    let join = cx.rtt().overlay(Duration::ZERO) + cx.rtt().dial(Duration::ZERO);
+    join.clamp(NAME_PATIENCE, NAME_PATIENCE * 3 / 2)
 }

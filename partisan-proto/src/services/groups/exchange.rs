@@ -437,7 +437,8 @@ impl GroupServer {
             Some(_) if !has_new_changes => return,
             _ => {}
         }
-        // Stop at a record that this server rejects, because the peer would send it again forever.
+        // Stop at a record that this server rejects or skips, because the peer would send it again
+        // at once. The next periodic comparison fetches the rest.
         if more && !has_skipped && known.iter().all(|state| self.records.can_keep(state)) {
             self.request_all(cx, from, false);
         }

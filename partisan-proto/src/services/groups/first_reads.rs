@@ -7,10 +7,9 @@
 use alloc::vec::Vec;
 use core::mem;
 
+use super::catch_up::catch_up_timeout;
 use super::exchange::Task;
-use super::{
-    GroupCall, GroupReply, GroupServer, MAX_WAITING, MemberReply, MemberRequest, NAME_PATIENCE,
-};
+use super::{GroupCall, GroupReply, GroupServer, MAX_WAITING, MemberReply, MemberRequest};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 
@@ -48,7 +47,7 @@ impl GroupServer {
     /// Starts the timeout of the first synchronization, when the first session begins.
     pub(super) fn begin_fetching(&mut self, cx: &mut ActorContext<'_>) {
         if !mem::replace(&mut self.first_reads.has_had_peer, true) {
-            self.schedule(cx, NAME_PATIENCE, Task::EndFetching);
+            self.schedule(cx, catch_up_timeout(cx), Task::EndFetching);
         }
     }
 

@@ -49,9 +49,9 @@ pub(super) struct HostList {
     was_enlisted: bool,
     /// The router of each node, with the time at which its listing last changed.
     listed: BTreeMap<NodeId, (Listing, Instant)>,
-    /// The newest listing of each router that has stopped being a host. Broadcast caches replay old
+    /// The newest listing of each router in which it is not a host. Broadcast caches replay old
     /// lists to a new node, in any order, and `listed` has room for only one router of each node.
-    former_hosts: BTreeMap<ProcessId, (Listing, Instant)>,
+    non_hosts: BTreeMap<ProcessId, (Listing, Instant)>,
     /// The changes for the next broadcast.
     news: Vec<Listing>,
     /// When the last list came. `None` before the first.
@@ -120,7 +120,7 @@ impl HostList {
             enlist_at: None,
             was_enlisted: false,
             listed: BTreeMap::new(),
-            former_hosts: BTreeMap::new(),
+            non_hosts: BTreeMap::new(),
             news: Vec::new(),
             listed_at: None,
             asked_at: None,
@@ -319,7 +319,7 @@ impl HostList {
     fn on_list(&mut self, now: Instant) {
         self.listed_at = Some(now);
         self.asked_at = None;
-        self.former_hosts.retain(|_, (_, heard_at)| now.since(*heard_at) < TOMBSTONE_TTL);
+        self.non_hosts.retain(|_, (_, heard_at)| now.since(*heard_at) < TOMBSTONE_TTL);
         self.listed.retain(|_, (listing, changed_at)| {
             listing.is_host() || now.since(*changed_at) < TOMBSTONE_TTL
         });
@@ -351,11 +351,12 @@ impl HostList {
             true => former.presence.version > listing.presence.version,
             false => former.rank() > listing.rank(),
         };
-        if self.former_hosts.get(&router).is_some_and(|(former, _)| is_newer(former)) {
+        if self.non_hosts.get(&router).is_some_and(|(former, _)| is_newer(former)) {
             return false;
         }
-        if !listing.is_host() && self.former_hosts.len() < MAX_LISTED {
-            self.former_hosts.insert(router, (listing, now));
+        let has_room = self.non_hosts.len() < MAX_LISTED || self.non_hosts.contains_key(&router);
+        if !listing.is_host() && has_room {
+            self.non_hosts.insert(router, (listing, now));
         }
         if self.listed.len() >= MAX_LISTED {
             self.listed.retain(|_, (listing, _)| listing.is_host());

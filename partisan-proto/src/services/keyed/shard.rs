@@ -88,6 +88,10 @@ pub(super) struct Shard {
     failures: BTreeMap<String, KeyedError>,
     /// Whether a router has sent a request since the last check of the lease.
     was_asked: bool,
+    /// When a router last sent a request.
+    asked_at: Instant,
+    /// Whether the router wants the shard on another host. [`Task::BeginMove`] acts on it.
+    should_move: bool,
     /// `Some` while the shard waits to move to another host.
     moving: Option<Move>,
     /// When [`Task::CheckMove`] is due.
@@ -119,6 +123,7 @@ enum Phase {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     CheckLease,
+    BeginMove,
     CheckMove,
     /// Stops a server that is idle, or kills one that takes too long to start or to stop.
     CheckServer(Serial),
@@ -175,6 +180,8 @@ impl Shard {
             queued: QueuedTickets::default(),
             failures: BTreeMap::new(),
             was_asked: true,
+            asked_at: now,
+            should_move: false,
             moving: None,
             move_due: now,
             turn: None,
@@ -264,6 +271,7 @@ impl Shard {
     /// Handles a router's request to find this shard's holder, or to locate the server of a key.
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
+        self.asked_at = cx.now();
         let nested = as_nested(payload);
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
@@ -332,7 +340,7 @@ impl Shard {
                 None => {}
             }
         } else if let Some(is_moving) = MOVE.read(payload) {
-            self.set_moving(cx, is_moving);
+            self.on_placement(cx, is_moving);
         } else if RENEW.read(payload) == Some(()) && self.lease_call.is_none() {
             // A server is blocked until it sees a renewal, so refresh the lease early.
             self.set_lease_timer(self.lease_due.min(cx.now() + MIN_POLL_INTERVAL));
@@ -350,6 +358,7 @@ impl Shard {
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
+            Task::BeginMove => self.set_moving(cx, self.should_move),
             Task::CheckMove => self.continue_hand_over(cx),
             Task::CheckServer(serial) => self.on_server_timer(cx, serial),
             Task::Explain(serial) => {

@@ -72,6 +72,14 @@ pub(super) struct Receipt {
     pub(super) has_published: bool,
 }
 
+impl Receipt {
+    /// The version of a node's interests that this confirms, given its [`RoundState::offered`].
+    pub(super) fn confirms(&self, node: NodeId, offered: Option<(u64, u64)>) -> Option<u64> {
+        let (round, version) = offered?;
+        (round <= self.round && !self.except.contains(&node)).then_some(version)
+    }
+}
+
 /// Answers to a round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {

@@ -19,9 +19,21 @@ use crate::services::keyed::moving::{Move, Plan};
 use crate::services::keyed::shared::Gate;
 use crate::services::keyed::slot::{Slot, State};
 use crate::services::keyed::{KeyedError, STOP_TIMEOUT, StopCause};
-use crate::types::{ExitReason, Instant, NodeId, ProcessId, Serial};
+use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, Serial};
 
 impl Shard {
+    /// Handles the router's decision whether the shard belongs on another host. A lookup that has begun
+    /// here may finish first, because starting over at that host could take it a dozen round trips.
+    pub(super) fn on_placement(&mut self, cx: &mut ActorContext<'_>, should_move: bool) {
+        self.should_move = should_move;
+        let lookup_ends_at = self.asked_at + cx.rtt().overlay(Duration::ZERO);
+        if should_move && cx.now() < lookup_ends_at {
+            self.agenda.add(lookup_ends_at, Task::BeginMove);
+        } else {
+            self.set_moving(cx, should_move);
+        }
+    }
+
     /// Begins or cancels a move to another host.
     pub(super) fn set_moving(&mut self, cx: &mut ActorContext<'_>, is_moving: bool) {
         match self.phase {

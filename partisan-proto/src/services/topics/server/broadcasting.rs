@@ -173,6 +173,11 @@ impl TopicServer {
     pub(super) fn on_round(&mut self, cx: &mut ActorContext<'_>, round: Round) {
         let Round { from, number, link, receipt, changes, address, only } = round;
         let me = cx.me();
+        if let Some(receipt) = &receipt {
+            for (_, departed) in self.departed.range_mut((from, 0)..=(from, u64::MAX)) {
+                departed.on_receipt(me.node, receipt);
+            }
+        }
         if from.node != me.node && changes.is_some() && !self.peers.contains_key(&from) {
             self.on_unknown_server(cx, from);
         }
@@ -189,11 +194,9 @@ impl TopicServer {
             self.audiences.forget(from);
         }
         peer.round_state.heard = (number, cx.now());
-        if let Some(Receipt { round, except, has_published }) = receipt
-            && let Some((first, last)) = peer.round_state.offered
+        if let Some(receipt) = receipt
+            && let Some(last) = receipt.confirms(me.node, peer.round_state.offered)
             && peer.confirmed.is_none()
-            && first <= round
-            && !except.contains(&me.node)
         {
             // The receipt covers this server's offer, so treat it as a sync that confirms that
             // version.
@@ -202,7 +205,7 @@ impl TopicServer {
                 epoch: peer.peer_epoch,
                 peer_epoch: peer.epoch,
                 known: Some(last),
-                has_published,
+                has_published: receipt.has_published,
             };
             self.apply_sync(cx, &link, None, None);
             self.sync_all(cx);

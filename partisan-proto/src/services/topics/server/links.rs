@@ -27,7 +27,7 @@ use crate::services::topics::messages::{
     Batch, Details, ForwarderMessage, Link, Run, ServerMessage, Stamp,
 };
 use crate::services::topics::peer::Peer;
-use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE};
+use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE, Receipt};
 use crate::services::topics::search::Search;
 use crate::types::{Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial};
 
@@ -49,10 +49,26 @@ pub(super) struct Departed {
     due: Instant,
     /// The version of the local interests that the server had confirmed.
     confirmed: u64,
+    /// The offer that it had not confirmed yet: its round and its version.
+    offered: Option<(u64, u64)>,
     /// The topics that get a gap: those added above the first version, up to the second.
     gaps: (u64, u64),
     /// The watermarks of its goodbye, if it has said one.
     watermarks: Option<Vec<(Serial, Stamp)>>,
+}
+
+impl Departed {
+    /// Handles a receipt that the news of a short-lived server's end has overtaken.
+    pub(super) fn on_receipt(&mut self, me: NodeId, receipt: &Receipt) {
+        let Some(version) = receipt.confirms(me, self.offered) else { return };
+        if !receipt.has_published {
+            self.confirmed = version;
+            // Without a goodbye, all topics get a gap.
+            if self.watermarks.is_some() {
+                self.gaps.0 = self.gaps.0.max(version);
+            }
+        }
+    }
 }
 
 impl TopicServer {
@@ -114,6 +130,7 @@ impl TopicServer {
                 peer_epoch: peer.peer_epoch,
                 due: now + self.rtt.dial(TICK),
                 confirmed: peer.confirmed.unwrap_or(0),
+                offered: peer.round_state.offered.filter(|_| peer.confirmed.is_none()),
                 gaps: (0, self.subscriptions.interests.version),
                 watermarks: None,
             };
