@@ -10,8 +10,9 @@
 //!
 //! | option | sets |
 //! |---|---|
-//! | `--measure WHAT` | one measurement: `calls`, `casts` or `idle` within a node, or `nodes` or `topics` between nodes |
-//! | `--only NAME` | one subject: `partisan`, `ractor`, `kameo`, `bare`, `zenoh` or `nats` |
+//! | `--measure WHAT` | measurements, separated by commas: `calls`, `casts` or `idle` within a node, or `nodes` or `topics` between nodes |
+//! | `--only NAME` | one subject: `partisan`, `partisan-async`, `ractor`, `kameo`, `bare`, `zenoh` or `nats` |
+//! | `--chart FILE` | where to draw the measurements between nodes, as SVG |
 //! | `--rounds N`, `--millis N` | the number and the length of the rounds |
 //! | `--senders N`, `--processes N` | the number of senders within a node, and of idle processes |
 
@@ -21,7 +22,7 @@ mod nodes;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nodes::{NatsServer, apart};
+use nodes::{NatsServer, apart, chart};
 
 /// The options of the command line.
 struct Plan {
@@ -32,6 +33,7 @@ struct Plan {
     processes: usize,
     measure: Option<String>,
     only: Option<String>,
+    chart: Option<String>,
 }
 
 impl Plan {
@@ -47,12 +49,13 @@ impl Plan {
             senders: number("--senders").map_or_else(|| vec![1, 16, 64], |senders| vec![senders]),
             processes: number("--processes").unwrap_or(100_000),
             measure: value("--measure").cloned(),
+            chart: value("--chart").cloned(),
             only: value("--only").cloned(),
         }
     }
 
     fn measures(&self, what: &str) -> bool {
-        self.measure.as_ref().is_none_or(|only| only == what)
+        self.measure.as_ref().is_none_or(|list| list.split(',').any(|it| it == what))
     }
 
     fn includes(&self, subject: &str) -> bool {
@@ -76,11 +79,18 @@ async fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     local::compare(&plan).await;
+    let mut bars = Vec::new();
     if plan.measures("nodes") {
-        nodes::compare(&plan, server.as_ref()).await;
+        bars.extend(nodes::compare(&plan, server.as_ref()).await);
     }
     if plan.measures("topics") {
-        apart::compare(&plan, server.as_ref()).await;
+        bars.extend(apart::compare(&plan, server.as_ref()).await);
+    }
+    if let Some(path) = &plan.chart
+        && let Err(error) = std::fs::write(path, chart::draw(&bars))
+    {
+        eprintln!("error: cannot write {path}: {error}");
+        return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
 }

@@ -22,12 +22,13 @@ enum Subject {
     Bare(bare::Server),
 }
 
-const NAMES: [&str; 4] = ["partisan", "ractor", "kameo", "bare"];
+const NAMES: [&str; 5] = ["partisan", "partisan-async", "ractor", "kameo", "bare"];
 
 impl Subject {
     async fn start(name: &str) -> Self {
         match name {
             "partisan" => Self::Partisan(partisan::start().await),
+            "partisan-async" => Self::Partisan(partisan::start_async().await),
             "ractor" => Self::Ractor(ractor::start().await),
             "kameo" => Self::Kameo(kameo::start()),
             _ => Self::Bare(bare::start()),

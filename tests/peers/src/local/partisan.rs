@@ -1,7 +1,8 @@
-//! The same server as a `GenServer` on a node of its own.
+//! The same server as a `GenServer` and as an `AsyncServer`, each on a node of its own.
 
 use partisan_tokio::behaviour::{
-    ActorContext, CallResult, Caller, GenServer, Next, Protocol, ServerHandle,
+    ActorContext, AsyncContext, AsyncServer, CallResult, Caller, GenServer, Next, Protocol,
+    ServerHandle,
 };
 use partisan_tokio::{Node, NodeName, Settings};
 
@@ -33,6 +34,17 @@ impl GenServer for Sum {
     }
 }
 
+impl AsyncServer for Sum {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    async fn handle_cast(&mut self, (): (), _: &AsyncContext) {
+        self.0 += 1;
+    }
+}
+
 pub(crate) type Server = ServerHandle<Sum>;
 
 pub(crate) async fn node(name: &str) -> Node {
@@ -43,6 +55,11 @@ pub(crate) async fn node(name: &str) -> Node {
 
 pub(crate) async fn start() -> Server {
     node("alice@127.0.0.1").await.start_server(Sum::default()).await.expect("it starts")
+}
+
+pub(crate) async fn start_async() -> Server {
+    let node = node("carol@127.0.0.1").await;
+    node.start_async_server(Sum::default()).await.expect("it starts")
 }
 
 pub(crate) async fn call(server: &Server) -> u64 {

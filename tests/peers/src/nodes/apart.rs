@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use super::chart::Bar;
 use super::load::{Counter, Load};
 use super::{NatsServer, RECEIVERS, Row, Work, keep, nats, partisan, zenoh};
 use crate::Plan;
@@ -70,7 +71,7 @@ impl Receiver {
     }
 }
 
-pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
+pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) -> Vec<Bar> {
     let (mut rows, mut receivers) = (Vec::new(), Vec::new());
     if plan.includes("partisan") {
         let (node, address) = partisan::publisher().await;
@@ -88,7 +89,7 @@ pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
         rows.extend(rows_of("nats", &server.address, &mut receivers, load).await);
     }
     let processes = receivers.iter().map(|it| it.0.id()).chain(server.map(NatsServer::id));
-    super::run(plan, "Topics, one process for each node", rows, processes.collect()).await;
+    super::run(plan, "Topics, one process for each node", rows, processes.collect()).await
 }
 
 async fn rows_of(

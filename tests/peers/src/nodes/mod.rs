@@ -10,6 +10,7 @@
 //! `/proc`, in steps of 10 ms.
 
 pub(crate) mod apart;
+pub(crate) mod chart;
 mod load;
 mod nats;
 mod partisan;
@@ -17,6 +18,7 @@ mod zenoh;
 
 use std::time::{Duration, Instant};
 
+use chart::Bar;
 use load::Load;
 pub(crate) use nats::NatsServer;
 
@@ -71,7 +73,7 @@ struct Cell {
     cpu: f64,
 }
 
-pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
+pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) -> Vec<Bar> {
     let mut rows = Vec::new();
     if plan.includes("partisan") {
         rows.extend(partisan::rows().await);
@@ -82,11 +84,11 @@ pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) {
     if let Some(server) = server {
         rows.extend(nats::rows(server).await);
     }
-    run(plan, "Between nodes", rows, server.map(NatsServer::id).into_iter().collect()).await;
+    run(plan, "Between nodes", rows, server.map(NatsServer::id).into_iter().collect()).await
 }
 
 /// Measures the rows in turn, and prints them. The CPU time of these other processes counts too.
-async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u32>) {
+async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u32>) -> Vec<Bar> {
     rows.sort_by_key(|row| row.work);
     processes.push(std::process::id());
     let mut cells = vec![Vec::new(); rows.len()];
@@ -99,9 +101,14 @@ async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u3
         rate: median(cells.iter().map(|cell| cell.rate).collect()),
         cpu: median(cells.iter().map(|cell| cell.cpu).collect()),
     });
-    if !rows.is_empty() {
-        print(title, &rows.iter().zip(medians).collect::<Vec<_>>());
+    let table: Vec<_> = rows.iter().zip(medians).collect();
+    if !table.is_empty() {
+        print(title, &table);
     }
+    table
+        .iter()
+        .map(|(row, cell)| Bar { work: row.work, name: row.name, rate: cell.rate })
+        .collect()
 }
 
 async fn measure(load: &Load, time: Duration, processes: &[u32]) -> Cell {
