@@ -136,6 +136,13 @@ pub trait Engine: fmt::Debug + Send {
         ControlFlow::Continue(())
     }
 
+    /// See `Actor::needs_resume`.
+    #[doc(hidden)]
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        _ = task;
+        true
+    }
+
     /// Called after a system request was answered. `suspended` says whether the process is
     /// suspended now.
     fn system(&mut self, cx: &mut ActorContext<'_>, suspended: bool) {

@@ -561,6 +561,10 @@ impl<E: Engine> Actor for Behaviour<E> {
         self.engine.inspect(now, overview);
     }
 
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        self.engine.needs_resume(task)
+    }
+
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         let flow = self.engine.resume(cx, task);
         self.proceed(cx, flow);

@@ -54,6 +54,14 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         _ = (cx, task);
     }
 
+    /// Whether [`Actor::resume`] may have something to do. If not, the actor has registered the waker of
+    /// `task`, and the driver can skip that step.
+    #[doc(hidden)]
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        _ = task;
+        true
+    }
+
     /// Whether the driver may let the actor handle a run of inputs in one step. That is cheaper, but
     /// [`ActorContext::now`] stands still meanwhile. The answer must not change.
     fn takes_runs(&self) -> bool {

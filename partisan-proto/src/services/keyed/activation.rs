@@ -536,6 +536,14 @@ impl Actor for KeyedProcess {
         may_run && self.server.as_ref().is_some_and(|server| server.is_waiting())
     }
 
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        // Admission control counts each poll, and a stop makes progress in `settle`.
+        self.is_paced()
+            || self.pacing.has_turn
+            || self.activity().stop_cause().is_some()
+            || self.server.as_ref().is_none_or(|server| server.needs_resume(task))
+    }
+
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         if self.is_waiting() && self.check_tenure(cx) {
             if self.can_continue(cx) {

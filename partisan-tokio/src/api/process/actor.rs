@@ -200,7 +200,7 @@ impl ActorTask {
             self.step(|runner, step| runner.shut_down(step, task));
             return Poll::Ready(true);
         }
-        if self.runner.is_waiting() {
+        if self.runner.is_waiting() && self.runner.actor().needs_resume(task) {
             self.step(|runner, step| runner.resume(step, task));
             if !self.effects.is_empty() || !self.runner.is_waiting() {
                 return Poll::Ready(true);

@@ -8,6 +8,8 @@ use alloc::task::Wake;
 use alloc::vec::Vec;
 use core::fmt;
 use core::future::poll_fn;
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use core::sync::atomic::{AtomicBool, fence};
 use core::task::{Poll, Waker};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,8 +27,17 @@ use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId,
 #[derive(Clone)]
 pub struct AsyncContext {
     me: ProcessId,
-    link: Arc<Mutex<Link>>,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    link: Mutex<Link>,
+    /// Whether the link may have acts, an end or changed timers. Most handlers leave none, and then the
+    /// engine skips the lock. It changes only while the link is locked.
+    is_dirty: AtomicBool,
     alarm: Arc<Alarm>,
+    /// Wakes `alarm`.
+    waker: Waker,
 }
 
 /// What a handler and the engine that runs it tell each other.
@@ -50,7 +61,10 @@ type Act = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
 /// The waker of the handlers. It outlasts each step of the server, as the contract of `Future`
 /// demands, and passes wakes on to the driver.
 #[derive(Default)]
-pub(super) struct Alarm(Mutex<(bool, Option<Waker>)>);
+pub(super) struct Alarm {
+    is_woken: AtomicBool,
+    driver: Mutex<Option<Waker>>,
+}
 
 /// A value that a future waits for.
 struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
@@ -75,20 +89,32 @@ impl Drop for Waiting<'_> {
 }
 
 impl Alarm {
+    #[inline]
+    pub(super) fn is_woken(&self) -> bool {
+        self.is_woken.load(Relaxed)
+    }
+
     /// Whether a wake has come since the last call.
+    #[inline]
     pub(super) fn take(&self) -> bool {
-        core::mem::take(&mut lock(&self.0).0)
+        self.is_woken() && self.is_woken.swap(false, Acquire)
     }
 
     /// Passes later wakes on to this waker.
     pub(super) fn forward_to(&self, driver: &Waker) {
-        lock(&self.0).1 = Some(driver.clone());
+        lock(&self.driver).get_or_insert_with(|| driver.clone()).clone_from(driver);
     }
 }
 
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
-        let (_, driver) = core::mem::replace(&mut *lock(&self.0), (true, None));
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        // A swap, so that `take` also synchronizes with earlier wakes of other threads.
+        self.is_woken.swap(true, Release);
+        let driver = lock(&self.driver).take();
         if let Some(driver) = driver {
             driver.wake();
         }
@@ -124,16 +150,31 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl AsyncContext {
     pub(super) fn new(cx: &ActorContext<'_>) -> Self {
         let link = Link { time_of_day: cx.clock.cloned().unwrap_or_default(), ..Link::default() };
-        Self { me: cx.me(), link: Arc::new(Mutex::new(link)), alarm: Arc::default() }
+        let alarm = Arc::<Alarm>::default();
+        let waker = Waker::from(Arc::clone(&alarm));
+        let shared =
+            Shared { link: Mutex::new(link), is_dirty: AtomicBool::new(false), alarm, waker };
+        Self { me: cx.me(), shared: Arc::new(shared) }
     }
 
-    pub(super) const fn alarm(&self) -> &Arc<Alarm> {
-        &self.alarm
+    #[inline]
+    pub(super) fn alarm(&self) -> &Alarm {
+        &self.shared.alarm
+    }
+
+    #[inline]
+    pub(super) fn waker(&self) -> &Waker {
+        &self.shared.waker
     }
 
     /// Whether a clone exists, or has left something to do.
     pub(super) fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.link) > 1 || {
+        if Arc::strong_count(&self.shared) > 1 {
+            return true;
+        }
+        // Another thread may have acted just before it dropped the last clone.
+        fence(Acquire);
+        self.is_dirty() && {
             let link = self.link();
             !link.acts.is_empty() || link.end.is_some()
         }
@@ -144,7 +185,19 @@ impl AsyncContext {
     }
 
     fn link(&self) -> MutexGuard<'_, Link> {
-        lock(&self.link)
+        lock(&self.shared.link)
+    }
+
+    /// Locks the link for a change that the engine must see.
+    fn change_link(&self) -> MutexGuard<'_, Link> {
+        let link = self.link();
+        self.shared.is_dirty.store(true, Relaxed);
+        link
+    }
+
+    #[inline]
+    fn is_dirty(&self) -> bool {
+        self.shared.is_dirty.load(Relaxed)
     }
 
     /// Returns the current time.
@@ -189,10 +242,11 @@ impl AsyncContext {
     }
 
     fn change_timer(&self, name: &str, due: Option<Due>) {
-        let (link, name) = (Arc::downgrade(&self.link), String::from(name));
+        let shared = Arc::downgrade(&self.shared);
+        let name = String::from(name);
         self.act(move |cx| {
-            let Some(link) = link.upgrade() else { return };
-            let mut link = lock(&link);
+            let Some(shared) = shared.upgrade() else { return };
+            let mut link = lock(&shared.link);
             let timers = link.timers.get_or_insert_default();
             match due {
                 Some(due) => timers.set(cx, name, due),
@@ -224,8 +278,8 @@ impl AsyncContext {
     /// Does something with an [`ActorContext`] as soon as the handler waits or returns. What a handler
     /// does takes effect in this order.
     pub fn act(&self, act: impl FnOnce(&mut ActorContext<'_>) + Send + 'static) {
-        self.link().acts.push(Box::new(act));
-        self.alarm.wake_by_ref();
+        self.change_link().acts.push(Box::new(act));
+        self.waker().wake_by_ref();
     }
 
     /// As [`AsyncContext::act`], and returns the result.
@@ -247,13 +301,14 @@ impl AsyncContext {
         give_up: fn(&mut ActorContext<'_>, u64),
     ) -> Signal {
         let waiting = Waiting { cx: self, slot: Slot::new(), number: Arc::default(), give_up };
-        let (link, slot) = (Arc::downgrade(&self.link), Arc::clone(&waiting.slot));
+        let shared = Arc::downgrade(&self.shared);
+        let slot = Arc::clone(&waiting.slot);
         let number = Arc::downgrade(&waiting.number);
         self.act(move |cx| {
             // Nothing begins for a future that was dropped.
-            if let Some((number, link)) = number.upgrade().zip(link.upgrade()) {
+            if let Some((number, shared)) = number.upgrade().zip(shared.upgrade()) {
                 let begun = begin(cx);
-                lock(&link).awaited.insert(begun, slot);
+                lock(&shared.link).awaited.insert(begun, slot);
                 *lock(&number) = Some(begun);
             }
         });
@@ -322,22 +377,27 @@ impl AsyncContext {
 
     /// Ends the server once the present handler has returned.
     pub fn end(&self, reason: ExitReason) {
-        self.link().end.get_or_insert(reason);
-        self.alarm.wake_by_ref();
+        self.change_link().end.get_or_insert(reason);
+        self.waker().wake_by_ref();
     }
 
-    /// Tells a new handler when its caller gives up.
-    pub(super) fn set_deadline(&self, deadline: Option<Instant>) {
-        self.link().deadline = deadline;
+    /// Tells a new handler the time, and when its caller gives up.
+    pub(super) fn begin(&self, now: Instant, deadline: Option<Instant>) {
+        let mut link = self.link();
+        link.now = now;
+        link.deadline = deadline;
     }
 
-    /// Tells the handler the time, before it runs.
+    /// Tells the handler the time, before it goes on.
     pub(super) fn set_now(&self, now: Instant) {
         self.link().now = now;
     }
 
     /// Does what the handler has asked for. Returns whether there was anything.
     pub(super) fn perform(&self, cx: &mut ActorContext<'_>) -> bool {
+        if !self.is_dirty() {
+            return false;
+        }
         let acts = core::mem::take(&mut self.link().acts);
         let any = !acts.is_empty();
         acts.into_iter().for_each(|act| act(cx));
@@ -356,13 +416,15 @@ impl AsyncContext {
     pub(super) fn on_timer(&self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> bool {
         // Another task may have canceled it.
         self.perform(cx);
-        self.link().timers.as_mut().is_some_and(|timers| timers.on_signal(cx, name, number))
+        self.change_link().timers.as_mut().is_some_and(|timers| timers.on_signal(cx, name, number))
     }
 
     /// Returns the reason with which the handler wants the server to end, and whether a timer keeps the server.
-    pub(super) fn take_outcome(&self) -> (Option<ExitReason>, bool) {
-        let mut link = self.link();
-        (link.end.take(), link.timers.as_ref().is_some_and(|timers| timers.keep_server()))
+    /// `None` if neither has changed since the last call.
+    pub(super) fn take_outcome(&self) -> Option<(Option<ExitReason>, bool)> {
+        let mut link = self.is_dirty().then(|| self.link())?;
+        self.shared.is_dirty.store(!link.acts.is_empty(), Relaxed);
+        Some((link.end.take(), link.timers.as_ref().is_some_and(|timers| timers.keep_server())))
     }
 }
 

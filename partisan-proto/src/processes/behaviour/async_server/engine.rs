@@ -5,12 +5,11 @@
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
-use alloc::sync::Arc;
 use core::fmt;
 use core::future::Future;
 use core::ops::ControlFlow;
 use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 
 use bytes::Bytes;
 
@@ -73,22 +72,28 @@ impl<S: AsyncServer> AsyncEngine<S> {
         F: Future<Output = (S, Option<Reply<S>>)> + Send + 'static,
     {
         let shared = self.cx.get_or_insert_with(|| AsyncContext::new(cx)).clone();
-        shared.set_deadline(cx.deadline.take());
+        shared.begin(cx.now(), cx.deadline.take());
         if let Some(server) = self.server.take() {
             self.handler = Some(Box::pin(begin(server, shared)));
         }
-        self.run(cx)
+        self.poll(cx)
     }
 
-    /// Runs the present handler until it waits for something that has not come.
+    /// Lets the present handler go on in a later step.
     fn run(&mut self, cx: &mut ActorContext<'_>) -> Flow {
+        if let Some(shared) = &self.cx {
+            shared.set_now(cx.now());
+        }
+        self.poll(cx)
+    }
+
+    /// Polls the present handler until it waits for something that has not come.
+    fn poll(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         let Some(shared) = &self.cx else { return ControlFlow::Continue(()) };
-        shared.set_now(cx.now());
-        let waker = Waker::from(Arc::clone(shared.alarm()));
         let mut yields = 0;
         while let Some(handler) = &mut self.handler {
             shared.alarm().take();
-            let polled = handler.as_mut().poll(&mut Context::from_waker(&waker));
+            let polled = handler.as_mut().poll(&mut Context::from_waker(shared.waker()));
             let has_acted = shared.perform(cx);
             match polled {
                 Poll::Ready((server, reply)) => {
@@ -105,7 +110,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         }
         // Other tasks may have asked for something.
         shared.perform(cx);
-        let (end, is_kept) = shared.take_outcome();
+        let (end, is_kept) = shared.take_outcome().unwrap_or((None, self.is_kept));
         self.is_kept = is_kept;
         match (self.ending.take(), end) {
             (Some(reason), _) => ControlFlow::Break(*reason),
@@ -229,8 +234,16 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         }
     }
 
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        let alarm = self.cx.as_ref().map(AsyncContext::alarm);
+        let Some(alarm) = alarm.filter(|it| self.is_busy() && !it.is_woken()) else { return true };
+        alarm.forward_to(task.waker());
+        // A wake may have come before the waker was registered.
+        alarm.is_woken()
+    }
+
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) -> Flow {
-        let Some(alarm) = self.cx.as_ref().map(|shared| Arc::clone(shared.alarm())) else {
+        let Some(alarm) = self.cx.as_ref().map(AsyncContext::alarm) else {
             return ControlFlow::Continue(());
         };
         // Set before the alarm is read, so that no wake is lost between the two.

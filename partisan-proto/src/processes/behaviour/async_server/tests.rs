@@ -2,15 +2,19 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::pin::pin;
-use core::task::Poll;
+use core::task::{Context, Poll, Waker};
+use std::sync::mpsc;
+
+use bytes::Bytes;
 
 use super::*;
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::testing::{reports, step_caught};
 use crate::processes::behaviour::{Never, ServerRef};
-use crate::processes::{Effect, Solo};
+use crate::processes::{Actor, Effect, Solo};
 use crate::types::{CallError, Duration, ExitReason, ProcessId, ReplyTo};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -222,4 +226,40 @@ fn a_handler_ends_the_server_after_its_reply_and_a_panic_ends_it_too() {
     while step_caught(&mut server) {}
     assert_eq!(server.ended(), Some(&ExitReason::panicked("as asked")));
     assert_eq!(reports(&mut server).len(), 1);
+}
+
+#[test]
+fn a_suspended_handler_needs_a_step_only_after_a_wake_which_reaches_the_driver() {
+    #[derive(Debug)]
+    struct Stuck(mpsc::Sender<AsyncContext>);
+
+    impl Protocol for Stuck {
+        type Call = ();
+        type Reply = ();
+        type Cast = ();
+    }
+
+    impl AsyncServer for Stuck {
+        async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+            self.0.send(cx.clone()).unwrap();
+            core::future::pending::<()>().await;
+        }
+    }
+
+    let (sender, contexts) = mpsc::channel();
+    let mut server = Solo::start(AsyncServerProcess::of_async(Stuck(sender)));
+    server.request(ServerRef::<Stuck>::write_call(&()).unwrap());
+    server.run();
+    let cx = contexts.try_recv().unwrap();
+    let driver = Arc::<context::Alarm>::default();
+    let waker = Waker::from(Arc::clone(&driver));
+    let mut task = Context::from_waker(&waker);
+    for _ in 0..2 {
+        server.take_effects();
+        assert!(!server.actor().needs_resume(&task) && !driver.take());
+        cx.send(server.other(), Bytes::new());
+        assert!(driver.take() && server.actor().needs_resume(&task));
+        server.resume(&mut task);
+        assert!(matches!(server.take_effects()[..], [Effect::Send(_)]));
+    }
 }

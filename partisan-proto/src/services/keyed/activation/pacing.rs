@@ -30,7 +30,7 @@ pub(super) struct Pacing {
     job: Option<Box<Job>>,
     wait: Option<Box<Wait>>,
     /// Whether the next poll of the handler belongs to a turn that the server has got already.
-    has_turn: bool,
+    pub(super) has_turn: bool,
     /// The steps until the next one that is timed.
     countdown: u8,
 }
