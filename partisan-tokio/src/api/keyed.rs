@@ -331,7 +331,10 @@ fn spawn_router<'a>(
 /// Gives the servers the clocks of their machine, so that they notice a suspend.
 fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
     let machine = AssertUnwindSafe(node.driver.machine.clone());
-    options.clocks(move || machine.read_clocks())
+    let (now, steady) = machine.align_clocks();
+    let options = options.clocks(move || machine.read_clocks());
+    let Some(now) = node.driver.clock_at(now) else { return options };
+    options.align_clocks(now, steady)
 }
 
 /// Returns the error of the core, or the outcome for an error that only the driver has.

@@ -21,6 +21,9 @@ use super::network::{dialer, listener};
 use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
 
+/// The origin of the real machine's steady clock.
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
 /// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. The floors above
 /// cannot tell whether it is simulated. The default is the real machine.
 #[derive(Clone, Debug, Default)]
@@ -107,10 +110,19 @@ impl Machine {
     /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
     /// is suspended.
     pub(crate) fn read_clocks(&self) -> (Duration, Duration) {
-        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
         match &self.0 {
             Some((network, node)) => network.read_clocks(node.id()),
             None => Clocks::read(|| ORIGIN.elapsed(), || since_1970(SystemTime::now())),
+        }
+    }
+
+    /// The same moment on tokio's clock and on the steady clock of [`Machine::read_clocks`].
+    pub(crate) fn align_clocks(&self) -> (tokio::time::Instant, Duration) {
+        let origin = *ORIGIN;
+        let now = tokio::time::Instant::now();
+        match &self.0 {
+            Some((network, node)) => (now, network.read_clocks(node.id()).0),
+            None => (now, now.into_std().saturating_duration_since(origin)),
         }
     }
 

@@ -41,7 +41,7 @@ impl ActorContext<'_> {
     /// It may jump and differs between machines, so measure spans with [`ActorContext::now`].
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
-        self.clock.cloned().unwrap_or_default().at(self.now())
+        self.clock.unwrap_or(&TimeOfDay(None)).at(self.now())
     }
 }
 

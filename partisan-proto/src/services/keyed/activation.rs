@@ -141,8 +141,14 @@ impl KeyedProcess {
             self.end(cx, ExitReason::Killed);
             return false;
         }
-        let reading = clocks.read();
-        if reading.is_some_and(|reading| !tenure.is_trusted(Offset::of(reading))) {
+        let is_trusted = |reading| tenure.is_trusted(Offset::of(reading));
+        // The time of the step saves reading the steady clock. Any delay since the step began looks like
+        // a suspend, so this estimate can only prove that there was none.
+        let estimate =
+            clocks.alignment.map(|(at, steady)| (steady + cx.now().since(at), cx.time_of_day()));
+        let estimate = estimate.filter(|reading| is_trusted(*reading));
+        let reading = estimate.or_else(|| clocks.read());
+        if estimate.is_none() && !reading.is_none_or(is_trusted) {
             // The clocks have drifted apart, as in a suspend, so the lease may be over. Wait for a renewal.
             self.suspended.get_or_insert_default();
             cx.send(&self.shard.into(), RENEW.write(&()));

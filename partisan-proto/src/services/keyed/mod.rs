@@ -186,7 +186,11 @@ pub struct KeyedOptions {
 
 /// Reads the clocks of a machine that can be suspended. Ignored when options are compared.
 #[derive(Clone, Default)]
-struct ReadClocks(Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>);
+struct ReadClocks {
+    read: Option<Arc<dyn Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe>>,
+    /// See [`KeyedOptions::align_clocks`].
+    alignment: Option<(Instant, Duration)>,
+}
 
 /// A function that makes the server of a key from its [`Activation`]. It returns an `AsyncServer`, a
 /// [`GenServer`](crate::processes::behaviour::GenServer), or any [`Behaviour`] with the engine `E`.
@@ -334,7 +338,16 @@ impl KeyedOptions {
         mut self,
         read: impl Fn() -> (Duration, Duration) + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
-        self.clocks = ReadClocks(Some(Arc::new(read)));
+        self.clocks = ReadClocks { read: Some(Arc::new(read)), alignment: None };
+        self
+    }
+
+    /// Tells servers that the steady clock of [`KeyedOptions::clocks`] showed `steady` at the node's time
+    /// `now`, and that the wall clock is the actors' time of day. A lease check then reads only the latter.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn align_clocks(mut self, now: Instant, steady: Duration) -> Self {
+        self.clocks.alignment = Some((now, steady));
         self
     }
 
@@ -390,7 +403,7 @@ impl ReadClocks {
     /// Returns the steady clock and the wall clock, or `None` if the driver supplies no clocks.
     #[inline]
     fn read(&self) -> Option<(Duration, Duration)> {
-        self.0.as_ref().map(|read| read())
+        self.read.as_ref().map(|read| read())
     }
 }
 
@@ -405,7 +418,7 @@ impl Eq for ReadClocks {}
 
 impl fmt::Debug for ReadClocks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.is_some().fmt(f)
+        self.read.is_some().fmt(f)
     }
 }
 

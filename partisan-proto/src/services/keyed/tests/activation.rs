@@ -30,12 +30,17 @@ impl AsyncServer for Slow {
 
 /// Starts a server that may work for ten seconds, as its shard does.
 fn start_of(kind: Arc<Kind>, key: &str) -> (Solo<KeyedProcess>, Arc<Activity>) {
+    let (server, activity) = server_of(kind, key);
+    (Solo::start(server), activity)
+}
+
+fn server_of(kind: Arc<Kind>, key: &str) -> (KeyedProcess, Arc<Activity>) {
     let activity = Arc::new(Activity::new(Arc::new(Tenure::new(Instant::ZERO)), Instant::ZERO));
     activity.tenure.trust(Some(Offset(0)));
     activity.tenure.extend(Instant::from_secs(10));
     let permit = kind.counts.servers.take(1).unwrap();
     let activation = Activation { key: key.into(), fence: 1, activity: Arc::clone(&activity) };
-    (Solo::start(KeyedProcess::new(kind, activation, process(1, 50), permit)), activity)
+    (KeyedProcess::new(kind, activation, process(1, 50), permit), activity)
 }
 
 fn idle_since(activity: &Activity) -> Option<Instant> {
@@ -162,6 +167,18 @@ fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
     let mut solo = start("a");
     down(&mut solo, 1, process(1, 50), ExitReason::Killed);
     assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+}
+
+#[test]
+fn a_server_tells_a_suspend_from_a_step_that_was_delayed() {
+    // The wall clock is a second ahead of the step's time. After a delay, the steady clock is too.
+    for (steady, expected) in [(SECOND, Some(5_u8)), (Duration::ZERO, None)] {
+        let options = options().clocks(move || (steady, SECOND));
+        let (server, _) = server_of(kind(options.align_clocks(Instant::ZERO, Duration::ZERO)), "a");
+        let mut solo = Solo::start_at(SECOND, server);
+        let request = call(&mut solo, 5);
+        assert_eq!(reply(&mut solo, request), expected);
+    }
 }
 
 #[test]
