@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::read_flat;
+use crate::types::{append_flat, read_flat};
 
 /// The first bytes of one kind of message. No UTF-8 text begins with them, and another payload does
 /// by chance only once in 2^64.
@@ -36,7 +36,8 @@ impl Mark {
     /// As [`Mark::write`], at the end of a buffer.
     pub(crate) fn append(self, mut buffer: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
         buffer.extend_from_slice(&self.0);
-        postcard::to_extend(message, buffer).unwrap_or_default()
+        append_flat(&mut buffer, message);
+        buffer
     }
 
     /// Decodes a message. `None` if the payload is of another kind.

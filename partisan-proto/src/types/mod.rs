@@ -49,6 +49,7 @@ pub use self_describing::{SelfDescribing, SelfDescribingError};
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
 pub use self_describing::{read_declared, read_or_explain, write_declared};
+pub(crate) use serialized::append_flat;
 pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
 pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,

@@ -6,14 +6,14 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
-use postcard::ser_flavors::{ExtendFlavor, Flavor, Slice};
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
 use super::depth::Depth;
 use super::readable;
 
 /// Values up to this length are collected outside the heap.
-const SHORT: usize = 64;
+const SHORT: usize = 256;
 
 /// Each byte behind a zero.
 static BEHIND_ZERO: [[u8; 2]; 256] = {
@@ -61,22 +61,12 @@ pub fn write_stored(
     value: &(impl Serialize + ?Sized),
     store: fn(&[u8]) -> Bytes,
 ) -> Result<Bytes, postcard::Error> {
-    let mut short = [0; SHORT];
-    if let Some((start, rest)) = short.split_at_mut_checked(prefix.len()) {
-        start.copy_from_slice(prefix);
-        let mut serializer = postcard::Serializer { output: Slice::new(rest) };
-        match readable::write(&mut serializer, Depth::default(), value) {
-            Ok(()) => {
-                let len = prefix.len() + serializer.output.finalize()?.len();
-                return Ok(store(&short[..len]));
-            }
-            Err(postcard::Error::SerializeBufferFull) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    let mut long = Vec::with_capacity(2 * SHORT + prefix.len());
-    long.extend_from_slice(prefix);
-    append(long, value).map(Bytes::from)
+    let output = Spilling { short: &mut [0; SHORT], len: 0, long: Vec::new() };
+    let mut serializer = postcard::Serializer { output };
+    serializer.output.try_extend(prefix)?;
+    readable::write(&mut serializer, Depth::default(), value)?;
+    let Spilling { short, len, long } = serializer.output;
+    Ok(if long.is_empty() { store(&short[..len]) } else { long.into() })
 }
 
 /// Serializes a value, as [`write_behind`] does without a prefix.
@@ -92,12 +82,103 @@ pub fn write_whole(value: &(impl Serialize + ?Sized)) -> Result<Bytes, postcard:
 /// # Errors
 /// The value cannot be serialized, or could not be read back. The buffer is lost then.
 pub fn append(
-    buffer: Vec<u8>,
+    mut buffer: Vec<u8>,
     value: &(impl Serialize + ?Sized),
 ) -> Result<Vec<u8>, postcard::Error> {
-    let mut serializer = postcard::Serializer { output: ExtendFlavor::new(buffer) };
+    let mut serializer = postcard::Serializer { output: Appending(&mut buffer) };
     readable::write(&mut serializer, Depth::default(), value)?;
-    serializer.output.finalize()
+    Ok(buffer)
+}
+
+/// As [`append`], for the protocol's own types, which always serialize.
+#[inline]
+pub(crate) fn append_flat(buffer: &mut Vec<u8>, value: &impl Serialize) {
+    _ = value.serialize(&mut postcard::Serializer { output: Appending(buffer) });
+}
+
+/// Appends to a vector by whole slices. Postcard's own flavor for that iterates over the bytes.
+struct Appending<'a>(&'a mut Vec<u8>);
+
+impl Flavor for Appending<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        extend(self.0, bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// Appends bytes. Most tags and numbers take at most one, which is not worth a call of `memcpy`.
+#[inline]
+pub(super) fn extend(buffer: &mut Vec<u8>, bytes: &[u8]) {
+    match *bytes {
+        [] => {}
+        [byte] => buffer.push(byte),
+        _ => buffer.extend_from_slice(bytes),
+    }
+}
+
+/// Collects bytes on the stack, and moves them to the heap when they outgrow it.
+struct Spilling<'a> {
+    short: &'a mut [u8; SHORT],
+    len: usize,
+    /// All bytes, once they are too many for `short`.
+    long: Vec<u8>,
+}
+
+impl Spilling<'_> {
+    #[cold]
+    fn spill(&mut self, bytes: &[u8]) {
+        // The spare room keeps a few fields behind a long one from doubling the buffer.
+        self.long.reserve(self.len + bytes.len() + SHORT / 4);
+        self.long.extend_from_slice(&self.short[..self.len]);
+        self.long.extend_from_slice(bytes);
+    }
+}
+
+impl Flavor for Spilling<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        if !self.long.is_empty() {
+            self.long.push(byte);
+        } else if let Some(room) = self.short.get_mut(self.len) {
+            *room = byte;
+            self.len += 1;
+        } else {
+            self.spill(&[byte]);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        if !self.long.is_empty() {
+            extend(&mut self.long, bytes);
+        } else if let Some(room) = self.short.get_mut(self.len..self.len + bytes.len()) {
+            room.copy_from_slice(bytes);
+            self.len += bytes.len();
+        } else {
+            self.spill(bytes);
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
 }
 
 /// Says why a value was not written, and what to do.
@@ -139,8 +220,8 @@ mod tests {
 
     #[test]
     fn values_of_every_length_are_written_as_postcard_writes_them() {
-        for length in [0, 1, SHORT - 3, SHORT - 2, SHORT - 1, SHORT, SHORT + 1, 1_000] {
-            let value = (7_u8, "x".repeat(length), 300_u32);
+        for length in (0..=SHORT + 1).chain([1_000]) {
+            let value = (7_u8, "x".repeat(length), 300_u32, true);
             let expected = postcard::to_allocvec(&value).unwrap();
             assert_eq!(write_whole(&value).unwrap(), expected, "{length}");
             let behind = write_behind(b"prefix", &value).unwrap();

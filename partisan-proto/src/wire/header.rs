@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DecodeError, Terms};
+use crate::types::append_flat;
 
 /// The bytes of the length before a header.
 const LENGTH: usize = size_of::<u16>();
@@ -32,8 +33,7 @@ pub(super) trait Header: Serialize + DeserializeOwned {
 pub(super) fn encode_header(header: &impl Header, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; LENGTH]);
-    // Serialization into a growing vector cannot fail.
-    *out = postcard::to_extend(header, core::mem::take(out)).unwrap_or_default();
+    append_flat(out, header);
     header.terms().encode(out);
     // Fits: exit reasons have at most 32 KiB, and names 255 bytes.
     let length = u16::try_from(out.len() - start - LENGTH).unwrap_or(u16::MAX);

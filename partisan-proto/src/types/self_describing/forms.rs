@@ -15,6 +15,8 @@ use serde::ser::{self, Error as _, Serialize, Serializer};
 
 use super::super::depth::{Depth, TOO_DEEP};
 use super::super::limited::DECLARED;
+use super::super::serialized::extend;
+use super::{MARK, SHORT};
 
 /// Begins a tag with a number of eight bytes. The first of them keeps clear of registered tags.
 const TAG: [u8; 2] = [0xDB, b'P'];
@@ -26,25 +28,34 @@ type Replacement = (usize, usize, Vec<u8>);
 
 type Error = ciborium::ser::Error<Infallible>;
 
-/// Appends the list of replacements, if there are any, and the CBOR of `value`.
-pub(super) fn write(value: &impl Serialize, to: &mut Vec<u8>) -> Result<(), Error> {
-    let output = Output::default();
+/// Returns the [`MARK`], the list of replacements if there are any, and the CBOR of `value`.
+pub(super) fn write(value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::with_capacity(SHORT);
+    bytes.extend_from_slice(&MARK);
+    let output = Output { bytes: bytes.into(), replacements: RefCell::default() };
     let root = Position { output: &output, depth: Depth::default(), is_readable: false };
     ciborium::into_writer(&Value(value, root), &output)?;
+    let mut bytes = output.bytes.into_inner();
     let replacements = output.replacements.into_inner();
     if !replacements.is_empty() {
-        let mut list = postcard::to_allocvec(&replacements).map_err(Error::custom)?;
-        list.resize(list.len().next_multiple_of(TAG_DATA), 0);
-        for data in list.chunks(TAG_DATA) {
-            to.extend(TAG.iter().chain(data));
-        }
+        insert_list(&replacements, &mut bytes)?;
     }
-    to.extend(output.bytes.into_inner());
+    Ok(bytes)
+}
+
+fn insert_list(replacements: &[Replacement], message: &mut Vec<u8>) -> Result<(), Error> {
+    let mut list = postcard::to_allocvec(replacements).map_err(Error::custom)?;
+    list.resize(list.len().next_multiple_of(TAG_DATA), 0);
+    let tags = list.chunks(TAG_DATA).flat_map(|data| TAG.iter().chain(data));
+    message.splice(MARK.len()..MARK.len(), tags.copied());
     Ok(())
 }
 
 /// Returns the CBOR with the human-readable forms, if `bytes` begin with a valid list.
 pub(super) fn readable(mut bytes: &[u8]) -> Option<Vec<u8>> {
+    if !bytes.starts_with(&TAG) {
+        return None;
+    }
     let mut list = Vec::new();
     while let Some(tag) = bytes.strip_prefix(&TAG) {
         let (data, rest) = tag.split_at_checked(TAG_DATA)?;
@@ -72,8 +83,9 @@ struct Output {
 impl ciborium_io::Write for &Output {
     type Error = Infallible;
 
+    #[inline]
     fn write_all(&mut self, data: &[u8]) -> Result<(), Infallible> {
-        self.bytes.borrow_mut().extend_from_slice(data);
+        extend(&mut self.bytes.borrow_mut(), data);
         Ok(())
     }
 
@@ -115,7 +127,7 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
             if is_written && form != bytes[start..] {
                 let mut replacements = replacements.borrow_mut();
                 replacements.truncate(earlier); // The new one covers those of its parts.
-                replacements.push((start, bytes.len(), form));
+                replacements.push((start - MARK.len(), bytes.len() - MARK.len(), form));
             }
         }
         Ok(done)

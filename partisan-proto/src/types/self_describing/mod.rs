@@ -14,7 +14,6 @@ pub use mismatch::read_or_explain;
 
 use alloc::string::{String, ToString};
 use alloc::vec;
-use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -25,7 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::depth::TOO_DEEP;
 use super::limited::{Format, Limited};
 use name::{name_of_type, name_of_value};
-use nesting::check_nesting;
+use nesting::{check_nesting, head};
 
 /// The mark that begins self-described CBOR (RFC 8949, section 3.4.6). No UTF-8 text begins with it.
 const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
@@ -33,6 +32,10 @@ const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
 /// The most levels of arrays and maps in a message, including the array around the name and the
 /// value. A peer could otherwise overflow the stack of the reader.
 const MAX_DEPTH: usize = 128;
+
+/// A message of up to this many bytes is written without growing its buffer, and read with a buffer on
+/// the stack.
+const SHORT: usize = 256;
 
 /// A message that travels with the names of its fields, as CBOR.
 ///
@@ -114,13 +117,11 @@ impl<T: Serialize> Serialize for SelfDescribing<T> {
         if serializer.is_human_readable() {
             return self.0.serialize(serializer); // Text formats hold the names themselves.
         }
-        let mut bytes = Vec::from(MARK);
-        forms::write(&(name_of_value(&self.0), &self.0), &mut bytes).map_err(
-            |error| match error {
+        let bytes =
+            forms::write(&(name_of_value(&self.0), &self.0)).map_err(|error| match error {
                 ciborium::ser::Error::Value(text) => S::Error::custom(text),
                 ciborium::ser::Error::Io(never) => match never {},
-            },
-        )?;
+            })?;
         check_nesting(&bytes[MARK.len()..]).map_err(S::Error::custom)?;
         serializer.serialize_bytes(&bytes)
     }
@@ -160,13 +161,25 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, SelfDescribingError> {
 fn read_cbor<T: DeserializeOwned, const READABLE: bool>(
     mut rest: &[u8],
 ) -> Result<T, SelfDescribingError> {
-    use ciborium::de::Error;
+    use ciborium::de::{Error, from_reader_with_buffer};
 
     check_nesting(rest)?;
     // The reader refuses texts and bytes that are longer than its buffer.
-    let mut buffer = vec![0; rest.len()];
-    let read = ciborium::de::from_reader_with_buffer(&mut rest, &mut buffer);
-    let (_, Root(value)): (NameOf<T>, Root<T, READABLE>) = read.map_err(|error| match error {
+    let mut short = [0; SHORT];
+    let mut long;
+    let buffer = if let Some(buffer) = short.get_mut(..rest.len()) {
+        buffer
+    } else {
+        long = vec![0; rest.len()];
+        &mut long[..]
+    };
+    let read = if let Some(value) = name_of_type::<T>().and_then(|name| strip_name(rest, name)) {
+        rest = value;
+        from_reader_with_buffer(&mut rest, buffer)
+    } else {
+        from_reader_with_buffer(&mut rest, buffer).map(|(_, root): (NameOf<T>, _)| root)
+    };
+    let Root::<T, READABLE>(value) = read.map_err(|error| match error {
         Error::Semantic(_, text) if text != TOO_DEEP => SelfDescribingError::Content(text),
         Error::Semantic(..) | Error::RecursionLimitExceeded => SelfDescribingError::TooDeep,
         Error::Io(_) | Error::Syntax(_) => damaged(),
@@ -175,6 +188,16 @@ fn read_cbor<T: DeserializeOwned, const READABLE: bool>(
         [] => Ok(value),
         _ => Err(SelfDescribingError::Content("bytes follow it".to_string())),
     }
+}
+
+/// Returns what follows the name, if the CBOR is a pair that begins with this name. That is the usual case,
+/// and decoding the name would take as long as decoding a small value.
+fn strip_name<'a>(cbor: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    const PAIR: u8 = 0x82;
+    const TEXT: u8 = 3;
+    let mut rest = cbor.strip_prefix(&[PAIR])?;
+    head(&mut rest).ok().filter(|head| *head == (TEXT, Some(name.len() as u64)))?;
+    rest.strip_prefix(name.as_bytes())
 }
 
 fn damaged() -> SelfDescribingError {

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
+use alloc::vec::Vec;
 use core::fmt::Debug;
 use core::net::{Ipv4Addr, SocketAddr};
 
@@ -381,4 +382,21 @@ fn a_recursive_declared_type_is_one_message_within_the_bound() {
     assert!(write_whole(&chain(MAX_DEPTH)).is_err());
     let deep = [&MARK[..], b"\x82\xf6", &b"\xa1\x64next".repeat(5_000), b"\xf6"].concat();
     assert!(read_whole::<declared::Chain>(&write_whole(&deep).unwrap()).is_err());
+}
+
+#[test]
+fn a_name_matches_only_as_a_whole_in_messages_of_every_length() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Note(String);
+    #[derive(Debug, Deserialize)]
+    #[serde(rename = "Not")]
+    struct Prefix(serde::de::IgnoredAny);
+
+    for length in 0..2 * SHORT {
+        let note = SelfDescribing(Note("x".repeat(length)));
+        let payload = write_whole(&note).unwrap();
+        assert_eq!(SelfDescribing::read(&payload), Ok(note));
+        let error = SelfDescribing::<Prefix>::read(&payload).unwrap_err();
+        assert!(error.to_string().ends_with("`Note`, not `Not`"), "{error}");
+    }
 }
