@@ -115,20 +115,22 @@ impl<P: Protocol> ServerHandle<P> {
     ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let options = options.into();
-        let own = &self.node.driver.own;
-        if let Some(mailbox) = self.mailbox()
-            && let Some(server) = mailbox.owner
-            && !self.node.is_behind()
-            && !own.is_gone()
-        {
-            // Borrowed, so that callers on different threads change no common reference count.
-            let (driver, server) = (Cow::Borrowed(&self.node.driver), (server, &*mailbox));
-            let mut call =
-                PendingCall::local(driver, own.id.serial, server, payload, options.timeout);
-            return decoded(answer_of(poll_fn(|cx| call.poll(cx)).await)?);
+        let driver = &self.node.driver;
+        let target = self.server.target();
+        if self.node.is_behind() || driver.own.is_gone() {
+            return decoded(
+                call_in_order(&self.node, target, self.mailbox(), payload, options).await?,
+            );
         }
-        let request = send_call(&self.node, self.server.target(), self.mailbox(), payload, options);
-        decoded(request.await?.answer().await?)
+        // The driver is borrowed, so that callers on different threads change no common reference count.
+        let mut call = match self.mailbox().as_deref().and_then(|it| Some((it.owner?, it))) {
+            Some(server) => {
+                let owner = driver.own.id.serial;
+                PendingCall::local(Cow::Borrowed(driver), owner, server, payload, options.timeout)
+            }
+            None => PendingCall::remote(driver, target, payload, options.timeout, options.lane),
+        };
+        decoded(answer_of(poll_fn(|cx| call.poll(cx)).await)?)
     }
 
     /// Sends a call. The answer can be awaited later (`gen_server:send_request/2`).
@@ -152,8 +154,8 @@ impl<P: Protocol> ServerHandle<P> {
     ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let payload = nested_request(&payload);
-        let request = send_call(&self.node, self.server.target(), self.mailbox(), payload, options);
-        decoded(request.await?.answer().await?)
+        let target = self.server.target();
+        decoded(call_in_order(&self.node, target, self.mailbox(), payload, options).await?)
     }
 
     async fn ask<R: DeserializeOwned>(
@@ -321,16 +323,18 @@ impl<P> fmt::Debug for ServerHandle<P> {
     }
 }
 
-/// On the heap, so that local calls do not copy it with their futures.
-fn send_call<'a>(
+/// Makes a call after all that this handle of the node did before. On the heap, so that other calls do not
+/// copy it with their futures.
+fn call_in_order<'a>(
     node: &'a Node,
     server: &'a Target,
     mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
     payload: Bytes,
     options: CallOptions,
-) -> Boxed<'a, Result<RequestHandle<Bytes>, RequestError>> {
+) -> Boxed<'a, Result<Bytes, RequestError>> {
     Boxed::new(async move {
         let to = (|| server.clone().into(), mailbox.as_deref());
-        RequestHandle::ask_known((node, &node.driver.own), to, payload, options, as_bytes).await
+        let from = (node, &node.driver.own);
+        RequestHandle::ask_known(from, to, payload, options, as_bytes).await?.answer().await
     })
 }

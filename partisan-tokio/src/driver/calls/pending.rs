@@ -8,10 +8,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::Serial;
-use partisan_proto::interface::{Call, Servant, Server};
+use partisan_proto::interface::{Call, Lane, Servant, Server};
 use partisan_proto::processes::call::{Calls, Deadline};
 use partisan_proto::types::{CallError, ReplyTo, RequestId};
+use partisan_proto::{Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -58,6 +58,21 @@ impl<'a> PendingCall<'a> {
         let (servant, caller) = (Servant::Process(server), Caller::Task(caller));
         Calls(port).call_local(request, servant, payload, deadline, caller);
         Self::new(driver, request, outcome, timeout)
+    }
+
+    /// Makes a call of the node itself to a process whose mailbox is unknown, usually on another node.
+    pub(crate) fn remote(
+        driver: &'a Arc<Driver>,
+        server: &Target,
+        payload: Bytes,
+        timeout: Option<Duration>,
+        lane: Lane,
+    ) -> Self {
+        let request = RequestId { owner: driver.own.id.serial, number: driver.own.number() };
+        let call = Call { request, server: server.clone().into(), payload, timeout, lane };
+        let (caller, outcome) = oneshot::channel();
+        Calls(Port::new(driver).traced(driver.spans.current())).call(call, Caller::Task(caller));
+        Self::new(Cow::Borrowed(driver), request, outcome, timeout)
     }
 
     /// Makes a call to any server. Only a call to a built-in function of this node waits, for room in
