@@ -135,6 +135,8 @@ pub mod queues {
 pub mod services {
     //! A driver's side of groups, topics, leases and keyed servers.
 
+    #[doc(hidden)]
+    pub use crate::processes::offer::DirectDelivery;
     #[doc(inline)]
     pub use crate::processes::{
         behaviour::TimeOfDay,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::mailbox::Load;
 use crate::interface::Signal;
 use crate::services::topics::record::EventRun;
-use crate::types::{ChannelId, NodeId, Serial};
+use crate::types::{ChannelId, Instant, NodeId, Serial};
 
 /// The number of [`Offer::ROOM`]. The numbers of a process begin at 1.
 pub(crate) const ROOM_NUMBER: u64 = 0;
@@ -48,4 +48,20 @@ pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
     /// Adds a run to the mailbox of a process, even if another thread has taken the room meanwhile. The
     /// process must receive each event as a message from this node and channel.
     fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun);
+}
+
+/// Lets a driver deliver the publications for a topic's forwarder without waking that process.
+#[doc(hidden)]
+pub trait DirectDelivery: Debug + Send + Sync + RefUnwindSafe {
+    /// Takes a message for the forwarder and adds it to the mailboxes of all subscribers. Returns `false`,
+    /// and changes nothing, if the message must go into the forwarder's mailbox instead. It never blocks.
+    ///
+    /// The driver may call this on any thread, but only if the forwarder has handled all earlier inputs.
+    fn try_deliver(
+        &self,
+        now: Instant,
+        mailboxes: &dyn RunMailboxes,
+        from: (NodeId, ChannelId),
+        message: &mut Bytes,
+    ) -> bool;
 }

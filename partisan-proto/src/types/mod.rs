@@ -9,6 +9,7 @@ pub(crate) mod escape;
 mod exit_reason;
 mod id;
 pub(crate) mod limited;
+pub(crate) mod mutex;
 pub(crate) mod ordered;
 #[doc(hidden)]
 pub mod planted;

@@ -45,6 +45,37 @@ async fn publications_to_many_topics_in_turn_keep_their_order() {
     tokio::join!(a.shutdown(), b.shutdown());
 }
 
+/// The small mailbox is often full, so the delivery keeps changing between the connections and the forwarder.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn connections_and_a_forwarder_on_different_threads_lose_and_reorder_nothing() {
+    const BURSTS: u32 = 100;
+    let (a, b) = pair().await;
+    let local = b.topic::<(usize, u32)>("t").await.unwrap();
+    let small = SpawnOptions::default().mailbox(6, 1 << 20);
+    let mut subscriber = local.subscribe_with(WhenFull::Wait, small).await.unwrap();
+    let remote = a.topic("t").await.unwrap();
+    let topics = [remote.clone().on(a.channel("bulk").unwrap()).unwrap(), remote, local];
+    let mut next = [0; 3];
+    for length in (0..BURSTS).map(|burst| 1 + burst % 7) {
+        for (feed, topic) in topics.iter().cloned().enumerate() {
+            let numbers = next[feed]..next[feed] + length;
+            tokio::spawn(async move {
+                for number in numbers {
+                    topic.publish(&(feed, number)).await.unwrap();
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
+        for _ in 0..3 * length {
+            let event = soon(subscriber.recv()).await;
+            let Some(Message((feed, number))) = event else { panic!("{event:?}") };
+            assert_eq!(number, next[feed]);
+            next[feed] += 1;
+        }
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
 #[tokio::test]
 async fn publications_right_after_a_subscription_arrive_in_order() {
     let (a, b) = pair().await;

@@ -2,6 +2,7 @@
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::task::Context;
@@ -16,7 +17,7 @@ use crate::interface::{
 use crate::processes::Offer;
 use crate::processes::call::{CallClass, Callers};
 use crate::processes::description::Description;
-use crate::processes::offer::RunMailboxes;
+use crate::processes::offer::{DirectDelivery, RunMailboxes};
 use crate::processes::overview::Overview;
 use crate::processes::report::Report;
 use crate::types::rtt::{Rtt, RttEstimator};
@@ -66,6 +67,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// [`ActorContext::now`] stands still meanwhile. The answer must not change.
     fn takes_runs(&self) -> bool {
         false
+    }
+
+    /// The way around this actor's mailbox, if it forwards a topic. The driver asks once, before the start.
+    #[doc(hidden)]
+    fn direct_delivery(&self) -> Option<Arc<dyn DirectDelivery>> {
+        None
     }
 
     /// Whether the actor cannot take messages and requests now. They wait in the mailbox, and so do

@@ -5,11 +5,15 @@
 //! a position in it. A *watermark* announces the next stamp of an idle feed, which reveals a loss
 //! at its tail. A *gap* is a loss of unknown size.
 
+mod shared;
+
+pub(super) use shared::SharedForwarder;
+
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
-use core::iter;
+use core::{iter, mem};
 
 use bytes::Bytes;
 
@@ -20,7 +24,7 @@ use super::reorder::{Early, ReorderBuffer};
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
-use crate::processes::offer::ROOM_NUMBER;
+use crate::processes::offer::{ROOM_NUMBER, RunMailboxes};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
@@ -115,30 +119,46 @@ impl Forwarder {
         }
     }
 
-    /// The fast path: delivers a whole batch as one mailbox entry. Returns `None` unless the batch
-    /// continues a feed without a loss, and every subscriber has room for all of it.
-    fn deliver_run(
+    /// Delivers a batch by [`Forwarder::deliver_run`], and confirms it if that is due.
+    fn on_run(
         &mut self,
         cx: &mut ActorContext<'_>,
         from: (NodeId, ChannelId),
-        message: &Bytes,
+        message: &mut Bytes,
     ) -> Option<()> {
-        let mailboxes = cx.runs?;
-        let (first, run) = EventRun::read(message)?;
-        let feed = self.feeds.get_mut(&(first.run, first.path));
-        let feed = feed.filter(|it| it.next == (first.feed, first.number))?;
-        let load = run.load();
+        let key = self.deliver_run(cx.runs?, from, message, |_| true)?;
+        if let Some(feed) = self.feeds.get_mut(&key).filter(|it| it.must_confirm(cx.now(), 0)) {
+            feed.confirm(cx, from.0, &self.topic, key);
+        }
+        Some(())
+    }
+
+    /// The fast path: takes a whole batch, delivers it as one mailbox entry, and returns its feed. Does
+    /// nothing unless the batch continues an eligible feed without a loss, and every subscriber has room
+    /// for all of it.
+    fn deliver_run(
+        &mut self,
+        mailboxes: &dyn RunMailboxes,
+        from: (NodeId, ChannelId),
+        message: &mut Bytes,
+        is_eligible: impl FnOnce(&Feed) -> bool,
+    ) -> Option<(Run, FeedPath)> {
+        let (first, load) = EventRun::measure(message)?;
+        let key = (first.run, first.path);
+        let feed = self.feeds.get_mut(&key);
+        let feed = feed.filter(|it| it.next == (first.feed, first.number) && is_eligible(it))?;
         let is_ready = |(to, it): (&Serial, &Subscriber)| {
             it.is_up_to_date() && it.detached_copies == 0 && mailboxes.has_room(*to, load)
         };
         self.subscribers.iter().all(is_ready).then_some(())?;
-        self.subscribers.keys().for_each(|to| mailboxes.add(*to, from, run.clone()));
-        // Account for the batch as if it were its last publication, with the size of the whole
-        // batch.
-        feed.next.1 += load.messages as u64 - 1;
-        let last = Stamp { number: feed.next.1, ..first };
-        self.advance_feed(cx, from.0, last, Some(message.len() - record::HEAD));
-        Some(())
+        feed.next.1 = first.number.saturating_add(load.messages as u64);
+        feed.bytes = feed.bytes.saturating_add(message.len());
+        // The last subscriber gets the original, because the first clone of a buffer allocates.
+        let runs = iter::repeat_n(EventRun::new(mem::take(message), load), self.subscribers.len());
+        for (run, to) in runs.zip(self.subscribers.keys()) {
+            mailboxes.add(*to, from, run);
+        }
+        Some(key)
     }
 
     /// Handles a control message, or a batch one publication at a time. Buffers those that are out
@@ -267,14 +287,9 @@ impl Forwarder {
         known.bytes = known.bytes.saturating_add(record::HEAD + length.unwrap_or(0));
         // A late stamp is confirmed too, so that the publisher can check that the newer one was not
         // corrupt.
-        if length.is_none() || ((is_late || known.bytes >= PROGRESS_BYTES) && cx.now() >= known.due)
+        if length.is_none() || known.must_confirm(cx.now(), 0) || (is_late && cx.now() >= known.due)
         {
-            known.bytes = 0;
-            known.due = cx.now() + POLL_INTERVAL;
-            let (feed, number) = known.next;
-            let confirmed =
-                ServerMessage::Confirmed(self.topic.clone(), Stamp { feed, number, ..stamp });
-            cx.relay(TopicServer::on(from).target(), confirmed.write());
+            known.confirm(cx, from, &self.topic, (run, path));
         }
         if !is_late && missed != Some(0) {
             self.on_loss(cx, missed);
@@ -349,7 +364,7 @@ impl Forwarder {
                 self.poll.ask(cx, self.server, self.topic.as_str(), &self.blocked);
             }
         } else if self.unreported.timer == Some(number) {
-            let Unreported { missed, gaps, .. } = core::mem::take(&mut self.unreported);
+            let Unreported { missed, gaps, .. } = mem::take(&mut self.unreported);
             let lost = ServerMessage::Lost { topic: self.topic.clone(), missed, gaps };
             cx.send(&self.server.into(), lost.write());
         }
@@ -372,9 +387,10 @@ impl Forwarder {
     }
 
     /// Tells the subscribers that their subscriptions have ended, and exits.
-    fn on_server_down(&self, cx: &mut ActorContext<'_>) {
+    fn on_server_down(&mut self, cx: &mut ActorContext<'_>) {
         let ended = self.topic.notice(&TopicEvent::Ended);
-        for serial in self.subscribers.keys().copied() {
+        // A connection that is about to deliver directly must find no subscriber after this notice.
+        for serial in mem::take(&mut self.subscribers).into_keys() {
             cx.send(&ProcessId { serial, ..self.server }.into(), ended.clone());
         }
         cx.end(ExitReason::Shutdown);
@@ -388,8 +404,8 @@ impl Actor for Forwarder {
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
-            Input::Message { from, channel, payload } => {
-                if self.deliver_run(cx, (from, channel), &payload).is_none() {
+            Input::Message { from, channel, mut payload } => {
+                if self.on_run(cx, (from, channel), &mut payload).is_none() {
                     self.on_message(cx, (from, channel), &payload);
                 }
             }
@@ -405,10 +421,6 @@ impl Actor for Forwarder {
         if !self.reorder.is_empty() {
             self.deliver_reordered(cx);
         }
-    }
-
-    fn takes_runs(&self) -> bool {
-        true
     }
 
     fn is_full(&self) -> bool {
@@ -437,6 +449,28 @@ impl Actor for Forwarder {
 fn is_early(feeds: &BTreeMap<(Run, FeedPath), Feed>, stamp: Stamp) -> bool {
     let Stamp { run, path, feed, number } = stamp;
     number > 0 && feeds.get(&(run, path)).is_none_or(|known| known.next < (feed, number))
+}
+
+impl Feed {
+    /// Whether the publisher is owed a confirmation once this many more bytes have arrived.
+    fn must_confirm(&self, now: Instant, bytes: usize) -> bool {
+        self.bytes.saturating_add(bytes) >= PROGRESS_BYTES && now >= self.due
+    }
+
+    /// Tells the publisher's server how far this feed has come.
+    fn confirm(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        publisher: NodeId,
+        topic: &TopicName,
+        (run, path): (Run, FeedPath),
+    ) {
+        self.bytes = 0;
+        self.due = cx.now() + POLL_INTERVAL;
+        let (feed, number) = self.next;
+        let confirmed = ServerMessage::Confirmed(topic.clone(), Stamp { run, path, feed, number });
+        cx.relay(TopicServer::on(publisher).target(), confirmed.write());
+    }
 }
 
 impl Unreported {

@@ -75,9 +75,9 @@ pub struct EventRun {
 }
 
 impl EventRun {
-    /// Returns the run and its first stamp, if a message is a run of several publications.
-    pub(super) fn read(message: &Bytes) -> Option<(Stamp, Self)> {
-        let mut rest = &message[..];
+    /// Returns the first stamp and the load of a message, if it is a run of one or more publications.
+    pub(super) fn measure(message: &[u8]) -> Option<(Stamp, Load)> {
+        let mut rest = message;
         let (first, _) = take(&mut rest)?;
         let mut count = 1;
         while !rest.is_empty() {
@@ -85,7 +85,12 @@ impl EventRun {
             take(&mut rest).filter(|(stamp, _)| *stamp == next)?;
             count += 1;
         }
-        (count > 1).then(|| (first, Self { records: message.clone(), next: 0, count }))
+        Some((first, Load { messages: count, bytes: message.len() - count * HEAD }))
+    }
+
+    /// Takes a message with the load that [`EventRun::measure`] has returned for it.
+    pub(super) const fn new(records: Bytes, load: Load) -> Self {
+        Self { records, next: 0, count: load.messages }
     }
 
     /// The mailbox capacity that the remaining events take.
@@ -122,7 +127,10 @@ mod tests {
 
     #[test]
     fn a_run_gives_its_events_in_order_and_counts_those_that_are_left() {
-        let (first, mut run) = EventRun::read(&message(&[(1, 4), (1, 5), (1, 6)])).unwrap();
+        let records = message(&[(1, 4), (1, 5), (1, 6)]);
+        let (first, load) = EventRun::measure(&records).unwrap();
+        let mut run = EventRun::new(records, load);
+        assert_eq!(run.load(), load);
         assert_eq!((first.number, run.load()), (4, Load { messages: 3, bytes: 6 }));
         let events: Vec<_> = iter::from_fn(|| Some(run.next_event()?.0.to_vec())).collect();
         assert_eq!(events, [[4, 4], [5, 5], [6, 6]]);
@@ -134,9 +142,9 @@ mod tests {
         let whole = message(&[(1, 4), (1, 5)]);
         let broken = whole.slice(..whole.len() - 1);
         let stamps: [&[_]; 4] =
-            [&[(1, 4)], &[(1, 4), (1, 6)], &[(1, 4), (2, 5)], &[(1, u64::MAX), (1, 0)]];
+            [&[], &[(1, 4), (1, 6)], &[(1, 4), (2, 5)], &[(1, u64::MAX), (1, 0)]];
         for message in stamps.map(message).into_iter().chain([broken]) {
-            assert_eq!(EventRun::read(&message), None);
+            assert_eq!(EventRun::measure(&message), None);
         }
     }
 }

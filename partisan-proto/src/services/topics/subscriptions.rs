@@ -9,7 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::audiences::Audiences;
-use super::forwarder::Forwarder;
+use super::forwarder::SharedForwarder;
 use super::interests::Interests;
 use super::messages::ForwarderMessage;
 use super::{
@@ -118,7 +118,7 @@ impl Subscriptions {
             return Err(TopicRefusal::TooManyTopics);
         }
         let topic = self.topics.entry(name.clone()).or_insert_with(|| {
-            let forwarder = Box::new(Forwarder::new(cx.me(), name.clone()));
+            let forwarder = Box::new(SharedForwarder::new(cx.me(), name.clone()));
             let (forwarder, monitor) = cx.spawn_monitor(forwarder);
             self.monitors.insert(monitor, Monitored::Forwarder(name.clone()));
             audiences.set(cx.me(), name.clone(), Some(forwarder.serial));
@@ -178,6 +178,12 @@ impl Subscriptions {
         {
             self.waiting -= topic.answer(cx, callers, &TopicReply::Done);
             topic.add_confirmed(cx);
+            if topic.waiting == 0 && topic.adding.is_empty() {
+                // Emptied collections would keep about a kilobyte for each topic.
+                topic.unconfirmed = BTreeMap::new();
+                topic.confirmed = BTreeMap::new();
+                topic.adding = VecDeque::new();
+            }
         }
     }
 

@@ -127,6 +127,9 @@ pub(crate) fn actor_task(
     caught(|| driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor)));
     process.state().set_actor();
     process.state().mailbox.set_label(|| caught(|| actor.label()).unwrap_or_default());
+    if let Some(direct) = actor.direct_delivery() {
+        process.state().mailbox.set_direct_delivery(direct);
+    }
     let actor = match name.is_some_and(|name| is_service(name.as_str())) {
         true => driver.overviews.inspected(actor),
         false => actor,

@@ -393,7 +393,9 @@ impl Reader {
             sort_by_forwarder(self.arrived.make_contiguous());
         }
         while !self.arrived.is_empty() {
-            match connection.while_open(|lane| driver.mailboxes.deliver(lane, &mut self.arrived)) {
+            let deliver =
+                |lane| driver.mailboxes.deliver(lane, &mut self.arrived, || driver.clock());
+            match connection.while_open(deliver) {
                 Ok(Ok(())) => {}
                 Ok(Err(full)) => self.wait_for_room(&full).await,
                 Err(_) => return Err(CloseReason::Stopped),

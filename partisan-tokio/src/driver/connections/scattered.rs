@@ -1,7 +1,7 @@
 //! Publications for many topics in turn.
 //!
-//! Each topic has its own tasks, and to wake them costs more than a publication does. So while more bytes
-//! wait, a busy connection reads on before it delivers such messages, and then each forwarder gets its
+//! Each subscriber is a task, and waking it costs more than a publication does. So while more bytes
+//! wait, a busy connection reads on before it delivers such messages, and then each topic gets its
 //! messages together. A connection that keeps up delivers after each read, and adds no delay.
 
 use std::collections::VecDeque;

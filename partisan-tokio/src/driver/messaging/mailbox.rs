@@ -24,6 +24,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::MutexGuard;
+use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::mailbox::{Admission, Arrival};
 use partisan_proto::types::{Failure, ReplyTo};
@@ -140,6 +141,8 @@ pub(crate) struct MailboxQueue {
     state: Mutex<State>,
     room: Notify,
     label: OnceLock<Cow<'static, str>>,
+    /// Set if the receiver is the forwarder of a topic.
+    direct: OnceLock<Arc<dyn DirectDelivery>>,
     /// About how many entries the receiver has taken together and not received.
     taken: AtomicUsize,
     /// The publications of the runs among those entries, beyond one for each run.
@@ -225,8 +228,18 @@ impl MailboxQueue {
             line: None,
             offerers: Vec::new(),
         });
-        let (label, taken, taken_in_runs, backlog) = Default::default();
-        Self { owner, flow, state, room: Notify::new(), label, taken, taken_in_runs, backlog }
+        let (label, direct, taken, taken_in_runs, backlog) = Default::default();
+        Self {
+            owner,
+            flow,
+            state,
+            room: Notify::new(),
+            label,
+            direct,
+            taken,
+            taken_in_runs,
+            backlog,
+        }
     }
 
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the

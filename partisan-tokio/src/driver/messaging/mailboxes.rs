@@ -1,10 +1,12 @@
 //! All mailboxes of a node.
 
+use std::cell::LazyCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use partisan_proto::connections::RecordFrame;
 use partisan_proto::driver::services::{EventRun, RunMailboxes};
 use partisan_proto::interface::Receivers;
 use partisan_proto::processes::Offer;
@@ -12,7 +14,7 @@ use partisan_proto::processes::host::{Directory, NameRefused};
 use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::processes::overview::{self, Receiver};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
-use partisan_proto::{ChannelId, Incarnation, NodeId, ProcessName, Serial, Target};
+use partisan_proto::{ChannelId, Incarnation, Instant, NodeId, ProcessName, Serial, Target};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
@@ -173,8 +175,16 @@ impl Mailboxes {
         &self,
         lane: PeerLane,
         arrived: &mut VecDeque<Arrived>,
+        now: impl FnOnce() -> Instant,
     ) -> Result<(), Arc<MailboxQueue>> {
-        while let Some(next) = arrived.front() {
+        let now = LazyCell::new(now);
+        while let Some(next) = arrived.front_mut() {
+            if RecordFrame::courier(&next.destination, &next.payload).is_some()
+                && self.deliver_directly(*now, lane, next)
+            {
+                arrived.pop_front();
+                continue;
+            }
             match self.find(&next.destination) {
                 Some(mailbox) => {
                     if !mailbox.push_run(lane, arrived) {
@@ -188,6 +198,15 @@ impl Mailboxes {
             }
         }
         Ok(())
+    }
+
+    /// Passes publications to their subscribers, if the core can do that without their forwarder.
+    fn deliver_directly(&self, now: Instant, lane: PeerLane, message: &mut Arrived) -> bool {
+        let directory = self.directory.read();
+        let direct = directory.find(&message.destination).and_then(|it| it.direct_delivery());
+        let mailboxes = Locked { all: self, directory: &directory };
+        let from = (lane.peer, lane.channel);
+        direct.is_some_and(|it| it.try_deliver(now, &mailboxes, from, &mut message.payload))
     }
 
     /// Delivers a message of this node without waiting. Fails with the mailbox to wait for if it is full.
@@ -261,15 +280,36 @@ impl Mailboxes {
 
 impl RunMailboxes for Mailboxes {
     fn has_room(&self, process: Serial, load: Load) -> bool {
-        let (directory, at) =
-            (self.directory.read(), ProcessAt { birth: self.birth, serial: process });
-        directory.process(at).is_none_or(|mailbox| mailbox.has_room_for(load))
+        Locked { all: self, directory: &self.directory.read() }.has_room(process, load)
     }
 
     fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun) {
-        let (mailbox, count) = (self.numbered(self.birth, process), run.load().messages);
-        if !mailbox.is_some_and(|mailbox| mailbox.push_events(from, run)) {
-            self.undeliverable.fetch_add(count as u64, Ordering::Relaxed);
+        Locked { all: self, directory: &self.directory.read() }.add(process, from, run);
+    }
+}
+
+/// The mailboxes, for a thread that holds the lock of their directory.
+#[derive(Debug)]
+struct Locked<'a> {
+    all: &'a Mailboxes,
+    directory: &'a Directory<Arc<MailboxQueue>>,
+}
+
+impl Locked<'_> {
+    fn of_process(&self, serial: Serial) -> Option<&Arc<MailboxQueue>> {
+        self.directory.process(ProcessAt { birth: self.all.birth, serial })
+    }
+}
+
+impl RunMailboxes for Locked<'_> {
+    fn has_room(&self, process: Serial, load: Load) -> bool {
+        self.of_process(process).is_none_or(|mailbox| mailbox.has_room_for(load))
+    }
+
+    fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun) {
+        let count = run.load().messages;
+        if !self.of_process(process).is_some_and(|mailbox| mailbox.push_events(from, run)) {
+            self.all.undeliverable.fetch_add(count as u64, Ordering::Relaxed);
         }
     }
 }
@@ -327,7 +367,7 @@ mod tests {
         let all = mailboxes(10, 1000);
         let (mut inbox, mut named) = (all.inbox().unwrap(), all.register("n").unwrap());
         let mut batch = arrived(&[("", "1"), ("n", "2"), ("x", "3"), ("n", "4"), ("", "5")]);
-        all.deliver(lane(), &mut batch).unwrap();
+        all.deliver(lane(), &mut batch, Instant::default).unwrap();
         assert_eq!(received(&mut inbox), ["1", "5"]);
         assert_eq!(received(&mut named), ["2", "4"]);
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
@@ -338,10 +378,10 @@ mod tests {
         for all in [mailboxes(2, 1000), mailboxes(1000, 2)] {
             let mut inbox = all.inbox().unwrap();
             let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
-            assert!(all.deliver(lane(), &mut batch).is_err());
+            assert!(all.deliver(lane(), &mut batch, Instant::default).is_err());
             assert_eq!(batch.len(), 1);
             assert_eq!(received(&mut inbox), ["1", "2"]);
-            all.deliver(lane(), &mut batch).unwrap();
+            all.deliver(lane(), &mut batch, Instant::default).unwrap();
             assert_eq!(received(&mut inbox), ["3"]);
         }
     }
@@ -352,16 +392,16 @@ mod tests {
         let mut inbox = all.inbox().unwrap();
         let lane = PeerLane { session: Some(Epoch(1)), ..lane() };
         let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
-        let full = all.deliver(lane, &mut batch).unwrap_err();
+        let full = all.deliver(lane, &mut batch, Instant::default).unwrap_err();
         assert_eq!(batch.len(), 1);
 
         full.update(|full, _| full.pause());
-        all.deliver(lane, &mut batch).unwrap();
-        all.deliver(lane, &mut arrived(&[("", "4"), ("", "5")])).unwrap();
+        all.deliver(lane, &mut batch, Instant::default).unwrap();
+        all.deliver(lane, &mut arrived(&[("", "4"), ("", "5")]), Instant::default).unwrap();
         assert_eq!(received(&mut inbox), ["1", "2", "3", "4", "5"]);
 
         let mut batch = arrived(&[("", "6"), ("", "7"), ("", "8")]);
-        assert!(all.deliver(lane, &mut batch).is_err());
+        assert!(all.deliver(lane, &mut batch, Instant::default).is_err());
         assert_eq!(received(&mut inbox), ["6", "7"]);
     }
 
@@ -383,7 +423,7 @@ mod tests {
     fn messages_that_a_dropped_inbox_had_taken_go_to_the_next_one() {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
-        all.deliver(lane(), &mut arrived(&[("", "1"), ("", "2")])).unwrap();
+        all.deliver(lane(), &mut arrived(&[("", "1"), ("", "2")]), Instant::default).unwrap();
         assert_eq!(inbox.try_recv().unwrap().payload, "1");
         drop(inbox);
         assert_eq!(received(&mut all.inbox().unwrap()), ["2"]);
@@ -394,12 +434,12 @@ mod tests {
         let all = mailboxes(1, 1000);
         let named = all.register("n").unwrap();
         let mut batch = arrived(&[("n", "1"), ("n", "2")]);
-        let full = all.deliver(lane(), &mut batch).unwrap_err();
+        let full = all.deliver(lane(), &mut batch, Instant::default).unwrap_err();
         let waiting = tokio::spawn(async move { full.room().await });
         tokio::task::yield_now().await;
         drop(named);
         waiting.await.unwrap();
-        all.deliver(lane(), &mut batch).unwrap();
+        all.deliver(lane(), &mut batch, Instant::default).unwrap();
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
     }
 
@@ -418,7 +458,7 @@ mod tests {
     async fn a_closed_mailbox_ends_after_its_last_message() {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
-        all.deliver(lane(), &mut arrived(&[("", "1")])).unwrap();
+        all.deliver(lane(), &mut arrived(&[("", "1")]), Instant::default).unwrap();
         all.close();
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await, None);

@@ -31,8 +31,6 @@ use core::ops::Range;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 
-use spin::mutex::SpinMutex;
-
 use self::limit::Limit;
 use self::queue::Waiter;
 pub(super) use self::queue::{Place, Priority};
@@ -44,19 +42,13 @@ use super::KeyedOptions;
 use super::local::ADMITTED;
 use crate::processes::call::CallClass;
 use crate::processes::{ActorContext, Offer};
+use crate::types::mutex::Mutex;
 use crate::types::{ChannelId, Duration, Instant, ProcessId, ProcessName, Target};
 
 /// How often the router polls windows in which jobs wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The shortest gap between two time slices. A runtime that fires a timer also polls its sockets.
 const SLICE_GAP: Duration = Duration::from_millis(1);
-
-/// `core` has no mutex. The lock is held for a few map operations, and never while code of the
-/// application runs.
-#[cfg(feature = "std")]
-type Mutex<T> = SpinMutex<T, spin::relax::Yield>;
-#[cfg(not(feature = "std"))]
-type Mutex<T> = SpinMutex<T>;
 
 /// The admission state that the router, the shards and the servers of one kind share.
 #[derive(Debug)]

@@ -4,10 +4,11 @@
 //! [`Subscriber`](crate::Subscriber) decodes them where they are.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use partisan_proto::driver::services::EventRun;
+use partisan_proto::driver::services::{DirectDelivery, EventRun};
 use partisan_proto::{ChannelId, NodeId};
 
 use super::{Entry, Load, MailboxQueue, Message};
@@ -18,6 +19,22 @@ pub(super) const fn message((from, channel): (NodeId, ChannelId), payload: Bytes
 }
 
 impl MailboxQueue {
+    pub(crate) fn set_direct_delivery(&self, direct: Arc<dyn DirectDelivery>) {
+        self.direct.get_or_init(|| direct);
+    }
+
+    /// The way around this mailbox, if its receiver has one and has handled all its inputs.
+    pub(crate) fn direct_delivery(&self) -> Option<&dyn DirectDelivery> {
+        self.direct.get().filter(|_| self.is_idle()).map(Arc::as_ref)
+    }
+
+    /// An empty queue proves nothing, because the receiver takes all entries at once. It leaves its waker
+    /// only after the last of them, unless it is full and waits for a signal.
+    fn is_idle(&self) -> bool {
+        let state = self.state.lock();
+        state.receiver.is_some() && !state.waits_for_signal && !state.admission.is_closed()
+    }
+
     pub(crate) fn has_room_for(&self, load: Load) -> bool {
         self.state.lock().admission.has_room_for(load)
     }
@@ -54,5 +71,31 @@ impl MailboxQueue {
         }
         let Entry::Run(from, mut run) = self.pop_entry(taken)? else { return None };
         run.next_event().map(|(event, memory)| read(from, event, memory))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::driver::connections::PeerLane;
+
+    #[test]
+    fn a_receiver_is_idle_only_once_it_has_found_nothing_more_to_take() {
+        let queue = MailboxQueue::new(None, (8, 8), Arc::default());
+        let take = || queue.take(&mut VecDeque::new(), Load::default(), Some(Waker::noop()));
+        take();
+        assert!(queue.is_idle());
+        let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
+        queue.push_local(lane, Bytes::new()).unwrap();
+        assert!(!queue.is_idle());
+        take();
+        assert!(!queue.is_idle(), "it still handles the message");
+        take();
+        assert!(queue.is_idle());
+        queue.close();
+        take();
+        assert!(!queue.is_idle());
     }
 }
