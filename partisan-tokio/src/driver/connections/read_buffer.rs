@@ -16,6 +16,10 @@ const ALIGNMENT: usize = 64;
 /// A read of fewer bytes shows that the connection is not busy.
 const BUSY: usize = 4 << 10;
 
+/// The room behind a whole number of long frames, because their headers vary in length, and short frames
+/// may come between them.
+const SLACK: usize = 128;
+
 /// The bytes that are not decoded yet, and memory for later reads.
 #[derive(Debug, Default)]
 pub(super) struct ReadBuffer {
@@ -48,10 +52,22 @@ impl ReadBuffer {
         } else if self.length <= 4 * chunk {
             wanted = wanted.max(self.length);
         }
-        if self.bytes.capacity() - here < wanted {
-            let chunk = if self.filled { 4 * chunk } else { chunk };
-            self.renew(wanted.max(chunk));
-            self.size = self.size.max(self.bytes.capacity());
+        let is_long = established && (chunk / 4..=4 * chunk).contains(&self.length);
+        // A short read is cheaper than moving the start of a long frame.
+        let needed = if is_long && here > 0 { missing.min(wanted) } else { wanted };
+        if self.bytes.capacity() - here >= needed {
+            return;
+        }
+        let mut more = wanted.max(if self.filled { 4 * chunk } else { chunk });
+        if is_long {
+            // Frames of equal length, as those of a stream, then end where the buffer does. Otherwise each
+            // buffer would end with a part of one, which must be copied to the next.
+            more = more.next_multiple_of(self.length.max(1)) + SLACK;
+        }
+        self.renew(more);
+        self.size = self.size.max(self.bytes.capacity());
+        if is_long {
+            drop(self.bytes.split_off(more));
         }
     }
 
@@ -180,5 +196,28 @@ mod tests {
         let next = read(&mut buffer);
         drop((first, long, next));
         assert!(!buffer.spares.iter_mut().any(|spare| spare.try_reclaim(8 * CHUNK)));
+    }
+
+    #[test]
+    fn long_frames_of_equal_length_are_not_copied_between_buffers() {
+        const FRAME: usize = CHUNK + 30;
+        for max_read in [100, FRAME, usize::MAX] {
+            let mut buffer = ReadBuffer::default();
+            let mut frames = Vec::new();
+            let mut copies = 0;
+            while frames.len() < 50 {
+                let here = buffer.bytes.len();
+                let place = buffer.bytes.as_ptr();
+                buffer.make_room(FRAME - here, CHUNK, true);
+                copies += usize::from(buffer.bytes.as_ptr() != place && here > SLACK);
+                assert!(copies <= 1, "the first incomplete frame tells the length");
+                let count = max_read.min(buffer.bytes.capacity() - here);
+                buffer.bytes.put_bytes(7, count);
+                buffer.on_read(BUSY, here > 0);
+                while buffer.bytes.len() >= FRAME {
+                    frames.push(buffer.bytes.split_to(FRAME));
+                }
+            }
+        }
     }
 }
