@@ -9,6 +9,7 @@ pub(crate) mod escape;
 mod exit_reason;
 mod id;
 pub(crate) mod limited;
+pub(crate) mod mutex;
 pub(crate) mod ordered;
 #[doc(hidden)]
 pub mod planted;
@@ -49,6 +50,7 @@ pub use self_describing::{SelfDescribing, SelfDescribingError};
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
 pub use self_describing::{read_declared, read_or_explain, write_declared};
+pub(crate) use serialized::append_flat;
 pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
 pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,
