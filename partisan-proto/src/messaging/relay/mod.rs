@@ -70,7 +70,6 @@ use core::mem;
 
 use bytes::Bytes;
 
-use crate::connections::RecordFrame;
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
 use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
 use crate::wire::{
@@ -132,10 +131,6 @@ struct Passing {
 }
 
 impl Passing {
-    fn is_publication(&self) -> bool {
-        RecordFrame::courier(&self.header.destination, &self.payload).is_some()
-    }
-
     /// The frame for the next hop.
     fn frame(&self, flooded: bool) -> Frame {
         let header = RelayHeader {
@@ -294,7 +289,7 @@ impl Relay {
         if let Some(hop) = self.hop(cx, transport, passing) {
             match self.transmit(cx, transport, passing, hop, flooded) {
                 Ok(()) => {
-                    if passing.is_publication() {
+                    if transport.is_publication(&passing.payload) {
                         self.in_flight.keep(cx.now, transport.rtt(), hop, passing);
                     }
                     if !flooded && passing.from.is_some() {

@@ -249,10 +249,11 @@ impl Records {
         left
     }
 
-    /// When the server with this state was declared dead, if it was.
+    /// When a server was declared dead, if this state of it would revive it.
     pub(super) fn died_at(&self, state: &RecordState) -> Option<Instant> {
         let record = self.by_node.get(&state.node)?;
-        (record.is_dead && record.state.server == state.server).then_some(record.heartbeat_at)
+        let is_higher = record.state.server == state.server && record.state.beat < state.beat;
+        (record.is_dead && is_higher).then_some(record.heartbeat_at)
     }
 
     /// Makes later notices of this node's death [`unconfirmed`], so that their receivers verify it.
