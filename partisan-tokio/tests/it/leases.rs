@@ -306,7 +306,14 @@ async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
     cluster.node(1).leases(options.clone()).await.unwrap();
     let leases = cluster.node(0).leases(options).await.unwrap();
     let holder = worker(cluster.node(0)).await;
-    acquire(&leases, holder).await.unwrap();
+    // A new voter does not vote for one lease length.
+    let mut attempts = tokio::time::interval(MOMENT);
+    soon(async {
+        while leases.acquire("writer", holder).await.is_err() {
+            attempts.tick().await;
+        }
+    })
+    .await;
 
     // One pass through the run queue takes over a second.
     let end = Instant::now() + length * 3 / 2;

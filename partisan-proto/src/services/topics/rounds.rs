@@ -131,6 +131,8 @@ pub(super) struct Rounds {
     pub(super) last_for_all: u64,
     /// The time of the last offer, while offers await a receipt.
     pub(super) pending_receipt: Option<Instant>,
+    /// The last round with a receipt, without its changes.
+    pub(super) last_receipt: Option<Round>,
     /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
     /// The servers that this one has declared dead.

@@ -161,11 +161,21 @@ impl TopicServer {
         let from = cx.me();
         let number = self.rounds.last;
         let link = self.epochs.current();
-        broadcast(
-            cx,
-            &ServerMessage::Round(Round { from, number, link, receipt, changes, address, only }),
-            spread,
-        );
+        let round =
+            Round { from, number, link, receipt, changes: None, address: None, only: Vec::new() };
+        if round.receipt.is_some() {
+            self.rounds.last_receipt = Some(round.clone());
+        }
+        broadcast(cx, &ServerMessage::Round(Round { changes, address, only, ..round }), spread);
+    }
+
+    /// Repeats the last receipt with announcements, before the goodbye of a short-lived server. A server
+    /// that the broadcast tree has missed could not ask for it any more, and would report a gap.
+    pub(super) fn repeat_receipt(&self, cx: &mut ActorContext<'_>) {
+        if let Some(round) = self.rounds.last_receipt.clone() {
+            let payload = ServerMessage::Round(round).write();
+            cx.broadcast(Broadcast { handler: handler(), key: Spread::Usual.key(), payload });
+        }
     }
 
     /// Handles another server's round: accepts its receipt, and then applies and answers its

@@ -344,6 +344,9 @@ impl TopicServer {
         // those.
         let may_have_unknown_peers =
             self.search.may_be_unlisted(cx.now(), cx.rtt()) && !self.search.is_due();
+        if may_have_unknown_peers && has_published {
+            self.repeat_receipt(cx);
+        }
         if indirect.len() < MIN_ROUND_SIZE && !may_have_unknown_peers {
             pairwise.append(&mut indirect);
         } else {
