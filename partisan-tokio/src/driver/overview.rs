@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use std::task::Context;
 use std::time::Duration;
 
+use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::overview::{Mailboxes, Overview, Receiver};
 use partisan_proto::processes::{Actor, ActorContext, Input};
@@ -155,6 +156,14 @@ impl Actor for Inspected {
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         self.server.lock().resume(cx, task);
+    }
+
+    fn needs_resume(&self, task: &Context<'_>) -> bool {
+        self.server.lock().needs_resume(task)
+    }
+
+    fn direct_delivery(&self) -> Option<Arc<dyn DirectDelivery>> {
+        self.server.lock().direct_delivery()
     }
 
     fn takes_runs(&self) -> bool {
