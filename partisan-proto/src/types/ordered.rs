@@ -131,8 +131,9 @@ impl<K, V> OrderedMap<K, V> {
     fn insert_at(&mut self, mut at: Place, key: K, value: V) -> &mut V {
         self.len += 1;
         if self.chunks.is_empty() {
+            // Each process and each topic has maps that never get a second entry.
             self.chunks.reserve_exact(1);
-            self.chunks.push(Vec::new());
+            self.chunks.push(Vec::with_capacity(1));
         }
         if self.chunks[at.chunk].len() == MAX_CHUNK {
             // Keys often ascend. Then the chunks stay full.

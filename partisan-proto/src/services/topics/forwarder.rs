@@ -10,7 +10,7 @@ mod shared;
 pub(super) use shared::SharedForwarder;
 
 use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 use core::{iter, mem};
@@ -28,6 +28,7 @@ use crate::processes::offer::{ROOM_NUMBER, RunMailboxes};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, read_flat,
 };
@@ -56,9 +57,9 @@ pub(super) struct Forwarder {
     /// themselves.
     monitor: u64,
     topic: TopicName,
-    subscribers: BTreeMap<Serial, Subscriber>,
+    subscribers: OrderedMap<Serial, Subscriber>,
     /// The current feed for each publishing server and path.
-    feeds: BTreeMap<(Run, FeedPath), Feed>,
+    feeds: OrderedMap<(Run, FeedPath), Feed>,
     /// The servers that are gone and have a feed, the oldest first.
     gone: VecDeque<Run>,
     /// The copies of the last publication that wait for room.
@@ -107,8 +108,8 @@ impl Forwarder {
             server,
             monitor: 0,
             topic,
-            subscribers: BTreeMap::new(),
-            feeds: BTreeMap::new(),
+            subscribers: OrderedMap::new(),
+            feeds: OrderedMap::new(),
             gone: VecDeque::new(),
             blocked: Vec::new(),
             rest: None,
@@ -315,7 +316,7 @@ impl Forwarder {
         message: &Bytes,
         event: &[u8],
     ) {
-        for (to, subscriber) in &mut self.subscribers {
+        for (to, subscriber) in self.subscribers.iter_mut() {
             let kept = if subscriber.detached_copies > 0 { message.len() } else { 0 };
             subscriber.detached_copies = subscriber.detached_copies.saturating_sub(1);
             let wake = subscriber.wake(cx);
@@ -345,7 +346,7 @@ impl Forwarder {
     /// Tells the subscribers what they have missed, and gives them the copies that wait.
     fn catch_up(&mut self, cx: &mut ActorContext<'_>) {
         let mut is_done = true;
-        for (to, subscriber) in &mut self.subscribers {
+        for (to, subscriber) in self.subscribers.iter_mut() {
             is_done &= subscriber.report_losses(cx, &self.topic, *to);
         }
         let is_up_to_date = |to| self.subscribers.get(&to).is_none_or(Subscriber::is_up_to_date);
@@ -446,7 +447,7 @@ impl Actor for Forwarder {
 
 /// Whether a publication that precedes this stamp in its feed is missing.
 #[inline]
-fn is_early(feeds: &BTreeMap<(Run, FeedPath), Feed>, stamp: Stamp) -> bool {
+fn is_early(feeds: &OrderedMap<(Run, FeedPath), Feed>, stamp: Stamp) -> bool {
     let Stamp { run, path, feed, number } = stamp;
     number > 0 && feeds.get(&(run, path)).is_none_or(|known| known.next < (feed, number))
 }

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ExitReason, ProcessId, Serial};
 
 /// The maximum number of subscribers in flight to one forwarder. Further ones wait in the server,
@@ -27,9 +28,10 @@ const MAX_ADDING: usize = 1 << 6;
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     pub(super) interests: Interests,
-    topics: BTreeMap<TopicName, Topic>,
+    /// Boxed, because up to half of the slots of a B-tree are empty.
+    topics: BTreeMap<TopicName, Box<Topic>>,
     /// Each subscriber with the monitor on it, and its topics.
-    subscribers: BTreeMap<Serial, (u64, BTreeSet<TopicName>)>,
+    subscribers: BTreeMap<Serial, (u64, OrderedSet<TopicName>)>,
     monitors: BTreeMap<u64, Monitored>,
     /// The topics with unconfirmed requests, by the version that the other servers must confirm.
     unconfirmed: BTreeMap<u64, TopicName>,
@@ -50,7 +52,7 @@ struct Topic {
     added: u64,
     /// The version of the topic's latest policy change.
     policy_version: Option<u64>,
-    subscribers: BTreeMap<Serial, WhenFull>,
+    subscribers: OrderedMap<Serial, WhenFull>,
     /// The number of subscribers with [`WhenFull::Wait`].
     blocking_subscribers: usize,
     /// Whether the forwarder was given a subscriber.
@@ -63,7 +65,7 @@ struct Topic {
     /// The requests that wait for the forwarder, in the order in which it will answer.
     adding: VecDeque<(Serial, Callers)>,
     /// The subscribers that the forwarder was given.
-    given: BTreeSet<Serial>,
+    given: OrderedSet<Serial>,
     /// The number of requests in all three stages.
     waiting: usize,
 }
@@ -122,7 +124,8 @@ impl Subscriptions {
             let (forwarder, monitor) = cx.spawn_monitor(forwarder);
             self.monitors.insert(monitor, Monitored::Forwarder(name.clone()));
             audiences.set(cx.me(), name.clone(), Some(forwarder.serial));
-            Topic::new(forwarder, monitor, self.interests.add(name.clone(), forwarder.serial))
+            let added = self.interests.add(name.clone(), forwarder.serial);
+            Box::new(Topic::new(forwarder, monitor, added))
         });
         if let Some(policy) = topic.set(serial, Some(when_full)) {
             topic.set_policy(cx, &mut self.interests, audiences, &name, policy);
@@ -144,7 +147,7 @@ impl Subscriptions {
         let (_, topics) = self.subscribers.entry(serial).or_insert_with(|| {
             let monitor = cx.monitor(process);
             self.monitors.insert(monitor, Monitored::Subscriber(serial));
-            (monitor, BTreeSet::new())
+            (monitor, OrderedSet::new())
         });
         topics.insert(name);
         self.count += usize::from(is_new);
@@ -323,13 +326,13 @@ impl Topic {
             monitor,
             added,
             policy_version: None,
-            subscribers: BTreeMap::new(),
+            subscribers: OrderedMap::new(),
             blocking_subscribers: 0,
             is_open: false,
             unconfirmed: BTreeMap::new(),
             confirmed: BTreeMap::new(),
             adding: VecDeque::new(),
-            given: BTreeSet::new(),
+            given: OrderedSet::new(),
             waiting: 0,
         }
     }

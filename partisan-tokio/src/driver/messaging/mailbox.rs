@@ -173,11 +173,21 @@ struct State {
 }
 
 impl State {
+    /// Adds an entry without counting it.
+    #[inline]
+    fn append(&mut self, entry: Entry) {
+        // A queue would start with room for four entries, but most processes get one at a time.
+        if self.entries.capacity() == 0 {
+            self.entries.reserve_exact(1);
+        }
+        self.entries.push_back(entry);
+    }
+
     /// Adds an entry with a payload of `bytes`, even if there is no room.
     #[inline]
     fn push(&mut self, bytes: usize, entry: Entry, mut flow: &NodeFlow) {
         if self.admission.add(bytes, &mut flow) {
-            self.entries.push_back(entry);
+            self.append(entry);
         } else if self.admission.dropped() == 1 && !self.admission.is_closed() {
             warn_of_unopened_inbox();
         }
@@ -312,7 +322,7 @@ impl MailboxQueue {
     pub(crate) fn push_signal(&self, signal: Signal) {
         let mut state = self.state.lock();
         if !state.admission.is_closed() {
-            state.entries.push_back(Entry::Signal(Box::new(signal)));
+            state.append(Entry::Signal(Box::new(signal)));
             (state.waits_for_signal, state.may_have_signal) = (false, true);
         }
         self.wake(state);

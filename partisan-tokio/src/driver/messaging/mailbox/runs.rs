@@ -49,7 +49,7 @@ impl MailboxQueue {
         let sum = Load { messages: messages + load.messages, bytes: bytes + load.bytes };
         state.admission.set_load(sum, &mut &*self.flow);
         state.in_runs += load.messages - 1;
-        state.entries.push_back(Entry::Run(from, run));
+        state.append(Entry::Run(from, run));
         self.wake(state);
         true
     }
