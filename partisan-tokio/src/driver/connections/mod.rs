@@ -2,6 +2,7 @@
 
 mod batch;
 mod certified;
+mod pipelining;
 mod queue;
 mod read_buffer;
 mod reader;

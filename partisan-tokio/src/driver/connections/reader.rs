@@ -19,6 +19,7 @@ use partisan_proto::wire::{
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
+use super::pipelining::Pipeline;
 use super::read_buffer::{ReadBuffer, SPARES};
 use super::runs::{hand_over_broadcasts, hand_over_run, take_broadcasts, take_run};
 use super::scattered::{ends_scattered, sort_by_forwarder};
@@ -69,6 +70,7 @@ pub(crate) struct Reader {
 struct Burst {
     messages: usize,
     bytes: usize,
+    pipeline: Pipeline,
 }
 
 impl Burst {
@@ -320,9 +322,14 @@ impl Reader {
             self.deliver(connection, driver).await?;
         }
         self.unseen |= is_fast;
+        let is_request = matches!(frame, Frame::Request { .. });
         let left = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
         match left {
             Some(frame) => self.pass_to_loop(connection, frame, driver).await,
+            None if is_request && !self.frames.is_empty() => {
+                self.burst.pipeline.on_request(|| driver.clock()).await;
+                Ok(())
+            }
             None => Ok(()),
         }
     }
