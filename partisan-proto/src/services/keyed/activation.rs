@@ -68,8 +68,8 @@ pub(super) struct KeyedProcess {
     timer: Option<(Instant, u64)>,
     /// The call that asks the node which of the begun requests have ended.
     question: Option<u64>,
-    /// The inputs that wait for a lease renewal after the machine was suspended: signals, and at
-    /// most one message or request. `None` while the server runs.
+    /// The inputs that wait for a lease renewal: signals, and at most one message or request.
+    /// `None` while the server runs.
     suspended: Option<VecDeque<Input>>,
     /// The monotonic clock at the last check of the lease, in nanoseconds.
     checked_at: u64,
@@ -132,13 +132,20 @@ impl KeyedProcess {
         matches!(self.phase, Phase::Crashed(_) | Phase::Ended)
     }
 
-    /// Returns whether the behavior may take a step. Ends the process if the lease is over.
+    /// Returns whether the behavior may take a step. Ends the process if its shard has ended, and
+    /// pauses it if the lease may be over.
     #[inline]
     fn check_tenure(&mut self, cx: &mut ActorContext<'_>) -> bool {
         let tenure = &self.activity().tenure;
         let clocks = &self.kind.options.clocks;
         if !tenure.is_valid(cx.now()) {
-            self.end(cx, ExitReason::Killed);
+            if tenure.has_ended() {
+                self.end(cx, ExitReason::Killed);
+            } else {
+                // On a busy runtime, the shard may not have seen the last renewal yet. If the lease is
+                // really lost, the node kills the shard, which ends this process too.
+                self.await_renewal(cx);
+            }
             return false;
         }
         let is_trusted = |reading| tenure.is_trusted(Offset::of(reading));
@@ -149,15 +156,21 @@ impl KeyedProcess {
         let estimate = estimate.filter(|reading| is_trusted(*reading));
         let reading = estimate.or_else(|| clocks.read());
         if estimate.is_none() && !reading.is_none_or(is_trusted) {
-            // The clocks have drifted apart, as in a suspend, so the lease may be over. Wait for a renewal.
-            self.suspended.get_or_insert_default();
-            cx.send(&self.shard.into(), RENEW.write(&()));
-            self.check_within(cx, SHORT_CHECK_INTERVAL);
+            // The clocks have drifted apart, as in a suspend, so the lease may be over.
+            self.await_renewal(cx);
             return false;
         }
         self.checked_at = reading.map_or(0, |(steady, _)| steady.as_nanos() as u64);
         self.refuse_held(cx);
         true
+    }
+
+    /// Pauses the behavior, and asks the shard to refresh its lease.
+    #[cold]
+    fn await_renewal(&mut self, cx: &mut ActorContext<'_>) {
+        self.suspended.get_or_insert_default();
+        cx.send(&self.shard.into(), RENEW.write(&()));
+        self.check_within(cx, SHORT_CHECK_INTERVAL);
     }
 
     /// Lets the behavior handle its deferred inputs. A handler may take long, so the next one

@@ -345,6 +345,11 @@ impl Tenure {
         self.length.store(0, Release);
     }
 
+    /// Whether the shard has ended, so that no renewal can follow.
+    pub(super) fn has_ended(&self) -> bool {
+        self.length.load(Acquire) == 0
+    }
+
     #[inline]
     pub(super) fn is_valid(&self, now: Instant) -> bool {
         self.millis(now) < self.length.load(Acquire)

@@ -159,10 +159,26 @@ fn after_a_suspend_a_server_takes_no_step_until_its_lease_is_renewed() {
 }
 
 #[test]
+fn a_server_waits_for_a_renewal_that_its_shard_sees_late() {
+    let (mut solo, activity) = start_slow(options());
+    solo.advance(10 * SECOND - SECOND / 2);
+    let begun = call(&mut solo, 5);
+    solo.advance(SECOND);
+    let later = call(&mut solo, 6);
+    solo.advance(3 * SECOND);
+    assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
+    activity.tenure.extend(Instant::from_secs(20));
+    solo.advance(SECOND + SHORT_CHECK_INTERVAL);
+    assert_eq!([begun, later].map(|it| reply(&mut solo, it)), [Some(5_u8), Some(6)]);
+}
+
+#[test]
 fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
-    let mut solo = start("a");
+    let (mut solo, activity) = start_of(kind(options()), "a");
     solo.advance(10 * SECOND);
     let late = call(&mut solo, 5);
+    activity.tenure.end();
+    solo.advance(SHORT_CHECK_INTERVAL);
     assert_eq!((solo.take_reply(late), solo.ended()), (None, Some(&unserved(process(1, 1)))));
     let mut solo = start("a");
     down(&mut solo, 1, process(1, 50), ExitReason::Killed);
