@@ -25,8 +25,8 @@ pub struct RelayConfig {
     pub max_known: usize,
     /// The number of newest messages per sender that the node can recognize, 64 to 65,536. The
     /// value is rounded up to a multiple of 64. The node drops older messages, because it does not
-    /// know whether they have arrived before. Costs each sender up to 1 KiB, and half a byte per message.
-    /// Default 1,024.
+    /// know whether they have arrived before. For each sender, the node needs up to 1 KiB, plus half a
+    /// byte per message of the window. Default 1,024.
     pub window: usize,
     /// The greatest number of notices per second about the fate of relayed messages, 1 to 65,536.
     /// The node skips and counts further ones. Notices use the membership channel, which must not

@@ -217,7 +217,7 @@ async fn ring(simulation: &Simulation) -> Outcome<LocalCluster> {
 }
 
 #[test]
-fn no_publication_is_lost_when_its_relay_shuts_down() {
+fn no_publication_is_lost_when_its_first_relay_shuts_down() {
     // The path may lead either way around the ring.
     for relay in [1, 5] {
         sweep().run(async |simulation: Simulation| -> Outcome {

@@ -148,8 +148,9 @@ impl Node {
     /// the processes is soon asked to end: see [`partisan_proto::processes::groups`].
     ///
     /// A node that has just started or joined first learns the names of its cluster. One that still looks for
-    /// its cluster waits for it, at most for [`NAME_PATIENCE`]. A future that is dropped meanwhile registers
-    /// nothing. After that wait the name may be registered: [`Node::unregister_in_cluster`] frees it.
+    /// its cluster waits for it, for [`NAME_PATIENCE`], or half as long again on slow links. A future that is
+    /// dropped meanwhile registers nothing. After that wait the name may be registered:
+    /// [`Node::unregister_in_cluster`] frees it.
     ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of

@@ -148,7 +148,8 @@ impl CatchUp {
     }
 
     /// Whether the catch-up may end: at once if no answer is expected, and otherwise after a
-    /// timeout. That is shorter if the only peers left run no group server.
+    /// timeout. That is shorter if the only peers left run no group server. Where neighbors
+    /// change, it lasts at least [`JOIN_TIME`].
     fn is_over(&self, cx: &ActorContext<'_>, has_neighbor_churn: bool) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
             catch_up_timeout(cx)

@@ -49,8 +49,8 @@
 //! | watermark | Tells a forwarder how many publications a feed has sent. |
 //! | goodbye | Carries the final watermarks in a graceful shutdown. |
 //!
-//! **Invariant: no loss is silent.** Publications are never retransmitted, but each kind of loss is
-//! detected:
+//! **Invariant: no loss is silent**, once the two servers have been in contact. Publications are
+//! never retransmitted, but each kind of loss is detected:
 //!
 //! - A loss within a feed shows as a jump in the sequence numbers, and a loss at its tail shows in
 //!   the watermark. The forwarder waits briefly for the missing publications, and drops those that

@@ -453,8 +453,7 @@ fn a_node_that_has_said_goodbye_is_absent_also_while_it_is_no_member() {
     assert_eq!(absent.on_returned(node, run(1), None), Loss::None, "it has not ended yet");
     absent.add(node, Absence::WithoutTopics(run(1)));
     assert!(!absent.on_members(&[].into(), |_| true) && absent.has_stopped(server));
-    let loss = absent.on_returned(node, run(2), None);
-    assert!(matches!(loss, Loss::UnlessItFollows(_, last) if last == run(1)));
+    assert_eq!(absent.on_returned(node, run(2), None), Loss::UnlessItFollows(server, run(1)));
     absent.add(node, Absence::Stopped(server, run(1)));
     assert_eq!(absent.on_returned(node, run(1), Some(process(2, 5))), Loss::Gap);
 }
