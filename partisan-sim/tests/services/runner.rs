@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
-use partisan_tokio::{CallOptions, Node, RequestError, SendOptions};
+use partisan_tokio::{CallOptions, Node, RequestError, SendOptions, SpawnOptions, WhenFull};
 
 use crate::{MINUTE, cluster, pass};
 
@@ -147,4 +147,27 @@ fn a_failed_sweep_says_how_to_repeat_the_run() {
         _ => Ok(()),
     };
     Sweep::new(0..8).run(fails);
+}
+
+/// A backlog fills whole read buffers, whose sizes must not depend on their addresses.
+#[test]
+fn a_run_with_a_large_backlog_is_repeatable() {
+    const MESSAGES: usize = 1_000;
+    Sweep::new(0..1).run(async |simulation: Simulation| -> Result<(), Box<dyn Error>> {
+        let cluster = cluster(&simulation, 2).await?;
+        let mailbox = SpawnOptions::default().mailbox(2, 1 << 20);
+        let topic = cluster.node(1).topic::<String>("bulk").await?;
+        let mut subscriber = topic.subscribe_with(WhenFull::Wait, mailbox).await?;
+        let topic = cluster.node(0).topic::<String>("bulk").await?;
+        tokio::spawn(async move {
+            for _ in 0..MESSAGES {
+                topic.publish(&"x".repeat(10_000)).await.unwrap();
+            }
+        });
+        pass(Duration::from_millis(1_500)).await;
+        for _ in 0..MESSAGES {
+            assert!(subscriber.recv().await.is_some());
+        }
+        Ok(())
+    });
 }

@@ -35,9 +35,15 @@ pub(super) struct ReadBuffer {
     spares: Vec<BytesMut>,
     /// The buffer has grown for a long frame, so it is not kept.
     grown: bool,
+    /// A simulation aligns nothing, because the sizes of its reads must not depend on heap addresses.
+    is_simulated: bool,
 }
 
 impl ReadBuffer {
+    pub(super) fn new(is_simulated: bool) -> Self {
+        Self { is_simulated, ..Self::default() }
+    }
+
     /// Reserves memory for the next read. For a peer that is not established, the buffer grows only
     /// to twice what has arrived, so an announced length alone allocates nothing. For an
     /// established peer, memory for the whole frame is reserved at once (up to `EAGER`), so that it
@@ -86,7 +92,7 @@ impl ReadBuffer {
     fn renew(&mut self, more: usize) {
         let here = self.bytes.len();
         if self.bytes.try_reclaim(more + ALIGNMENT) {
-            return if here == 0 {
+            return if here == 0 && !self.is_simulated {
                 align(&mut self.bytes)
             };
         }
@@ -101,7 +107,9 @@ impl ReadBuffer {
             Some(place) => self.spares.remove(place),
             None => BytesMut::with_capacity(needed),
         };
-        align(&mut next);
+        if !self.is_simulated {
+            align(&mut next);
+        }
         next.extend_from_slice(&self.bytes);
         self.size = 0;
         let mut last = std::mem::replace(&mut self.bytes, next);
@@ -158,6 +166,15 @@ mod tests {
             assert_eq!(buffer.bytes.as_ptr().align_offset(ALIGNMENT), 0);
             buffer.bytes.put_bytes(7, CHUNK);
             drop(buffer.bytes.split());
+        }
+    }
+
+    #[test]
+    fn simulated_reads_have_the_same_size_at_any_address() {
+        let mut buffers = [(); 32].map(|()| ReadBuffer::new(true));
+        for buffer in &mut buffers {
+            buffer.make_room(0, CHUNK, true);
+            assert_eq!(buffer.bytes.capacity(), CHUNK + ALIGNMENT);
         }
     }
 

@@ -82,9 +82,9 @@ impl Burst {
 }
 
 impl Reader {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(is_simulated: bool) -> Self {
         Self {
-            buffer: ReadBuffer::default(),
+            buffer: ReadBuffer::new(is_simulated),
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),

@@ -47,7 +47,8 @@ async fn run_plain_then_encrypted(
     mut stream: Stream,
     driver: &Arc<Driver>,
 ) -> Ended {
-    let (mut reader, mut writer) = (Reader::new(), Writer::default());
+    let mut reader = Reader::new(matches!(stream, Stream::Simulated(_)));
+    let mut writer = Writer::default();
     match run(connection, stream.split(), (&mut reader, &mut writer), driver).await {
         Ended::Greeted => {}
         ended => return ended,
