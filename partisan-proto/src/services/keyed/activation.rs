@@ -157,6 +157,7 @@ impl KeyedProcess {
         let reading = estimate.or_else(|| clocks.read());
         if estimate.is_none() && !reading.is_none_or(is_trusted) {
             // The clocks have drifted apart, as in a suspend, so the lease may be over.
+            cx.send(&self.shard.into(), RENEW.write(&()));
             self.await_renewal(cx);
             return false;
         }
@@ -165,11 +166,10 @@ impl KeyedProcess {
         true
     }
 
-    /// Pauses the behavior, and asks the shard to refresh its lease.
+    /// Pauses the behavior until the shard has refreshed its lease.
     #[cold]
     fn await_renewal(&mut self, cx: &mut ActorContext<'_>) {
         self.suspended.get_or_insert_default();
-        cx.send(&self.shard.into(), RENEW.write(&()));
         self.check_within(cx, SHORT_CHECK_INTERVAL);
     }
 
@@ -229,7 +229,8 @@ impl KeyedProcess {
             self.create(cx);
         }
         let inputs = self.suspended.take().unwrap_or_default();
-        self.replay(cx, inputs, Self::take);
+        // The lease may end again between two handlers, so each needs its own check.
+        self.replay(cx, inputs, |this, cx, input| this.take(cx, input, false));
     }
 
     /// Passes buffered inputs to `take`. Skips an input if the handler of an earlier one has
@@ -252,9 +253,9 @@ impl KeyedProcess {
     }
 
     /// Handles one input: applies the gate, consumes internal messages, and passes the rest to the
-    /// behavior.
+    /// behavior. Unless `can_begin` is set, the behavior defers it.
     #[inline]
-    fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input) {
+    fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input, can_begin: bool) {
         match &mut input {
             Input::Request { reply_to, payload } => {
                 let nested = as_nested(payload).map(|it| payload.slice_ref(it));
@@ -289,9 +290,12 @@ impl KeyedProcess {
             }
         }
         if self.is_paced() {
-            return self.take_paced(cx, input);
+            self.take_paced(cx, input);
+        } else if can_begin {
+            self.step(cx, |server, cx| server.handle(cx, input));
+        } else {
+            self.step(cx, |server, cx| server.handle_later(cx, input));
         }
-        self.step(cx, |server, cx| server.handle(cx, input));
     }
 
     /// Lets the behavior take a step, and inspects its answers, its calls and its end.
@@ -539,7 +543,7 @@ impl Actor for KeyedProcess {
                 inputs.extend(input);
                 self.catch_up(cx);
             }
-            (None, Some(input)) => self.take(cx, input),
+            (None, Some(input)) => self.take(cx, input, true),
             (None, None) => {
                 if self.can_take_input(cx) {
                     self.begin_due_input(cx);

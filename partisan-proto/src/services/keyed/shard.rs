@@ -67,6 +67,8 @@ pub(super) struct Shard {
     phase: Phase,
     /// The lease's validity, shared with the servers so that they can check it before each step.
     tenure: Arc<Tenure>,
+    /// When a late renewal last ended a pause of the servers.
+    resumed_at: Option<Instant>,
     lease_call: Option<Pending<LeaseReply>>,
     /// When [`Task::CheckLease`] is due.
     lease_due: Instant,
@@ -168,6 +170,7 @@ impl Shard {
             began: now,
             phase: Phase::Acquiring,
             tenure: Arc::new(Tenure::new(now)),
+            resumed_at: None,
             lease_call: None,
             lease_due: now,
             working_time: Duration::ZERO,
@@ -227,6 +230,8 @@ impl Shard {
         if self.phase == Phase::Acquiring {
             // The votes were requested after this process began, so this is an upper bound.
             self.working_time = until.since(self.began);
+        } else if !self.tenure.is_valid(now) {
+            self.resumed_at = Some(now);
         }
         let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
         if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {

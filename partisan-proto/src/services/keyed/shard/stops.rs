@@ -49,7 +49,13 @@ impl Shard {
         let idle_at = last_used.unwrap_or(now) + options.idle;
         // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
+        // Nor can a server start or stop while it waits for a renewal, so it gets a new grace period.
+        let resumed_at = if self.tenure.is_valid(now) { self.resumed_at } else { Some(now) };
+        let extension = resumed_at.map_or(now, |at| at + options.grace);
         match slot.state {
+            State::Starting | State::Stopping if can_wait && now < extension => {
+                self.set_server_timer(serial, extension);
+            }
             State::Running if !can_wait => self.stop_now(cx, serial, StopCause::Shutdown),
             // A stop is already queued, and `on_stop_admitted` takes over from here.
             State::Running if slot.ticket.is_some() => {}

@@ -180,9 +180,14 @@ fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
     activity.tenure.end();
     solo.advance(SHORT_CHECK_INTERVAL);
     assert_eq!((solo.take_reply(late), solo.ended()), (None, Some(&unserved(process(1, 1)))));
-    let mut solo = start("a");
-    down(&mut solo, 1, process(1, 50), ExitReason::Killed);
-    assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+    for is_paused in [false, true] {
+        let mut solo = start("a");
+        solo.advance(if is_paused { 10 * SECOND } else { SECOND });
+        let request = call(&mut solo, 5);
+        down(&mut solo, 1, process(1, 50), ExitReason::Killed);
+        assert_eq!(solo.take_reply(request).is_none(), is_paused);
+        assert_eq!(solo.ended(), Some(&unserved(solo.me())));
+    }
 }
 
 #[test]

@@ -320,3 +320,18 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
         assert_eq!(spawned(&mut solo).len(), starts);
     }
 }
+
+#[test]
+fn a_server_that_waits_for_a_renewal_gets_a_new_grace_period() {
+    let mut solo = acquiring(options().grace(4 * SECOND));
+    answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(2))));
+    solo.message(write_behind(b"\xFFfence", &Some(3_u64)).unwrap());
+    locate(&mut solo, "a");
+    solo.advance(SECOND);
+    let [(number, ..)] = calls(&mut solo)[..] else { panic!("the shard refreshes its lease") };
+    assert!(!is_killed_within(&mut solo, START_TIMEOUT));
+    let renewal = write_whole(&LeaseReply::Held(Instant::from_secs(200))).unwrap();
+    solo.signal(Signal::Answer { number, result: Ok(renewal) });
+    assert!(!is_killed_within(&mut solo, 3 * SECOND));
+    assert!(is_killed_within(&mut solo, 2 * SECOND));
+}
