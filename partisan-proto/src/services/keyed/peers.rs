@@ -108,6 +108,16 @@ impl Peers {
         self.host_list.is_some()
     }
 
+    /// Whether a request to a node may have to wait for a session on demand.
+    pub(super) fn may_need_dial(&self, node: NodeId) -> bool {
+        self.can_be_dialed() && node != self.me.router.node && !self.is_neighbor(node)
+    }
+
+    /// Whether a process is the router of another node.
+    pub(super) fn is_router(&self, process: ProcessId) -> bool {
+        self.presence_of(process.node).is_some_and(|presence| presence.router == process)
+    }
+
     pub(super) fn is_leaving(&self, node: NodeId) -> bool {
         self.presence_of(node).is_some_and(|presence| presence.role == Role::Leaving)
     }

@@ -1,6 +1,7 @@
 //! A router's pending requests. Each waits until its key's server is located, and is then forwarded
 //! to it.
 
+pub(super) mod hedge;
 mod route;
 
 use alloc::boxed::Box;
@@ -10,11 +11,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use self::route::{Route, ask};
+use self::route::Route;
 use super::agenda::Agenda;
 use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, Question, answer_call, read_found};
+use super::messages::{Found, KeyedCall, answer_call, read_found};
 use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
@@ -40,7 +41,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The requests that a router has accepted and not yet answered.
 ///
-/// Lookups are coalesced: all waiting requests share one [`Question`] per shard and one per key. A
+/// Lookups are coalesced: all waiting requests share one question per shard and one per key. A
 /// request is sent again only if it is known that no server has begun it.
 #[derive(Debug)]
 pub(super) struct Requests {
@@ -92,7 +93,7 @@ struct Call {
 }
 
 /// The purpose of an outstanding call or monitor, and its target process.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum Open {
     Find(ShardId, ProcessId),
     Locate(String, ProcessId),
@@ -359,29 +360,7 @@ impl Requests {
         }
     }
 
-    /// Asks a process about a shard. `named_by` is the node that referred this router to it.
-    fn ask_for_shard(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        peers: &Peers,
-        shard: ShardId,
-        process: ProcessId,
-        named_by: NodeId,
-    ) {
-        let route = self.routes.entry(shard).or_default();
-        // Choose the error to report if no answer comes. `named_by` has just answered, so a silent
-        // process there must be a shard that is waiting for votes.
-        let cause = match process.node == named_by {
-            true => KeyedError::NoMajority,
-            false => KeyedError::Unreachable(process.node),
-        };
-        route.question = Some((cx.now(), cause));
-        let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
-        let number = ask(cx, peers, process, &Question::Find(shard), is_nested);
-        self.open.insert(number, Open::Find(shard, process));
-    }
-
-    /// Handles the answer to [`Question::Find`]. A process that names itself is the shard, and any
+    /// Handles the answer to a `Find`. A process that names itself is the shard, and any
     /// other process is a redirect.
     fn on_shard_found(
         &mut self,
@@ -407,7 +386,7 @@ impl Requests {
         }
     }
 
-    /// Handles the answer to [`Question::Locate`]: forwards or fails the key's waiting entries, or
+    /// Handles the answer to a `Locate`: forwards or fails the key's waiting entries, or
     /// retries after a transient error.
     fn on_located(
         &mut self,

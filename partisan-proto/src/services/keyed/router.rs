@@ -14,6 +14,7 @@ use super::local::{RESTART, as_nested};
 use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
 use super::requests::Requests;
+use super::requests::hedge::HEDGE;
 use super::restarts::Restarts;
 use super::shared::{Hosted, KeyedCounts, Kind, REPORT_INTERVAL};
 use super::standby::Standby;
@@ -323,7 +324,10 @@ impl Actor for KeyRouter {
                 } else if let Some(key) = RESTART.read(&payload).filter(|_| from == cx.me().node) {
                     self.restarts.add([key]);
                 } else if let Some(placement) = &mut self.placement {
-                    placement.peers.on_message(cx, from, &payload);
+                    match HEDGE.read(&payload) {
+                        Some(hedge) => self.requests.on_hedge(cx, placement, hedge),
+                        None => placement.peers.on_message(cx, from, &payload),
+                    }
                 }
             }
         }

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::hedge::{is_distant, relay_find};
 use super::{Entry, Open, Requests, Task, backoff};
 use crate::interface::Server;
 use crate::processes::ActorContext;
@@ -16,10 +17,12 @@ use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
 /// When a request times out, a question that has been unanswered for this long counts as the cause.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
-/// The timeout of a question to a host that was declared dead. The voters name such a host until its
-/// lease expires, and it may really be alive behind a partition of the overlay. So a router asks it,
-/// but soon asks the next host again.
-const DEAD_HOST_TIMEOUT: Duration = Duration::from_millis(300);
+/// The timeout of a question to a host that is about to lose the shard, for example because it was
+/// declared dead. The voters name such a host until its lease ends, and it may well be serving. So a
+/// router asks it, but soon asks the next host again.
+const OLD_HOST_TIMEOUT: Duration = Duration::from_millis(300);
+/// After this many attempts, a router stops expecting a live host to hand the shard over.
+const MAX_HANDOVER_POLLS: u32 = 4;
 
 /// What a router knows about the location of one shard.
 #[derive(Debug, Default)]
@@ -55,6 +58,44 @@ pub(super) struct Waiting {
 }
 
 impl Requests {
+    /// Asks a process about a shard. `named_by` is the node that referred this router to it.
+    pub(super) fn ask_for_shard(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        peers: &Peers,
+        shard: ShardId,
+        process: ProcessId,
+        named_by: NodeId,
+    ) {
+        let route = self.routes.entry(shard).or_default();
+        // Choose the error to report if no answer comes. `named_by` has just answered, so a silent
+        // process there must be a shard that is waiting for votes.
+        let cause = match process.node == named_by {
+            true => KeyedError::NoMajority,
+            false => KeyedError::Unreachable(process.node),
+        };
+        route.question = Some((cx.now(), cause));
+        let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
+        let is_distant = is_distant(cx, peers, process.node);
+        let is_router = peers.is_router(process);
+        // Another host still holds the shard, and will probably have released it before a session opens.
+        let is_moving = is_distant
+            && !is_router
+            && process.node != named_by
+            && route.tries < MAX_HANDOVER_POLLS;
+        let timeout = question_timeout(cx, is_moving || peers.is_dead(process));
+        let number = ask(cx, peers, process, &Question::Find(shard), is_nested, timeout);
+        self.open.insert(number, Open::Find(shard, process));
+        if is_distant && is_router {
+            relay_find(cx, process, shard);
+        } else if is_distant && process.node == named_by {
+            // Pipeline the next step. A shard that has no lease yet refuses it, and is asked again.
+            for (key, waiting) in &mut route.keys {
+                waiting.ask(cx, peers, &mut self.open, key, process);
+            }
+        }
+    }
+
     /// Prepares for the shards that are about to move. With sessions on demand, a call would otherwise
     /// dial the old host and only then the new one, which takes a dozen round trips.
     pub(in crate::services::keyed) fn on_hosts_changed(
@@ -62,8 +103,7 @@ impl Requests {
         cx: &mut ActorContext<'_>,
         placement: &Placement,
     ) {
-        let me = cx.me().node;
-        let needs_dial = |node| node != me && !placement.peers.is_neighbor(node);
+        let needs_dial = |node| placement.peers.may_need_dial(node);
         let mut stale = BTreeSet::new();
         for (&shard, route) in &mut self.routes {
             let Some(owner) = placement.shares.owner(shard) else { return };
@@ -77,6 +117,9 @@ impl Requests {
             if !route.keys.is_empty() && needs_dial(owner.node) {
                 // The lookup in flight goes on. This question only opens the session and the shard.
                 Question::Find(shard).ask(cx, owner);
+                if is_distant(cx, &placement.peers, owner.node) {
+                    relay_find(cx, owner, shard);
+                }
             }
         }
         if stale.is_empty() {
@@ -147,7 +190,9 @@ impl Waiting {
         if self.question.is_none() {
             self.question = Some((cx.now(), shard.node));
             cx.set_trace(self.trace);
-            let number = ask(cx, peers, shard, &Question::Locate(key.into()), self.is_nested);
+            let timeout = question_timeout(cx, peers.is_dead(shard));
+            let question = Question::Locate(key.into());
+            let number = ask(cx, peers, shard, &question, self.is_nested, timeout);
             cx.set_trace(None);
             open.insert(number, Open::Locate(key.into(), shard));
         }
@@ -155,21 +200,21 @@ impl Waiting {
 }
 
 /// Asks a router or a shard. Returns the number of the call.
-pub(super) fn ask(
+fn ask(
     cx: &mut ActorContext<'_>,
     peers: &Peers,
     process: ProcessId,
     question: &Question,
     is_nested: bool,
+    timeout: Duration,
 ) -> u64 {
     let mut request = question.write();
     if is_nested && peers.takes_nested(process.node) {
         request = nested_request(&request);
     }
-    let timeout = if peers.is_dead(process) {
-        cx.rtt().exchange(DEAD_HOST_TIMEOUT)
-    } else {
-        QUESTION_TIMEOUT
-    };
     cx.call(Server::Process(process.into()), request, Some(timeout))
+}
+
+fn question_timeout(cx: &ActorContext<'_>, is_old_host: bool) -> Duration {
+    if is_old_host { cx.rtt().exchange(OLD_HOST_TIMEOUT) } else { QUESTION_TIMEOUT }
 }

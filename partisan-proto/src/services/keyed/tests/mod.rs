@@ -233,3 +233,13 @@ fn a_request_to_restart_keys_keeps_its_bytes_and_is_bounded() {
     let too_many = vec![String::new(); messages::MAX_RESTART_BATCH + 1];
     assert_eq!(Request::read(&messages::write_restart(&too_many)), None);
 }
+
+#[test]
+fn hedged_lookups_keep_their_bytes() {
+    use super::requests::hedge::{HEDGE, Hedge};
+    let from = ProcessId { birth: Incarnation(1), ..process(2, 7) };
+    let find = HEDGE.write(&Hedge::Find { from, shard: 9 });
+    assert_eq!(find[..], *b"\xFFkf\x01\x9D\xC4\xE7\xB1\x00\x02\x01\x07\x09");
+    let found = HEDGE.write(&Hedge::Found { from, shard: 9, found: Ok(from) });
+    assert_eq!(found[8..], [1, 2, 1, 7, 9, 0, 2, 1, 7]);
+}
