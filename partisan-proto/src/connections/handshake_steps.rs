@@ -293,7 +293,7 @@ impl Connections {
             return Ok(None);
         }
         let spec = check_spec(confirm.spec, first)?;
-        if cx.me.instance.node < slot.node && self.is_handshaking_with(slot.node) {
+        if self.wins_simultaneous_dial(cx, slot.node) {
             return Err(Stop::Refuse(Refusal::SimultaneousDial));
         }
         let (connection, instance, known) = (id, first.instance(), confirm.known);
@@ -305,6 +305,18 @@ impl Connections {
             cx.change(Change::Knock { connection, instance, spec: spec.clone(), known });
         }
         Ok(Some((proof, spec)))
+    }
+
+    /// Returns the peer of a handshake that awaits admission, unless a session with that peer or a dial
+    /// of this node has made it obsolete.
+    pub(super) fn admissible_peer(&self, cx: &Context<'_>, id: ConnectionId) -> Option<NodeId> {
+        let Stage::Handshaking(handshaking) = &self.table.get(&id)?.stage else { return None };
+        let Step::AwaitingManager(theirs, ..) = &handshaking.step else { return None };
+        let node = theirs.name.id();
+        let is_obsolete = self.peers.get(node).is_some_and(|peer| peer.session.is_some())
+            || self.check_slot(Slot::membership(node), theirs).is_err()
+            || self.wins_simultaneous_dial(cx, node);
+        (!is_obsolete && !cx.me.stopping).then_some(node)
     }
 
     /// The manager admits the peer.
@@ -457,15 +469,17 @@ impl Connections {
         }
     }
 
-    /// Whether a dial of this node to the given node is open and in its handshake.
-    fn is_handshaking_with(&self, node: NodeId) -> bool {
+    /// Whether a dial of this node to the given node is in its handshake, and takes precedence over
+    /// that node's dial.
+    fn wins_simultaneous_dial(&self, cx: &Context<'_>, node: NodeId) -> bool {
         let of_peer = self.peers.get(node).and_then(|peer| peer.dialling);
         let of_contacts = self.contacts.values().filter(|dial| dial.reached == Some(node));
         let mut dials = of_peer.into_iter().chain(of_contacts.filter_map(|dial| dial.dialling));
-        dials.any(|id| {
-            let stage = self.table.get(&id).map(|connection| &connection.stage);
-            matches!(stage, Some(Stage::Handshaking(_)))
-        })
+        cx.me.instance.node < node
+            && dials.any(|id| {
+                let stage = self.table.get(&id).map(|connection| &connection.stage);
+                matches!(stage, Some(Stage::Handshaking(_)))
+            })
     }
 
     /// Refuses a handshake: sends the reason and closes the connection.

@@ -3,7 +3,8 @@
 //! | module | subject |
 //! |---|---|
 //! | `addresses` | where other nodes listen, and when to ask the cluster |
-//! | `opening` | the wait for a session: its dials, its deadline, the bound |
+//! | `opening` | the wait for a session: its dials and its deadline |
+//! | `bound` | which sessions count toward `max_sessions`, and who gets the next one |
 //! | `overlay` | how a session moves into and out of the overlay |
 //! | `ending` | the end of an idle session, by agreement |
 //!
@@ -11,6 +12,7 @@
 //! node knows what uses a session, and tells it by [`Users`].
 
 mod addresses;
+mod bound;
 mod ending;
 mod opening;
 mod overlay;
@@ -18,8 +20,10 @@ mod overlay;
 pub(super) use self::overlay::Standing;
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use self::addresses::Addresses;
+use self::bound::Applicant;
 use self::ending::Use;
 use self::opening::Demand;
 use super::Connections;
@@ -76,6 +80,8 @@ pub(super) struct OnDemand {
     demands: OrderedMap<NodeId, Demand>,
     /// The nodes for which senders fail or relay at once, and until when.
     failed: OrderedMap<NodeId, Instant>,
+    /// The peers that wait for room, oldest first.
+    backlog: Vec<Applicant>,
     /// The sessions that are or have been outside the overlay.
     uses: OrderedMap<NodeId, Use>,
     /// The earliest time for the next search for idle sessions.
@@ -96,10 +102,12 @@ impl Connections {
 
     /// Does what is due for the session with a node, or for the wait for it.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) {
+        let backlog = self.poll_backlog(cx, users, node);
         let failure = self.poll_failure(cx, node);
         let session = self.poll_use(cx, users, node);
         let demand = self.poll_demand(cx, users, node);
-        match [failure, session, demand].into_iter().flatten().min().filter(|_| !cx.me.stopping) {
+        let next = [backlog, failure, session, demand].into_iter().flatten().min();
+        match next.filter(|_| !cx.me.stopping) {
             Some(at) => cx.timers.set(Timer::OnDemand(node), at),
             None => _ = cx.timers.cancel(Timer::OnDemand(node)),
         }

@@ -1,19 +1,14 @@
-//! The wait for a session on demand: its dials, its deadline, and the bound on such sessions.
+//! The wait for a session on demand: its dials and its deadline.
 //!
 //! All senders share one wait. After a failure they fail at once for 1 to 4 s. Later waits for that node
 //! end with their first failed dial, so a dead node does not cost each sender the whole timeout.
-//!
-//! At the bound, a required session evicts the longest idle one. A publisher cycles through all its
-//! subscribers, so it would always evict the session that it needs next. It relays instead.
 
 use alloc::boxed::Box;
 
-use super::{Need, Standing, Users, send};
+use super::{Need, Users, send};
 use crate::connections::{Connections, Origin, Peer, Slot};
 use crate::interface::{Action, Context, DialError, Gate, Step};
-use crate::types::{
-    CloseReason, ConnectionId, Duration, Instant, NodeId, OpenError, ReachError, Refusal,
-};
+use crate::types::{CloseReason, Duration, Instant, NodeId, OpenError, ReachError, Refusal};
 use crate::wire::{DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER, OnDemandMessage};
 
 /// The most nodes for which senders wait, and the most whose failure the node remembers.
@@ -23,7 +18,7 @@ const FAILURE_TIME: Duration = Duration::from_secs(1);
 /// How long a wait for a node that has failed before outlasts the last question for it.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// The pause after a first failed dial, and between two looks for room. The first grows up to 128 times this.
-const RETRY: Duration = Duration::from_millis(20);
+pub(super) const RETRY: Duration = Duration::from_millis(20);
 
 /// The wait for one session.
 #[derive(Debug)]
@@ -33,7 +28,7 @@ pub(super) struct Demand {
     next_dial: Instant,
     failures: u32,
     /// Why there is no session yet.
-    reason: ReachError,
+    pub(super) reason: ReachError,
     /// Whether the known address has led to no such node.
     pub(super) doubts_address: bool,
     /// Whether the peer was asked to dial the lanes of the present session.
@@ -314,79 +309,6 @@ impl Connections {
         } else if self.shares_sessions(cx, node) {
             send(cx, node, OnDemandMessage::Lanes);
         }
-    }
-
-    /// Decides on the request of a peer.
-    pub(crate) fn on_demand_knock(
-        &mut self,
-        cx: &mut Context<'_>,
-        users: &impl Users,
-        connection: ConnectionId,
-        is_for_leases: bool,
-        can_relay: bool,
-    ) {
-        if self.on_demand.as_ref().is_none_or(|state| state.has_left) {
-            return self.refuse(cx, connection, Refusal::NotWanted);
-        }
-        let is_admitted = match can_relay {
-            _ if is_for_leases => true,
-            true => self.has_spare_room(cx),
-            false => self.make_room(cx, users),
-        };
-        if is_admitted {
-            return self.admit(cx, connection);
-        }
-        self.on_demand.iter_mut().for_each(|state| state.counters.refused += 1);
-        self.refuse(cx, connection, Refusal::TooMany);
-    }
-
-    /// Exempts a session that carries lease messages from the bound, if either node is a voter. Other
-    /// lease servers only introduce themselves to each other.
-    pub(crate) fn on_votes(
-        &mut self,
-        cx: &Context<'_>,
-        users: &impl Users,
-        node: NodeId,
-        is_answer: bool,
-    ) {
-        let peer = self.on_demand.as_ref().and_then(|_| self.peers.get_mut(node));
-        if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-            // A node without leases answers a voter's introduction too, but never asks it anything.
-            session.is_for_leases |=
-                users.is_voter(node) || (!is_answer && users.is_voter(cx.me.instance.node));
-        }
-    }
-
-    /// How many sessions and dials count toward `max_sessions`.
-    pub(super) fn bounded_sessions(&self) -> usize {
-        let counts = |peer: &Peer| match &peer.session {
-            Some(session) => session.standing != Standing::Inside && !session.is_for_leases,
-            None => peer.dial_kind & !DIALS_PREFERRED == DIALS_ON_DEMAND,
-        };
-        self.peers.values().filter(|peer| counts(peer)).count()
-    }
-
-    /// Whether there is room for a preferred session. A quarter is reserved for required ones,
-    /// because they could not evict the sessions of a busy publisher.
-    fn has_spare_room(&self, cx: &Context<'_>) -> bool {
-        let max = cx.config.on_demand.max_sessions;
-        self.bounded_sessions() < max - max.div_ceil(4)
-    }
-
-    /// Whether there is room for one more session. If not, idle ones begin to end.
-    fn make_room(&mut self, cx: &mut Context<'_>, users: &impl Users) -> bool {
-        let max = cx.config.on_demand.max_sessions;
-        if self.peers.len() < max || self.bounded_sessions() < max {
-            return true;
-        }
-        let Some(state) = self.on_demand.as_mut().filter(|it| it.next_eviction <= cx.now) else {
-            return false;
-        };
-        state.next_eviction = cx.now + RETRY;
-        let waiting = state.demands.values().filter(|it| it.reason == ReachError::TooManySessions);
-        let wanted = waiting.count().max(1);
-        self.evict(cx, users, self.bounded_sessions() + wanted - max);
-        false
     }
 }
 
