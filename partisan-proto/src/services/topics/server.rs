@@ -258,7 +258,7 @@ impl TopicServer {
                 } else {
                     self.on_session_lost(now, instance.node);
                 }
-                self.on_node_down(cx, *instance);
+                self.on_node_down(cx, *instance, *reason);
             }
             Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
             Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,

@@ -65,6 +65,15 @@ impl TopicServer {
         cx: &mut ActorContext<'_>,
         mut due: Vec<(u64, ProcessId)>,
     ) {
+        // Too few servers have missed a round for the next one to be flooded, so the broadcast tree
+        // could miss them again.
+        let (missed, others): (Vec<_>, Vec<_>) = due.iter().partition(|(_, server)| {
+            self.peers.get(server).is_some_and(|peer| peer.round_state.attempts() > 0)
+        });
+        if missed.len() < MIN_ROUND_SIZE {
+            missed.into_iter().for_each(|(_, server)| self.sync(cx, server));
+            due = others;
+        }
         due.sort_unstable();
         // A round carries all changes since `after`, the oldest version among its receivers. To keep
         // it small, the few servers that lag most get pairwise syncs instead.

@@ -29,7 +29,9 @@ use crate::services::topics::messages::{
 use crate::services::topics::peer::Peer;
 use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE, Receipt};
 use crate::services::topics::search::Search;
-use crate::types::{Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial};
+use crate::types::{
+    CloseReason, Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial,
+};
 
 /// The maximum number of watermarks in a goodbye. A node that would need more gets no goodbye, and
 /// reports a gap.
@@ -60,13 +62,17 @@ pub(super) struct Departed {
 impl Departed {
     /// Handles a receipt that the news of a short-lived server's end has overtaken.
     pub(super) fn on_receipt(&mut self, me: NodeId, receipt: &Receipt) {
-        let Some(version) = receipt.confirms(me, self.offered) else { return };
-        if !receipt.has_published {
-            self.confirmed = version;
-            // Without a goodbye, all topics get a gap.
-            if self.watermarks.is_some() {
-                self.gaps.0 = self.gaps.0.max(version);
-            }
+        self.on_confirmed(receipt.confirms(me, self.offered), receipt.has_published);
+    }
+
+    /// Handles a late confirmation of the local interests. It spares their topics the gap, unless the
+    /// server may have published to them before it knew of their subscribers.
+    fn on_confirmed(&mut self, version: Option<u64>, has_published: bool) {
+        let Some(version) = version.filter(|_| !has_published) else { return };
+        self.confirmed = self.confirmed.max(version);
+        // Without a goodbye, all topics get a gap.
+        if self.watermarks.is_some() {
+            self.gaps.0 = self.gaps.0.max(version);
         }
     }
 }
@@ -258,6 +264,11 @@ impl TopicServer {
     ) -> bool {
         let server = link.from;
         let version = self.subscriptions.interests.version;
+        if let Some(departed) = self.departed.get_mut(&(server, link.peer_epoch))
+            && departed.peer_epoch == link.epoch
+        {
+            departed.on_confirmed(link.known, link.has_published);
+        }
         if !self.peers.contains_key(&server) {
             self.on_unknown_server(cx, server);
         }
@@ -475,11 +486,18 @@ impl TopicServer {
 
     /// Handles the end of a session. A server that is still in the directory keeps its link,
     /// because a relay may reach it. Any other server on that node counts as departed.
-    pub(super) fn on_node_down(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
+    pub(super) fn on_node_down(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        instance: Instance,
+        reason: CloseReason,
+    ) {
         let Instance { node, incarnation } = instance;
         if peer_on(&self.peers, node).is_none() {
             // Only a server can answer a relayed check, so a pending one waits for the next contact.
-            let absence = self.restarts.cancel(node).unwrap_or(Absence::WithoutTopics(incarnation));
+            // A node that has failed may never return, so its check is left to time out.
+            let unchecked = if reason.is_on_purpose() { self.restarts.cancel(node) } else { None };
+            let absence = unchecked.unwrap_or(Absence::WithoutTopics(incarnation));
             let has_gap = self.absent.add(node, absence);
             self.subscriptions.report_gap_if(cx, has_gap);
         }
