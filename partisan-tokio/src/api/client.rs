@@ -21,11 +21,14 @@ impl Node {
         mut request: Request<T>,
     ) -> Result<Result<T, ServiceError>, RequestError> {
         let is_down = |process| self.is_down(process);
+        let has_peer = || self.driver.published.load().view.routes().peers().next().is_some();
         // A task that reads or fails in a loop lets the servers run.
         coop::consume_budget().await;
         if request.is_about_groups()
             && let Some(server) = self.driver.services.groups.get()
-            && let Some(outcome) = request.read_from(&server.read(), (self.id, &is_down))
+            && let server = server.read()
+            && !server.is_behind_node(has_peer)
+            && let Some(outcome) = request.read_from(&server, (self.id, &is_down))
         {
             return Ok(outcome);
         }

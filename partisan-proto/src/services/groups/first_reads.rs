@@ -44,6 +44,13 @@ impl GroupServer {
         !self.first_reads.is_over && (awaits_records() || self.lacks_values())
     }
 
+    /// Whether the signal of the node's first session is still in the server's mailbox. A driver that
+    /// reads the server's state directly must call it instead, or it would find every group empty.
+    #[doc(hidden)]
+    pub fn is_behind_node(&self, has_peer: impl FnOnce() -> bool) -> bool {
+        !self.first_reads.has_had_peer && has_peer()
+    }
+
     /// Starts the timeout of the first synchronization, when the first session begins.
     pub(super) fn begin_fetching(&mut self, cx: &mut ActorContext<'_>) {
         if !mem::replace(&mut self.first_reads.has_had_peer, true) {
