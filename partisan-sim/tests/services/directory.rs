@@ -11,12 +11,13 @@ use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
     Config, Contact, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId, NodeName,
-    Process, Settings, SpawnOptions,
+    Process, Settings, SpawnOptions, View,
 };
 
 use crate::{MINUTE, pass};
 
 const SECOND: Duration = Duration::from_secs(1);
+const ROUND_TRIP: Duration = Duration::from_millis(300);
 const MESH: &str = "";
 const HYPARVIEW: &str = "config.manager.hyparview.active_size = 4
     config.on_demand = { enabled = true, idle = '2s' }";
@@ -44,10 +45,14 @@ fn name(number: usize) -> NodeName {
     format!("n{number}@h{number}").parse().unwrap()
 }
 
+async fn start_alone(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
+    let toml = format!("name = '{}'\nlisten = ['0.0.0.0:9000']\n{overlay}", name(number));
+    Ok(Node::start(Settings::from_toml(&toml)?.driver(simulation.driver())).await?)
+}
+
 /// Starts a node, which joins node 0.
 async fn start(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
-    let toml = format!("name = '{}'\nlisten = ['0.0.0.0:9000']\n{overlay}", name(number));
-    let node = Node::start(Settings::from_toml(&toml)?.driver(simulation.driver())).await?;
+    let node = start_alone(simulation, overlay, number).await?;
     if number > 0 {
         node.join(Contact::at("h0:9000".parse()?)).await?;
     }
@@ -286,4 +291,74 @@ fn the_first_read_of_presence_is_complete() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_read_at_the_moment_of_the_first_session_is_complete() {
+    Sweep::new(0..8).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_all(&simulation, MESH, 1).await?;
+        let _members = join_users(&nodes).await?;
+        let node = start_alone(&simulation, MESH, 1).await?;
+        let users = node.group("users").await?;
+        assert_eq!(users.count().await?, 0);
+        node.discover(vec![Contact::at("h0:9000".parse()?)]).detach();
+        let read = tokio::spawn(async move {
+            let has_peer = |view: &View| view.routes().peers().next().is_some();
+            node.wait_until(MINUTE, has_peer).await.unwrap();
+            users.count().await
+        });
+        assert_eq!(read.await??, 1);
+        Ok(())
+    });
+}
+
+/// Starts a cluster with 150 ms of latency, in which only node 0 has a session with the others.
+async fn start_slow_star(simulation: &Simulation, clients: usize) -> Outcome<Vec<Node>> {
+    _ = simulation.network().clone().latency(ROUND_TRIP / 2, ROUND_TRIP / 2);
+    let mut nodes = Vec::new();
+    for number in 0..=clients {
+        let tag = if number == 0 { "server" } else { "client" };
+        let overlay = format!(
+            "tags = ['{tag}']
+            config.manager.client-server = {{}}
+            config.on_demand = {{ enabled = true, max_sessions = 2 }}"
+        );
+        nodes.push(start(simulation, &overlay, number).await?);
+    }
+    Ok(nodes)
+}
+
+/// Each seed shuts the host down one round trip later.
+#[test]
+fn a_first_call_over_a_slow_link_survives_the_shutdown_of_its_host() {
+    Sweep::new(tier::pick(6..8, 0..12)).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_slow_star(&simulation, 3).await?;
+        let _voter = nodes[0].leases(LeaseOptions::new(&[name(0)]).length(6 * SECOND)).await?;
+        let client = Keyed::<Room>::client(&nodes[3], KeyedOptions::new("rooms")?).await?;
+        let hosts = host_all(&nodes[1..3]).await?;
+        let first = hosts[0].call("a", &()).await?;
+        let shut_down = async {
+            pass(ROUND_TRIP * simulation.seed() as u32).await;
+            nodes.iter().find(|node| node.id() == first).unwrap().shutdown().await;
+        };
+        tokio::join!(client.call("a", &()), shut_down).0?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_at_its_bound_makes_room_without_refusing_the_caller() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_slow_star(&simulation, 5).await?;
+        let callee = &nodes[1];
+        callee.register_function("ping", async |()| Ok::<_, ()>(()))?;
+        pass(5 * SECOND).await;
+        for callers in nodes[2..].chunks(2) {
+            let ping = async |caller: &Node| caller.rpc(callee.id(), "ping", &(), 5 * SECOND).await;
+            let _: Vec<()> = try_join_all(callers.iter().map(ping)).await?;
+            assert_eq!(callee.view().routes().on_demand().count(), 2);
+        }
+        assert_eq!(callee.counters().protocol.on_demand.refused, 0);
+        Ok(())
+    });
 }

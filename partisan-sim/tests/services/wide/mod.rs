@@ -47,8 +47,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The time between the publications of a burst, which therefore spans a dial.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
-/// Two small clusters under HyParView, one of them with a small `max_sessions`. Outside a mesh, seeds
-/// with the highest latencies can fail on calls that time out, as the manual's limits explain.
+/// Two small clusters under HyParView, one of them with a small `max_sessions`.
 const LIGHT_SEEDS: Range<u64> = 20..22;
 
 struct Run {
