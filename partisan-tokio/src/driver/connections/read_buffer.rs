@@ -35,13 +35,13 @@ pub(super) struct ReadBuffer {
     spares: Vec<BytesMut>,
     /// The buffer has grown for a long frame, so it is not kept.
     grown: bool,
-    /// A simulation aligns nothing, because the sizes of its reads must not depend on heap addresses.
-    is_simulated: bool,
+    /// Whether reads begin at a multiple of [`ALIGNMENT`].
+    is_aligned: bool,
 }
 
 impl ReadBuffer {
-    pub(super) fn new(is_simulated: bool) -> Self {
-        Self { is_simulated, ..Self::default() }
+    pub(super) fn new(is_aligned: bool) -> Self {
+        Self { is_aligned, ..Self::default() }
     }
 
     /// Reserves memory for the next read. For a peer that is not established, the buffer grows only
@@ -92,7 +92,7 @@ impl ReadBuffer {
     fn renew(&mut self, more: usize) {
         let here = self.bytes.len();
         if self.bytes.try_reclaim(more + ALIGNMENT) {
-            return if here == 0 && !self.is_simulated {
+            return if here == 0 && self.is_aligned {
                 align(&mut self.bytes)
             };
         }
@@ -107,7 +107,7 @@ impl ReadBuffer {
             Some(place) => self.spares.remove(place),
             None => BytesMut::with_capacity(needed),
         };
-        if !self.is_simulated {
+        if self.is_aligned {
             align(&mut next);
         }
         next.extend_from_slice(&self.bytes);
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_busy_reader_uses_memory_again_once_its_messages_are_dropped() {
-        let mut buffer = ReadBuffer::default();
+        let mut buffer = ReadBuffer::new(true);
         let (first, second) = (read(&mut buffer), read(&mut buffer));
         let place = first.as_ptr();
         drop(first);
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn reads_begin_at_a_cache_line() {
-        let mut buffer = ReadBuffer::default();
+        let mut buffer = ReadBuffer::new(true);
         for _ in 0..10 {
             buffer.make_room(0, CHUNK, true);
             assert_eq!(buffer.bytes.as_ptr().align_offset(ALIGNMENT), 0);
@@ -170,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn simulated_reads_have_the_same_size_at_any_address() {
-        let mut buffers = [(); 32].map(|()| ReadBuffer::new(true));
+    fn unaligned_reads_have_the_same_size_at_any_address() {
+        let mut buffers = [(); 32].map(|()| ReadBuffer::new(false));
         for buffer in &mut buffers {
             buffer.make_room(0, CHUNK, true);
             assert_eq!(buffer.bytes.capacity(), CHUNK + ALIGNMENT);
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_frame_as_long_as_the_last_one_finds_room_at_once() {
-        let mut buffer = ReadBuffer::default();
+        let mut buffer = ReadBuffer::new(true);
         buffer.make_room(0, CHUNK, true);
         buffer.bytes.put_bytes(7, CHUNK);
         buffer.make_room(100, CHUNK, true);
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn only_a_short_frame_shows_that_a_connection_is_quiet() {
-        let mut buffer = ReadBuffer::default();
+        let mut buffer = ReadBuffer::new(true);
         let _messages = (read(&mut buffer), read(&mut buffer));
         buffer.on_read(10, true);
         assert!(!buffer.spares.is_empty());
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn the_buffer_of_a_long_frame_is_not_kept() {
-        let mut buffer = ReadBuffer::default();
+        let mut buffer = ReadBuffer::new(true);
         let first = read(&mut buffer);
         while buffer.bytes.len() < 64 * CHUNK {
             buffer.make_room(CHUNK, CHUNK, false);
@@ -219,7 +219,7 @@ mod tests {
     fn long_frames_of_equal_length_are_not_copied_between_buffers() {
         const FRAME: usize = CHUNK + 30;
         for max_read in [100, FRAME, usize::MAX] {
-            let mut buffer = ReadBuffer::default();
+            let mut buffer = ReadBuffer::new(true);
             let mut frames = Vec::new();
             let mut copies = 0;
             while frames.len() < 50 {

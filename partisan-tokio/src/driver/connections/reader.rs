@@ -82,9 +82,9 @@ impl Burst {
 }
 
 impl Reader {
-    pub(crate) fn new(is_simulated: bool) -> Self {
+    pub(crate) fn new(is_aligned: bool) -> Self {
         Self {
-            buffer: ReadBuffer::new(is_simulated),
+            buffer: ReadBuffer::new(is_aligned),
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),

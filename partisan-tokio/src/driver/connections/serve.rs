@@ -47,7 +47,7 @@ async fn run_plain_then_encrypted(
     mut stream: Stream,
     driver: &Arc<Driver>,
 ) -> Ended {
-    let mut reader = Reader::new(matches!(stream, Stream::Simulated(_)));
+    let mut reader = Reader::new(stream.prefers_aligned_reads());
     let mut writer = Writer::default();
     match run(connection, stream.split(), (&mut reader, &mut writer), driver).await {
         Ended::Greeted => {}

@@ -24,6 +24,12 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
+    /// Aligned buffers speed up the kernel's copies. But their sizes depend on heap addresses, which
+    /// would make a simulation unrepeatable.
+    pub(crate) const fn prefers_aligned_reads(&self) -> bool {
+        matches!(self, Self::Tcp(_))
+    }
+
     /// The reading and the writing half. On TCP they share no lock.
     pub(crate) fn split(&mut self) -> (impl AsyncRead + Unpin, impl AsyncWrite + Unpin) {
         match self {
