@@ -20,9 +20,9 @@ pub struct OnDemandConfig {
     /// manager is not asked, so only the secret or the certificates keep other nodes out. Default false.
     pub enabled: bool,
     /// The greatest number of such sessions, 1 to 65,536. For one more, the node ends the session that has
-    /// been idle for the longest time. If all are in use, the new one fails. Publications are relayed
-    /// instead, once three quarters are open. The sessions between holders and voters of leases do not
-    /// count. Default 1,024.
+    /// been idle for the longest time. If all stay in use for `timeout`, the new one fails. Publications
+    /// are relayed instead, once three quarters are open. The sessions between holders and voters of leases
+    /// do not count. Default 1,024.
     pub max_sessions: usize,
     /// A session ends when it has carried nothing for this time, and no monitor, link, call or lease
     /// needs it. Default 60 s.

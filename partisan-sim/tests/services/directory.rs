@@ -333,6 +333,8 @@ async fn start_slow_star(simulation: &Simulation, clients: usize) -> Outcome<Vec
 fn a_first_call_over_a_slow_link_survives_the_shutdown_of_its_host() {
     Sweep::new(tier::pick(6..8, 0..12)).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_slow_star(&simulation, 3).await?;
+        // Topics spread the addresses, which would otherwise take two more round trips to look up.
+        try_join_all(nodes.iter().map(|node| node.topic::<()>("news"))).await?;
         let _voter = nodes[0].leases(LeaseOptions::new(&[name(0)]).length(6 * SECOND)).await?;
         let client = Keyed::<Room>::client(&nodes[3], KeyedOptions::new("rooms")?).await?;
         let hosts = host_all(&nodes[1..3]).await?;
@@ -359,6 +361,25 @@ fn a_node_at_its_bound_makes_room_without_refusing_the_caller() {
             assert_eq!(callee.view().routes().on_demand().count(), 2);
         }
         assert_eq!(callee.counters().protocol.on_demand.refused, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn full_nodes_that_dial_each_other_in_a_ring_do_not_deadlock() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let nodes = start_slow_star(&simulation, 5).await?;
+        _ = simulation.network().clone().latency(ROUND_TRIP / 6, ROUND_TRIP / 6);
+        let ring = &nodes[1..];
+        for node in ring {
+            node.register_function("ping", async |()| Ok::<_, ()>(()))?;
+        }
+        pass(5 * SECOND).await;
+        let pairs = (0..ring.len()).flat_map(|from| [(from, from + 1), (from, from + 2)]);
+        let ping = async |(from, to): (usize, usize)| {
+            ring[from].rpc(ring[to % ring.len()].id(), "ping", &(), 5 * SECOND).await
+        };
+        let _: Vec<()> = try_join_all(pairs.map(ping)).await?;
         Ok(())
     });
 }

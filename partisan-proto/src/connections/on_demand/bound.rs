@@ -49,6 +49,7 @@ impl Connections {
             self.admit(cx, connection);
         } else if !can_relay
             && ahead < MAX_BACKLOG
+            && self.required_dials() < cx.config.on_demand.max_sessions
             && let Some(node) = self.admissible_peer(cx, connection)
             && let Some(state) = &mut self.on_demand
         {
@@ -74,9 +75,12 @@ impl Connections {
         let is_valid = first.own == cx.me.instance.incarnation
             && self.admissible_peer(cx, first.connection).is_some()
             && self.on_demand.as_ref().is_some_and(|state| !state.has_left);
-        if is_valid && self.make_room(cx, users) {
+        if !is_valid {
+            // The peer dials again if it still needs a session.
+            self.refuse(cx, first.connection, Refusal::NoSession);
+        } else if self.make_room(cx, users) {
             self.admit(cx, first.connection);
-        } else if is_valid && cx.now < first.deadline {
+        } else if cx.now < first.deadline {
             return Some(cx.now + RETRY);
         } else {
             self.refuse_as_full(cx, first.connection);
@@ -116,6 +120,17 @@ impl Connections {
             None => peer.dial_kind & !DIALS_PREFERRED == DIALS_ON_DEMAND,
         };
         self.peers.values().filter(|peer| counts(peer)).count()
+    }
+
+    /// Whether one more required session may be dialed. Dials cannot be evicted, so nodes that used all
+    /// their room for them would deadlock in each other's backlogs.
+    pub(super) fn can_dial_more(&self, cx: &Context<'_>) -> bool {
+        self.required_dials() < (cx.config.on_demand.max_sessions / 2).max(1)
+    }
+
+    fn required_dials(&self) -> usize {
+        let is_dialed = |peer: &Peer| peer.session.is_none() && peer.dial_kind == DIALS_ON_DEMAND;
+        self.peers.values().filter(|peer| is_dialed(peer)).count()
     }
 
     /// Whether there is room for a preferred session. A quarter is reserved for required ones,

@@ -209,6 +209,7 @@ impl Connections {
             return Some(next.min(demand.next_dial));
         }
         let is_voter = users.is_voter(node);
+        let is_required = demand.need == Need::Required;
         let purpose = match demand.need {
             _ if is_voter => DIALS_VOTER,
             Need::Preferred => DIALS_PREFERRED,
@@ -220,7 +221,8 @@ impl Connections {
             cx.on_demand(Step::Crowded(node));
             return Some(cx.now + RETRY);
         }
-        if !is_voter && !self.make_room(cx, users) {
+        let must_wait = is_required && !self.can_dial_more(cx);
+        if !is_voter && (must_wait || !self.make_room(cx, users)) {
             self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
             return Some(cx.now + RETRY);
         }
