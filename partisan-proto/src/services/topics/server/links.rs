@@ -266,6 +266,7 @@ impl TopicServer {
         let version = self.subscriptions.interests.version;
         if let Some(departed) = self.departed.get_mut(&(server, link.peer_epoch))
             && departed.peer_epoch == link.epoch
+            && link.known <= Some(version)
         {
             departed.on_confirmed(link.known, link.has_published);
         }
