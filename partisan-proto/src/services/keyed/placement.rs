@@ -152,9 +152,20 @@ impl Placement {
         }
     }
 
+    /// Answers another router's question for a shard, and counts it if it fails for lack of votes.
+    pub(super) fn on_find(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
+        let found = self.open(cx, shard);
+        if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = &found
+            && let Some(kind) = &self.kind
+        {
+            kind.counts.note_wait(cx, &kind.options, (shard, error.clone()));
+        }
+        found
+    }
+
     /// Returns the shard's local process, spawning it if the shard belongs here. Otherwise returns
     /// the router to ask instead.
-    pub(super) fn open(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
+    fn open(&mut self, cx: &mut ActorContext<'_>, shard: ShardId) -> Found {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }

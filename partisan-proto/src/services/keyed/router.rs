@@ -18,7 +18,7 @@ use super::requests::hedge::HEDGE;
 use super::restarts::Restarts;
 use super::shared::{Hosted, KeyedCounts, Kind, REPORT_INTERVAL};
 use super::standby::Standby;
-use super::{CreateServer, KeyedError, KeyedOptions, SharedLocations, check_key};
+use super::{CreateServer, KeyedOptions, SharedLocations, check_key};
 use crate::config::Config;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine, Report};
@@ -159,11 +159,7 @@ impl KeyRouter {
                 answer(cx, reply_to, &placement.peers.me);
             }
             Some(Request::Question(Question::Find(shard))) => {
-                let found = placement.open(cx, shard);
-                if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = &found
-                {
-                    self.counts.note_wait(cx, &self.options, (shard, error.clone()));
-                }
+                let found = placement.on_find(cx, shard);
                 answer(cx, reply_to, &found);
             }
             Some(Request::Host(request)) => {

@@ -35,7 +35,7 @@ use crate::interface::Signal;
 use crate::processes::behaviour::Pending;
 use crate::processes::description::Description;
 use crate::processes::{Actor, ActorContext, Input};
-use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer};
+use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer, Offset};
 use crate::services::library_call::call_as_library;
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
@@ -230,7 +230,7 @@ impl Shard {
         if self.phase == Phase::Acquiring {
             // The votes were requested after this process began, so this is an upper bound.
             self.working_time = until.since(self.began);
-        } else if !self.tenure.is_valid(now) {
+        } else if self.is_paused(now) {
             self.resumed_at = Some(now);
         }
         let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
@@ -252,6 +252,12 @@ impl Shard {
             cx.send(LeaseServer::on(me.node).target(), request.write());
             self.phase = Phase::Fencing;
         }
+    }
+
+    /// Whether the servers wait for a renewal, because the lease may have expired.
+    fn is_paused(&self, now: Instant) -> bool {
+        let is_trusted = |reading| self.tenure.is_trusted(Offset::of(reading));
+        !(self.tenure.is_valid(now) && self.kind.options.clocks.read().is_none_or(is_trusted))
     }
 
     /// Begins to serve with the lease's fencing token, or gives the shard up if there is none.

@@ -9,13 +9,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::route::PendingFind;
 use super::{Open, Requests};
 use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
-use crate::services::keyed::ShardId;
-use crate::services::keyed::messages::{Found, QUESTION_TIMEOUT};
+use crate::services::keyed::messages::{Found, QUESTION_TIMEOUT, Question};
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::placement::Placement;
+use crate::services::keyed::{KeyedError, ShardId};
 use crate::types::{Duration, NodeId, ProcessId};
 
 /// Marks a [`Hedge`].
@@ -24,7 +25,7 @@ pub(in crate::services::keyed) const HEDGE: Mark = Mark::new(*b"kf");
 /// A relayed message between two routers. The encoding is a part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::services::keyed) enum Hedge {
-    /// A copy of [`Question::Find`](crate::services::keyed::messages::Question::Find).
+    /// A copy of [`Question::Find`].
     Find {
         from: ProcessId,
         shard: ShardId,
@@ -46,19 +47,35 @@ impl Requests {
     ) {
         match hedge {
             Hedge::Find { from, shard } => {
-                let found = placement.open(cx, shard);
+                let found = placement.on_find(cx, shard);
+                if let Ok(process) = found
+                    && process.node == cx.me().node
+                {
+                    // The shard delays a move for the lookups that it knows of.
+                    Question::Find(shard).ask(cx, process);
+                }
                 let answer = Hedge::Found { from: cx.me(), shard, found };
                 cx.relay(&from.into(), HEDGE.write(&answer));
             }
             Hedge::Found { from, shard, found } => {
-                let question = Open::Find(shard, from);
-                if let Some((&number, _)) = self.open.iter().find(|(_, open)| **open == question) {
-                    self.open.remove(&number);
-                    cx.abandon(number);
-                    self.on_shard_found(cx, &placement.peers, shard, from, found);
+                let Some(number) = self.pending_find(shard).map(|find| find.number) else { return };
+                if self.open.get(&number) != Some(&Open::Find(shard, from)) {
+                    return;
+                }
+                self.open.remove(&number);
+                cx.abandon(number);
+                let next = found.as_ref().map_or(from.node, |process| process.node);
+                self.on_shard_found(cx, &placement.peers, shard, from, found);
+                // A relayed answer does not prove that the host can be dialed.
+                if let Some(find) = self.pending_find(shard) {
+                    find.cause = KeyedError::Unreachable(next);
                 }
             }
         }
+    }
+
+    fn pending_find(&mut self, shard: ShardId) -> Option<&mut PendingFind> {
+        self.routes.get_mut(&shard)?.question.as_mut()
     }
 }
 

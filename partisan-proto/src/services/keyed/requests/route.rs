@@ -37,9 +37,18 @@ pub(super) struct Route {
     pub(super) tries: u32,
     /// The last error of this search, for callers that time out.
     pub(super) error: Option<KeyedError>,
-    /// When the `Find` in flight was sent, and the error to report if it stays unanswered.
-    pub(super) question: Option<(Instant, KeyedError)>,
+    pub(super) question: Option<PendingFind>,
     pub(super) keys: BTreeMap<String, Waiting>,
+}
+
+/// A [`Question::Find`] in flight.
+#[derive(Debug)]
+pub(super) struct PendingFind {
+    /// The number of its call.
+    pub(super) number: u64,
+    sent_at: Instant,
+    /// The error to report if it stays unanswered.
+    pub(super) cause: KeyedError,
 }
 
 /// The requests that wait for the server of one key.
@@ -74,7 +83,6 @@ impl Requests {
             true => KeyedError::NoMajority,
             false => KeyedError::Unreachable(process.node),
         };
-        route.question = Some((cx.now(), cause));
         let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
         let is_distant = is_distant(cx, peers, process.node);
         let is_router = peers.is_router(process);
@@ -85,6 +93,7 @@ impl Requests {
             && route.tries < MAX_HANDOVER_POLLS;
         let timeout = question_timeout(cx, is_moving || peers.is_dead(process));
         let number = ask(cx, peers, process, &Question::Find(shard), is_nested, timeout);
+        route.question = Some(PendingFind { number, sent_at: cx.now(), cause });
         self.open.insert(number, Open::Find(shard, process));
         if is_distant && is_router {
             relay_find(cx, process, shard);
@@ -138,10 +147,8 @@ impl Route {
     pub(super) fn cause_of_wait(&self, now: Instant, key: &str) -> Option<KeyedError> {
         let is_overdue = |sent_at: Instant| now.since(sent_at) >= MAX_SILENCE;
         let waiting = self.keys.get(key);
-        if let Some((sent_at, error)) = &self.question
-            && is_overdue(*sent_at)
-        {
-            return Some(error.clone());
+        if let Some(find) = self.question.as_ref().filter(|find| is_overdue(find.sent_at)) {
+            return Some(find.cause.clone());
         }
         if let Some((sent_at, node)) = waiting.and_then(|waiting| waiting.question)
             && is_overdue(sent_at)

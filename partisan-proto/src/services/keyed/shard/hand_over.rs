@@ -26,7 +26,7 @@ impl Shard {
     /// here may finish first, because starting over at that host could take it a dozen round trips.
     pub(super) fn on_placement(&mut self, cx: &mut ActorContext<'_>, should_move: bool) {
         self.should_move = should_move;
-        let lookup_ends_at = self.asked_at + cx.rtt().overlay(Duration::ZERO);
+        let lookup_ends_at = self.asked_at + cx.rtt().dial(Duration::ZERO);
         if should_move && cx.now() < lookup_ends_at {
             self.agenda.add(lookup_ends_at, Task::BeginMove);
         } else {

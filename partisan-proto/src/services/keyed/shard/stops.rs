@@ -40,8 +40,9 @@ impl Shard {
 
     /// Stops a server that is idle, and kills one that takes too long to start or to stop.
     pub(super) fn on_server_timer(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
-        let Some(slot) = self.servers.get_mut(&serial) else { return };
         let now = cx.now();
+        let resumed_at = if self.is_paused(now) { Some(now) } else { self.resumed_at };
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
         let options = &self.kind.options;
         let server = ProcessId { serial, ..cx.me() };
         let can_wait = self.shutdown_deadline.is_none_or(|deadline| now < deadline);
@@ -50,7 +51,6 @@ impl Shard {
         // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
         // Nor can a server start or stop while it waits for a renewal, so it gets a new grace period.
-        let resumed_at = if self.tenure.is_valid(now) { self.resumed_at } else { Some(now) };
         let extension = resumed_at.map_or(now, |at| at + options.grace);
         match slot.state {
             State::Starting | State::Stopping if can_wait && now < extension => {
