@@ -87,6 +87,12 @@ impl Peer {
         (self.epoch, self.peer_epoch)
     }
 
+    /// Whether the peer has taken this server's epoch from a round that was sent after this link was
+    /// created. It ignores all messages until this side adopts that epoch too.
+    pub(super) fn uses_later_epoch(&self, link: &Link, current: u64) -> bool {
+        link.epoch >= self.peer_epoch && (self.epoch + 1..=current).contains(&link.peer_epoch)
+    }
+
     /// Whether this server knows the peer's epoch.
     pub(super) const fn is_linked(&self) -> bool {
         self.peer_epoch > 0

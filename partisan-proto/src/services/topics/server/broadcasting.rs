@@ -315,8 +315,11 @@ impl TopicServer {
         if is_found && !self.peers.contains_key(&server) {
             self.on_unknown_server(cx, server);
         }
-        let is_expected =
-            |peer: &Peer| peer.round_state.expects_answer(round) || (is_found && !peer.is_linked());
+        let is_expected = |peer: &Peer| {
+            peer.round_state.expects_answer(round)
+                || (is_found && !peer.is_linked())
+                || peer.uses_later_epoch(&link, self.epochs.current())
+        };
         if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
             return;
         }

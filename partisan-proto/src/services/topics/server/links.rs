@@ -275,10 +275,7 @@ impl TopicServer {
         }
         let Some(peer) = self.peers.get_mut(&server) else { return false };
         self.discovery.on_heard(server);
-        let later = peer.epoch + 1..=self.epochs.current();
-        if link.epoch >= peer.peer_epoch && later.contains(&link.peer_epoch) {
-            // The peer has taken this server's epoch from a round, which was sent after this link
-            // was created.
+        if peer.uses_later_epoch(link, self.epochs.current()) {
             peer.reset(link.peer_epoch);
         }
         let outcome = peer.on_sync(cx.now(), link, batch, version);
