@@ -125,7 +125,8 @@ impl Connections {
     /// Whether one more required session may be dialed. Dials cannot be evicted, so nodes that used all
     /// their room for them would deadlock in each other's backlogs.
     pub(super) fn can_dial_more(&self, cx: &Context<'_>) -> bool {
-        self.required_dials() < (cx.config.on_demand.max_sessions / 2).max(1)
+        let max_dials = cx.config.on_demand.max_sessions.max(2) - 1;
+        self.peers.len() < max_dials || self.required_dials() < max_dials
     }
 
     fn required_dials(&self) -> usize {
