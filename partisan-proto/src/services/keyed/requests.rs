@@ -398,6 +398,13 @@ impl Requests {
     ) {
         let shard = shard_of(key);
         let Some(route) = self.routes.get_mut(&shard) else { return };
+        if found == Err(KeyedError::NotRunning)
+            && let Some(find) = &mut route.question
+            && self.open.get(&find.number) == Some(&Open::Find(shard, asked))
+        {
+            // The shard has refused a pipelined question, so it is reachable and waits for votes.
+            find.cause = KeyedError::NoMajority;
+        }
         let Some(mut waiting) = route.keys.remove(key) else { return };
         if let Err(error) = &found
             && is_transient(error)
