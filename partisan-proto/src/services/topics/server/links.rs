@@ -456,14 +456,16 @@ impl TopicServer {
         self.sync_all(cx);
     }
 
-    /// Drops a departed server without a gap, if this one is new and has only heard of it. Broadcast
+    /// Drops a departed server without a gap, if this one is newer and has only heard of it. Broadcast
     /// caches replay the starts and ends of earlier servers to a new node. The outcome is the same as
     /// if this server had started a moment later, because no subscription has stopped waiting for it.
     fn forget_if_never_met(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let is_unmet = |peer: &Peer| !peer.is_linked() && !peer.is_late(cx.now(), cx.rtt());
         let is_new =
             self.joined_at.is_none_or(|at| cx.now().since(at) < cx.rtt().scale(CATCH_UP_TIMEOUT));
-        if is_new && self.peers.get(&server).is_some_and(is_unmet) {
+        // The replay can span several rounds of anti-entropy.
+        let has_started_later = server.birth < cx.me().birth;
+        if (is_new || has_started_later) && self.peers.get(&server).is_some_and(is_unmet) {
             self.peers.remove(&server);
             self.audiences.forget(server);
             self.epochs.advance();
