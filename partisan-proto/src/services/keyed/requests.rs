@@ -399,6 +399,7 @@ impl Requests {
         let shard = shard_of(key);
         let Some(route) = self.routes.get_mut(&shard) else { return };
         if found == Err(KeyedError::NotRunning)
+            && !peers.is_leaving(asked.node)
             && let Some(find) = &mut route.question
             && self.open.get(&find.number) == Some(&Open::Find(shard, asked))
         {
