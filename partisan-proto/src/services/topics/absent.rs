@@ -63,6 +63,10 @@ impl Absent {
         is_full
     }
 
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.nodes.contains_key(&node)
+    }
+
     /// Whether this server has said goodbye, so that any further message from it is stale.
     pub(super) fn has_stopped(&self, server: ProcessId) -> bool {
         matches!(self.nodes.get(&server.node), Some(Absence::Stopped(it, _)) if *it == server)

@@ -31,6 +31,8 @@ pub(super) struct Peer {
     pub(super) epoch: u64,
     /// The peer's epoch for the link, or zero while that is unknown.
     pub(super) peer_epoch: u64,
+    /// Whether this server has never had a link to the peer, nor missed its node. A reset clears it.
+    pub(super) is_stranger: bool,
     /// Whether the peer has left two messages unanswered, and has sent nothing since.
     pub(super) is_silent: bool,
     /// The version of this server's interests that the peer has confirmed.

@@ -30,7 +30,7 @@ use crate::services::topics::peer::Peer;
 use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE, Receipt};
 use crate::services::topics::search::Search;
 use crate::types::{
-    CloseReason, Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial,
+    CloseReason, Duration, Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial,
 };
 
 /// The maximum number of watermarks in a goodbye. A node that would need more gets no goodbye, and
@@ -42,6 +42,9 @@ const MAX_SERVERS_PER_NODE: usize = 4;
 /// The maximum number of tracked servers; those on connected nodes may exceed it. The same limit
 /// applies to departed servers whose losses are not reported yet.
 const MAX_SERVERS: usize = 1 << 14;
+/// How long broadcast caches may take to replay their messages to a new node: a few rounds of
+/// anti-entropy.
+const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 
 /// A server that is gone. Its losses are reported after a delay, because its last publications and
 /// its goodbye may still be in flight.
@@ -88,6 +91,8 @@ impl TopicServer {
                 self.report_departed(cx, Instant::FAR_FUTURE);
             }
             let mut peer = Peer::new(self.epochs.current());
+            peer.is_stranger =
+                !self.rounds.is_declared_dead(server) && !self.absent.contains(server.node);
             if !self.discovery.is_connected(server.node) {
                 peer.round_state.held_until =
                     Some(self.rounds.on_peer_added(cx.now(), cx.rtt(), server));
@@ -456,16 +461,19 @@ impl TopicServer {
         self.sync_all(cx);
     }
 
-    /// Drops a departed server without a gap, if this one is newer and has only heard of it. Broadcast
-    /// caches replay the starts and ends of earlier servers to a new node. The outcome is the same as
-    /// if this server had started a moment later, because no subscription has stopped waiting for it.
+    /// Drops a departed server without a gap, if this one is new and has only heard of it. Broadcast
+    /// caches replay the starts and ends of earlier servers to a new node. During the catch-up, the
+    /// outcome is the same as if this server had started a moment later. After it, this applies only to
+    /// older nodes with which there has never been any contact.
     fn forget_if_never_met(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        let is_unmet = |peer: &Peer| !peer.is_linked() && !peer.is_late(cx.now(), cx.rtt());
-        let is_new =
-            self.joined_at.is_none_or(|at| cx.now().since(at) < cx.rtt().scale(CATCH_UP_TIMEOUT));
-        // The replay can span several rounds of anti-entropy.
-        let has_started_later = server.birth < cx.me().birth;
-        if (is_new || has_started_later) && self.peers.get(&server).is_some_and(is_unmet) {
+        let Some(peer) = self.peers.get(&server) else { return };
+        let window = if peer.is_stranger && server.birth < cx.me().birth {
+            MAX_REPLAY_DELAY
+        } else {
+            cx.rtt().scale(CATCH_UP_TIMEOUT)
+        };
+        let is_new = self.joined_at.is_none_or(|at| cx.now().since(at) < window);
+        if is_new && !peer.is_linked() && !peer.is_late(cx.now(), cx.rtt()) {
             self.peers.remove(&server);
             self.audiences.forget(server);
             self.epochs.advance();
