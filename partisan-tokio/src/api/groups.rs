@@ -147,8 +147,8 @@ impl Node {
     /// (`global:register_name/2`), until it ends. Two nodes can do so at the same time. Then one of
     /// the processes is soon asked to end: see [`partisan_proto::processes::groups`].
     ///
-    /// A node that has just started or joined first learns the names of its cluster, which takes at most
-    /// [`NAME_PATIENCE`], or half as long again on slow links. Before that, one that still looks for its
+    /// A node that has just started or joined first learns the names of its cluster. It waits for silent peers
+    /// for [`NAME_PATIENCE`], or half as long again on slow links. Before that, one that still looks for its
     /// cluster waits up to [`NAME_PATIENCE`] for a session. A future that is dropped during this first wait
     /// registers nothing. Later the name may be registered:
     /// [`Node::unregister_in_cluster`] frees it.

@@ -45,7 +45,8 @@ impl GroupServer {
     }
 
     /// Whether the signal of the node's first session is still in the server's mailbox. A driver that
-    /// reads the server's state directly must call it instead, or it would find every group empty.
+    /// reads the server's state directly must then send a request instead, or it would find every
+    /// group empty.
     #[doc(hidden)]
     pub fn is_behind_node(&self, has_peer: impl FnOnce() -> bool) -> bool {
         !self.first_reads.has_had_peer && has_peer()

@@ -1,4 +1,4 @@
-//! Hedged lookups, which keep a call within its timeout on slow links.
+//! Hedged lookups, which shorten the first call to a key on slow links.
 //!
 //! A call to an unknown key takes twelve round trips: six to open a session on demand, four to find
 //! the shard and acquire its lease, one to locate the server, and one for the call. If the shard moves
